@@ -163,6 +163,9 @@ class RaftGroupActor(MajulaActor):
     # --- a turn
 
     def _on_turn(self) -> None:
+        backups = self._backups
+        while backups and self._letters.now > next(iter(backups.values()))[1] + _BACKUP_S:
+            backups.popitem(last=False)
         if self._member is not None:
             self._member.turn()
         self._tell()
@@ -170,7 +173,7 @@ class RaftGroupActor(MajulaActor):
     def _on_applied(self, before: int) -> None:
         """The state has changed since this revision: answer those that wait for it."""
         member = self._member
-        if member is None or not len(self._watchers):
+        if member is None or not self._watchers:
             return
         try:
             changed = [change.key for change in member.state.changes(before, limit=1 << 30)]
@@ -179,7 +182,7 @@ class RaftGroupActor(MajulaActor):
         else:
             woken = self._watchers.take(changed)
         for watch in woken:
-            watch.answer(member)
+            watch.answer(member, before)
 
     def _tell(self) -> None:
         """Publish what other nodes need to know of this member, if it has changed."""
@@ -310,7 +313,7 @@ class RaftGroupActor(MajulaActor):
 
         def expire() -> None:
             self._watchers.remove(request.prefix, watch)
-            watch.answer(member)
+            watch.answer(member, member.state.revision)
 
         watch.timer = self.loop.call_later(request.wait_s, expire)
         self._watchers.add(request.prefix, watch)
@@ -318,8 +321,6 @@ class RaftGroupActor(MajulaActor):
     @serves(raft.BACKUP, bound=_REQUESTS)
     def backup(self, request: raft.BackupRequest, caller: Caller) -> raft.BackupAnswer | Later[raft.BackupAnswer]:
         now, backups = self._letters.now, self._backups
-        while backups and (now > next(iter(backups.values()))[1] + _BACKUP_S):
-            backups.popitem(last=False)
         if request.copy:
             if request.copy not in backups:
                 raise NotFound("this copy is not kept any more: begin again", copy=request.copy)
@@ -387,10 +388,10 @@ class _Watch:
         except Compacted:
             return True
 
-    def answer(self, member: RaftMember) -> None:
+    def answer(self, member: RaftMember, unchanged_until: int = 0) -> None:
         """Answer with the changes until now."""
         try:
-            self.end(requests.changes(member.state, self.request))
+            self.end(requests.changes(member.state, self.request, unchanged_until=unchanged_until))
         except Compacted as error:
             self.end(error)
 

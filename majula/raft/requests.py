@@ -58,20 +58,22 @@ def scan(state: State, request: raft.ScanRequest, age_s: float) -> raft.ScanAnsw
     return raft.ScanAnswer(tuple(map(_line, rows[:count])), count < len(rows), state.revision, age_s)
 
 
-def changes(state: State, request: raft.ChangesRequest) -> raft.ChangesAnswer:
+def changes(state: State, request: raft.ChangesRequest, *, unchanged_until: int = 0) -> raft.ChangesAnswer:
     """Answer `raft.changes`, perhaps with no changes.
 
+    Args:
+        unchanged_until: the request has waited, and none of its keys changed up to this revision.
     Raises:
         Compacted: some changes after that revision are not kept any more.
     """
-    found = state.changes(request.after, request.prefix, request.limit)
+    found = state.changes(max(request.after, unchanged_until), request.prefix, request.limit)
     count = _count(found)
+    is_all = count == len(found) < request.limit
     if count < len(found):
         # All changes of one write stay together: end before the one that has no room, unless it is the first.
         cut = found[count].revision
         whole = [change for change in found if change.revision < cut]
         found = whole or [change for change in found if change.revision == cut]
-    is_all = len(found) < request.limit and count == len(found)
     lines = tuple(
         raft.ChangeLine(change.key, None, change.revision, True)
         if isinstance(change, Removed)

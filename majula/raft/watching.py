@@ -18,6 +18,9 @@ class Watchers(Generic[T]):
     def __len__(self) -> int:
         return sum(map(len, self._by_prefix.values()))
 
+    def __bool__(self) -> bool:
+        return bool(self._by_prefix)
+
     def add(self, prefix: str, watcher: T) -> None:
         if prefix not in self._by_prefix:
             self._by_prefix[prefix] = {}

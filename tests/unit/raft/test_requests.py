@@ -10,7 +10,7 @@ from majula.raft import operations as raft
 from majula.raft import requests
 from majula.raft.commands import Command, encode_command
 from majula.raft.messages import COMMAND, Entry
-from majula.raft.state import State
+from majula.raft.state import CHANGES_KEPT, State
 
 MIB = 1 << 20
 
@@ -94,3 +94,21 @@ def test_refusals_name_the_key_the_revision_and_the_limit() -> None:
     assert isinstance(refused, Conflict) and "does not exist" in refused.message
     assert isinstance(group.write(raft.Change("b", bytes(20))), LimitReached)
     assert group.write(raft.Change("a", delete=True)) is None
+
+
+def test_changes_that_exceed_a_page_continue_on_the_next_one() -> None:
+    group = Group()
+    for key in "abc":
+        group.write(raft.Change(key, bytes(200_000)))
+    first = group.changes(0)
+    assert [line.key for line in (*first.changes, *group.changes(first.at).changes)] == ["a", "b", "c"]
+
+
+def test_watch_that_waited_is_not_compacted_by_changes_of_other_keys() -> None:
+    group = Group()
+    for _ in range(CHANGES_KEPT + 1):
+        group.write(raft.Change("busy", 1))
+    before = group.state.revision
+    group.write(raft.Change("quiet", 1))
+    answer = requests.changes(group.state, raft.ChangesRequest("g", 0, "quiet"), unchanged_until=before)
+    assert [line.key for line in answer.changes] == ["quiet"]
