@@ -245,8 +245,9 @@ class Store:
         for _, write in self._writes.read():
             self._term, self._vote = write.term, write.vote
             if write.entries:
-                kept = write.entries[0].index - entries[0].index if entries else 0
-                if not 0 <= kept <= len(entries):
+                # It may begin before the oldest row that is left, and then replaces all.
+                kept = max(0, write.entries[0].index - entries[0].index) if entries else 0
+                if kept > len(entries):
                     raise ValueError("entries of the log are missing")
                 entries[kept:] = write.entries
         applied = self.summary.revision
@@ -315,6 +316,7 @@ class Store:
         """
         self.stored = Stored()  # the core has it now
         with self._explained():
+            self._checkpoint()
             if changed is None:
                 if write is not None:
                     self._append(write)  # one statement: it commits by itself
@@ -331,7 +333,6 @@ class Store:
                 self._writes.drop(min(drop_before, changed.summary.revision) - 1)  # the one before is needed for its term
                 self._set_about("state", saved)
             self._saved = saved
-            self._checkpoint()
 
     def _append(self, write: Write) -> None:
         last = write.entries[-1].index if write.entries else self._last
@@ -339,6 +340,7 @@ class Store:
         self._term, self._vote, self._last = write.term, write.vote, last
 
     def _checkpoint(self) -> None:
+        """Call it before a write, never after: it can fill the disk, and `DiskFull` promises that nothing was written."""
         if self._pages > _CHECKPOINT_PAGES:
             self._run("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
             self._pages = 0
@@ -359,32 +361,31 @@ class Store:
         except DECODE_ERRORS as error:
             raise ValueError(f"a part of a copy is malformed: {error}") from None
         with self._explained():
+            position = self.position_in(part.summary)
+            if part.position != position:
+                return position
+            self._checkpoint()
             with self._transaction():
-                position = self._copied(part.summary)
-                if part.position != position:
-                    return position
+                for log in (self._new_rows, self._new_ids):
+                    if not position:
+                        log.create()  # deletes any other copy
+                    log.open()
                 self._pages += self._new_rows.append(part.summary.revision, _Rows(part.rows))
                 self._pages += self._new_ids.append(part.end - part.summary.rows, part.ids)
                 self._set_about("copy", _Progress(part.summary, part.end))
                 if part.is_last:
                     self._replace_state(part.summary)
-            self._checkpoint()
             if part.is_last:
                 self._load()
         return part.end
 
-    def _copied(self, summary: Summary) -> int:
-        """How much of that copy is here. Any other one is deleted."""
-        if self._run("SELECT 1 FROM about WHERE name = 'copy'").fetchone():
+    def position_in(self, summary: Summary) -> int:
+        """How much of that copy is here."""
+        with self._explained():
+            if not self._run("SELECT 1 FROM about WHERE name = 'copy'").fetchone():
+                return 0
             progress = self._about("copy", _Progress)
-            if progress.summary == summary:
-                self._new_rows.open()
-                self._new_ids.open()
-                return progress.position
-        for log in (self._new_rows, self._new_ids):
-            log.create()
-            log.open()
-        return 0
+        return progress.position if progress.summary == summary else 0
 
     def _replace_state(self, summary: Summary) -> None:
         """The new tables take the place of the old ones, and the log is empty but for the term and the vote."""

@@ -14,7 +14,7 @@ import pytest
 from majula.errors import ConfigError, DiskFull
 from majula.raft.commands import Command, Delete, Put, encode_command
 from majula.raft.effects import Stored, Write
-from majula.raft.messages import COMMAND, MEMBERS, Entry, Members, encode_members
+from majula.raft.messages import COMMAND, MEMBERS, NOTHING, Entry, Members, encode_members
 from majula.raft.restore import REVISIONS_SKIPPED, parts_of, restore
 from majula.raft.state import IDS_KEPT, Outcome, Row, State, encode_part
 from majula.raft.store import FILE, Damaged, OtherPeers, Store, read_state
@@ -123,6 +123,37 @@ def test_dropped_entries_leave_the_term_of_the_last_one_and_the_vote(directory: 
     assert [entry.index for entry in stored.entries] == list(range(21, 31))
     assert len(state.changes(20)) == 10
     assert_equal(state, member.state)
+
+
+def test_file_opens_when_its_oldest_entries_were_replaced_from_an_earlier_index(directory: Path) -> None:
+    def entries(first: int, last: int, term: int) -> tuple[Entry, ...]:
+        return tuple(Entry(index, term, NOTHING, b"") for index in range(first, last + 1))
+
+    member = Member(directory)
+    for first, last, term in ((1, 4, 1), (5, 8, 1), (3, 9, 2)):
+        member.store.commit(Write(1, term, "", entries(first, last, term)))
+    member.apply(*entries(1, 2, 1), *entries(3, 9, 2))
+    member.save(drop_before=7)
+    member.store.close()
+    assert content(directory)[0].entries == entries(4, 9, 2)
+
+
+def test_commit_that_is_repeated_after_a_failed_checkpoint_is_stored_once(tmp_path: Path) -> None:
+    with mounted(tmp_path / "disk", kib=40_000) as disk:
+        member = Member(disk / "raft")
+        (disk / "filler").write_bytes(bytes(26 << 20))  # the write-ahead log fits, but not its checkpoint
+        for number in range(8):
+            entry = Entry(number + 1, 1, COMMAND, encode_command(Command(b"%d" % number, (Put("a", bytes(1 << 20)),), 1 << 30)))
+            member.apply(entry)
+            arguments = Write(1, 1, "", (entry,)), member.state.take_changed()
+            try:
+                member.store.commit(*arguments)
+            except DiskFull:
+                (disk / "filler").unlink()
+                member.store.commit(*arguments)
+        member.store.close()
+        assert not (disk / "filler").exists()
+        assert_equal(content(disk / "raft")[1], member.state)
 
 
 def test_what_is_obsolete_does_not_pile_up(directory: Path) -> None:
