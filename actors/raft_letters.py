@@ -55,7 +55,7 @@ class RaftLetters(LinkedStreams):
         """Send a letter at the end of this turn. It may be lost. kind: the type of its frame."""
         if len(letter) <= _FRAME_BYTES:
             self.send(node, BULK if kind == COPYING_TYPE else INTERACTIVE, pack_frame(_HEADS[kind], letter))
-        elif self._outgoing[node] < _LARGE_LETTERS:
+        elif self._outgoing[node] < _LARGE_LETTERS and self.core.count < self.core.limits.streams:
             self._outgoing[node] += 1
             stream = self.core.open(node, _HEADS[kind], self.now)
             stream.write(letter, self.now)

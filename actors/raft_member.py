@@ -15,7 +15,7 @@ from random import Random
 from majula.actors.raft_disk import RaftDisk, load_state
 from majula.actors.raft_letters import RaftLetters
 from majula.actorsystem.actor import MajulaActor
-from majula.errors import DiskFull, MajulaError, ProtocolError
+from majula.errors import DiskFull, MajulaError
 from majula.raft import messages
 from majula.raft.commands import Command, encode_command
 from majula.raft.copying import CopyPart, CopySender, CopyWanted, decode_copying, encode_copying
@@ -96,7 +96,7 @@ class RaftMember:
         """Propose a checked command. Returns the index of its entry.
 
         Raises:
-            NotLeader: nothing was done.
+            NotLeader, Overloaded: nothing was done.
         """
         index = self.core.propose(encode_command(command), self._letters.wake())
         self._writes[index] = on_write
@@ -143,17 +143,27 @@ class RaftMember:
     def _receive_part(self, node: str, part: CopyPart) -> None:
         if self._storing_part:
             return  # it is sent again
+        content = part.decode()
         self._storing_part = True
         if part.is_last:
-            self._last_part = node, part  # at the end of this turn
+            check = partial(self._check_last_part, node, part, content.position)
+            self._disk.run(lambda store: store.position_in(content.summary), check)
         else:
             self._disk.run(lambda store: store.add_part(part.part), partial(self._part_stored, node, part))
+
+    def _check_last_part(self, node: str, part: CopyPart, begins_at: int, position: int | Exception) -> None:
+        """The core gives up its log for the last part, so all others must be on disk first."""
+        if position == begins_at:
+            self._last_part = node, part
+            self._letters.turn_or_crash()
+        else:
+            self._part_stored(node, part, position)
 
     def _part_stored(self, node: str, part: CopyPart, position: int | Exception) -> None:
         self._storing_part = False
         if isinstance(position, int):
             self._letters.send_letter(node, encode_copying(CopyWanted(part.copy.index, position)), COPYING_TYPE)
-        elif not isinstance(position, ValueError | DiskFull):  # else it is sent again
+        elif not isinstance(position, DiskFull):  # else it is sent again
             self._actor.crash(position)
         self._letters.turn_or_crash()
 
@@ -166,13 +176,13 @@ class RaftMember:
             self._storing_part = False
 
     def _replace_state(self, node: str, part: CopyPart) -> None:
-        def store_part(store: Store) -> int | State:
-            position = store.add_part(part.part)
-            return load_state(store) if store.summary.revision == part.copy.index else position
+        def store_part(store: Store) -> State:
+            store.add_part(part.part)
+            return load_state(store)
 
         self._disk.run(store_part, partial(self._copy_stored, node, part))
 
-    def _copy_stored(self, node: str, part: CopyPart, found: int | State | Exception) -> None:
+    def _copy_stored(self, node: str, part: CopyPart, found: State | Exception) -> None:
         self._is_busy = False
         if isinstance(found, State):
             before, self.state = self.state.revision, found
@@ -185,7 +195,7 @@ class RaftMember:
             self._actor.loop.call_later(_FULL_S, self._replace_state, node, part)
         else:
             # The log waits for this copy, and only a new start can say what is on disk.
-            self._actor.crash(found if isinstance(found, Exception) else ProtocolError("the last part of a copy does not fit"))
+            self._actor.crash(found)
 
     # --- a turn
 
@@ -196,6 +206,7 @@ class RaftMember:
     def on_timer(self, now: float) -> None:
         if now >= self.core.next_deadline():
             self.core.on_timer(now)
+            self._copies.expire(now)
 
     def turn(self) -> None:
         """Do what the core asks for."""

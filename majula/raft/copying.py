@@ -21,6 +21,8 @@ from majula.raft.messages import Count
 
 # After this time without an answer, a part is sent again.
 REPEAT_S: Final = 2.0
+# A transfer can be resumed for this time. It keeps all values of its revision in memory.
+_IDLE_S: Final = 120.0
 
 
 class CopyPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -29,6 +31,20 @@ class CopyPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
     copy: messages.Copy
     part: bytes
     is_last: bool
+
+    def decode(self) -> state.Part:
+        """The content.
+
+        Raises:
+            ProtocolError: it is malformed, or contradicts the other fields.
+        """
+        try:
+            part = state.decode_part(self.part)
+        except DECODE_ERRORS as error:
+            raise ProtocolError(f"malformed part of a copy: {error}") from None
+        if (part.summary.revision, part.is_last) != (self.copy.index, self.is_last):
+            raise ProtocolError("a part of a copy contradicts its header")
+        return part
 
 
 class CopyWanted(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -97,6 +113,10 @@ class CopySender:
             return None
         transfer.position = answer.position
         return self._part(transfer, now)
+
+    def expire(self, now: float) -> None:
+        """Release the copies of members that are gone, or have caught up in another way."""
+        self._transfers = {node: transfer for node, transfer in self._transfers.items() if now < transfer.sent_at + _IDLE_S}
 
     def end(self) -> None:
         """This member leads no more."""

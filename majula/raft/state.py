@@ -20,7 +20,7 @@ from sortedcontainers import SortedList
 from majula.errors import Compacted
 from majula.messages.base import DECODE_ERRORS
 from majula.raft.commands import Command, Delete, Put, decode_command
-from majula.raft.messages import COMMAND, MEMBERS, Entry, Members, decode_members
+from majula.raft.messages import COMMAND, MEMBERS, Count, Entry, Members, decode_members
 from majula.wire.headers import Encoding
 
 IDS_KEPT: Final = 100_000
@@ -84,8 +84,8 @@ class Summary(msgspec.Struct, frozen=True, array_like=True):
     term: int = 0
     members: Members = Members()
     hash: int = 0
-    rows: int = 0
-    ids: int = 0
+    rows: Count = 0
+    ids: Count = 0
 
     @property
     def length(self) -> int:

@@ -70,3 +70,11 @@ def test_answer_to_another_copy_is_ignored() -> None:
     world.sender.needed("b", 1, 0.0)
     assert world.sender.wanted("b", CopyWanted(5, 1), 0.0) is None
     assert world.sender.wanted("c", CopyWanted(12, 1), 0.0) is None
+
+
+def test_copy_for_a_member_that_stays_away_is_released() -> None:
+    world = World()
+    world.sender.needed("b", 1, 0.0)
+    world.sender.needed("c", 1, 3_599.0)
+    world.sender.expire(3_600.0)
+    assert len(world.sender) == 1
