@@ -264,6 +264,7 @@ class GroupRequests:
         """The table `groups` has changed."""
         changed = self.groups.apply(entries, removed)
         for group in changed:
+            self._follow_leader(group, now)
             if self.groups.has_full_disks(group):
                 # Those that were sent may still be carried out, once there is room. Then they are sent again.
                 for pending in self._pending.find_target(group):
@@ -417,6 +418,15 @@ class GroupRequests:
         self._waiting[pending.id] = pending
         self._wait_until = min(self._wait_until, asked.wait_until)
 
+    def _follow_leader(self, group: str, now: float) -> None:
+        """Repeat the requests that a former leader still has. If it is frozen, it does not refuse them."""
+        leader = self.groups.leader(group)
+        for pending in self._pending.find_target(group):
+            asked = _asked(pending)
+            if asked.parameters and not asked.is_any and asked.node not in ("", leader[1]) and leader > asked.sent_to:
+                self._repeated += 1
+                self._send(pending, asked, now)
+
     def _retry(self, waiting: Iterable[_Pending], now: float) -> None:
         for pending in waiting:
             self._send(pending, _asked(pending), now)
@@ -444,10 +454,14 @@ class GroupRequests:
         asked = _asked(pending)
         if asked.node != node:
             return  # it was sent elsewhere since
+        try:
+            if asked.is_call:
+                answer = result_of(asked.operation, answer)
+            body = answer if asked.encoding == MSGPACK else answer_to_json(answer)
+        except (MajulaError, AttributeError, TypeError, *DECODE_ERRORS):  # another node may send a value of any type
+            self._refuse(pending, Unavailable(f"the answer of node {node!r} is malformed", group=pending.target), now)
+            return
         self._end(pending)
-        if asked.is_call:
-            answer = result_of(asked.operation, answer)
-        body = answer if asked.encoding == MSGPACK else answer_to_json(answer)
         if asked.is_call:
             self._egress.answer(pending.origin, encode_frame(Result(asked.number, asked.encoding), body), now)
         elif asked.number:
