@@ -200,7 +200,7 @@ class RaftCore:
         if isinstance(letter, VoteRequest):
             if letter.is_trial:
                 return True
-            if (self._leader is not None or self._elections.hears_leader(now)) and not letter.is_handed_over:
+            if self._elections.hears_leader(now) and not letter.is_handed_over:
                 return False
         self._end_leadership(now)
         self._member.enter(letter.term)
@@ -223,6 +223,8 @@ class RaftCore:
         self._has_news = True
         was = self._lives.get(node, life)
         self._lives[node] = life
+        if not life and node not in self._member.peers:
+            del self._lives[node]
         if node in self._member.peers:
             (self._elections.away.discard if life else self._elections.away.add)(node)
         if self._leader is not None:
@@ -238,6 +240,7 @@ class RaftCore:
 
         Raises:
             NotLeader: another member leads, or none.
+            Overloaded: too many proposals are not committed yet.
         """
         self._has_news = True
         if self._leader is None or not self._leader.first or self._leader.is_handing_over:

@@ -59,7 +59,8 @@ class Elections:
 
     def hears_leader(self, now: float) -> bool:
         """Whether there is a leader, so that no other is needed."""
-        return bool(self._member.leader) and now < self._heard_at + self._timing.election_s
+        leader = self._member.leader
+        return leader == self._member.me or (bool(leader) and now < self._heard_at + self._timing.election_s)
 
     # --- as a candidate
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from math import inf
 from operator import attrgetter
 
+from majula.errors import Overloaded
 from majula.raft.effects import Timing
 from majula.raft.member import Member
 from majula.raft.messages import COMMAND, MEMBERS, NOTHING, Append, AppendAnswer, Campaign, Entry, Members, encode_members
@@ -16,6 +17,8 @@ LETTER_BYTES = 256 << 10
 # Followers hear of a commit with the next entries, or after this time. A letter for each commit would double their number.
 COMMIT_S = 0.02
 LEARNERS_MAX = 64
+# Followers whose disks stall still answer heartbeats, so the leader stays, and its log would grow without limit.
+UNCOMMITTED_BYTES = 128 << 20
 
 _match = attrgetter("match")
 _heard_at = attrgetter("heard_at")
@@ -31,6 +34,7 @@ class Leader:
         self._heartbeat_at = now + timing.heartbeat_s
         self._commit_at = inf
         self._commit_to_tell = 0
+        self._uncommitted_bytes = member.log.data_bytes(member.commit, member.log.last_index)
         next = member.log.last_index + 1
         self.members = {node: Progress(next, now) for node in member.others}
         """Who gets the log, learners too."""
@@ -64,13 +68,20 @@ class Leader:
         return 0 < self.first <= self._member.commit
 
     def propose(self, data: bytes) -> int:
-        """Add a command to the log."""
+        """Add a command to the log.
+
+        Raises:
+            Overloaded: too many are not committed yet.
+        """
+        if self._uncommitted_bytes >= UNCOMMITTED_BYTES:
+            raise Overloaded("too many writes to this group wait for the disks of its members", retry_after_s=0.25)
         return self._append(COMMAND, data)
 
     def _append(self, kind: int, data: bytes) -> int:
         log = self._member.log
         index = log.last_index + 1
         log.append(Entry(index, self._member.term, kind, data))
+        self._uncommitted_bytes += len(data)
         self.has_to_send = True
         return index
 
@@ -151,6 +162,7 @@ class Leader:
         index = int(reached(member, self.members, _match, member.log.written))
         if 0 < self.first <= index and index > member.commit:
             was_changing = member.roster.is_changing
+            self._uncommitted_bytes -= member.log.data_bytes(member.commit, index)
             member.commit_to(index)
             if self._commit_at == inf:
                 self._commit_at, self._commit_to_tell = now + COMMIT_S, index

@@ -63,6 +63,10 @@ class Log:
         """The entries after one index, up to another."""
         return tuple(self._entries[after - self.before_index : to - self.before_index])
 
+    def data_bytes(self, after: int, to: int) -> int:
+        """The size of the data in the entries after one index, up to another."""
+        return sum([len(entry.data) for entry in self.between(after, to)])
+
     def batch(self, first: int, limit_bytes: int) -> tuple[tuple[Entry, ...], int]:
         """As many entries from `first` on as one letter carries, at least one, and their size."""
         start = first - self.before_index - 1

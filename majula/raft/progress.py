@@ -69,8 +69,10 @@ class Progress:
             self.id, self.match, self.round = letter.member, 0, 0
         self.round = max(self.round, letter.round)
         if letter.rejected is not None:
-            is_current = letter.rejected == self.next - 1 if self.is_probing else letter.rejected > self.match
+            is_current = letter.rejected == self.next - 1 or (not self.is_probing and letter.rejected > self.match)
             if is_current:
+                if letter.rejected <= self.match:
+                    self.match = 0  # Its disk has lost acknowledged entries, or this answer is late. Too low a match is safe.
                 self.probe(max(self.match, min(letter.last, letter.rejected - 1)) + 1)
             return
         if self.is_probing:

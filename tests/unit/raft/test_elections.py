@@ -159,3 +159,12 @@ def test_vote_is_sent_when_it_is_on_disk() -> None:
     group.run(10)
     assert not group["b"].core.is_leader
     assert not group["c"].core.is_leader
+
+
+def test_member_that_returns_to_an_idle_group_gets_no_pre_vote_of_the_leader() -> None:
+    group = Group("a", "b", "c")
+    group.run(3.1)
+    term = group["a"].core.term
+    group["c"].core.path_changed("a", 0, group.now)
+    group.run(3.1)
+    assert (group["a"].core.is_leader, group["a"].core.term) == (True, term)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from majula.errors import Overloaded
 from majula.raft import log
 from majula.raft.leader import LETTER_BYTES
 from majula.raft.messages import AppendAnswer
@@ -154,3 +155,27 @@ def test_learner_gets_everything_and_counts_for_nothing() -> None:
     assert group["a"].commands == [b"1"]
     group.run(3)
     assert group["d"].core.leader == ""
+
+
+def test_follower_whose_last_write_was_damaged_gets_it_again() -> None:
+    """SQLite takes damage in the last commit of its write-ahead log for a write that was not finished."""
+    group = Group("a", "b", "c")
+    group.write(b"1")
+    group.run(0.1)
+    before = group["c"].stored
+    group.write(b"2")
+    group.run(0.1)
+    group["c"].stored = before
+    group.start("c")
+    group.run(1)
+    assert group["c"].commands == [b"1", b"2"]
+
+
+def test_leader_refuses_proposals_while_too_many_are_not_committed() -> None:
+    group = Group("a")
+    core, command = group.leader().core, bytes(1 << 20)
+    with pytest.raises(Overloaded):
+        for _ in range(1_000):
+            core.propose(command, group.now)
+    group.run(0.1)
+    group.write(b"1")
