@@ -48,7 +48,7 @@ def test_same_seed_is_the_same_run_whatever_the_hash_seed() -> None:
 
 
 def test_failure_says_how_to_see_it_again() -> None:
-    with raft_bugs.seeded(QUICK[0]), pytest.raises(SimulationFailure) as failure:
+    with pytest.raises(SimulationFailure) as failure, raft_bugs.seeded(QUICK[0]):
         for seed in range(SEEDS_A_BUG):
             raft.run(Plan(seed=seed, steps=STEPS))
     replay = str(failure.value).partition("replay:  ")[2]
