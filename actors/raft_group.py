@@ -14,7 +14,7 @@ from contextlib import suppress
 from math import inf
 
 from majula.actors.raft_disk import RaftDisk
-from majula.actors.raft_letters import RaftLetters
+from majula.actors.raft_letters import RaftTransport
 from majula.actors.raft_member import RaftMember
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, Later, serves
@@ -27,7 +27,7 @@ from majula.raft import requests
 from majula.raft.commands import Command, check_command
 from majula.raft.groups import MEMBERS, Member, NotLeader, member_entry
 from majula.raft.settings import RaftGroupSettings
-from majula.raft.state import Copy, Outcome
+from majula.raft.state import Outcome, Snapshot
 from majula.raft.store import Damaged, OtherPeers
 from majula.raft.watching import Watchers
 from majula.telemetry.lines import EventThrottle
@@ -37,7 +37,7 @@ _BROKER = "rpc_broker"
 _VALUE_BYTES = 64 << 20
 # After this time, a file that could not be opened for a reason outside of it is tried again.
 _AGAIN_S = 5.0
-# Copies for backups: at most so many, each kept for this time after its last use.
+# Snapshots for backups: at most so many, each kept for this time after its last use.
 _BACKUPS = 4
 _BACKUP_S = 60.0
 
@@ -64,16 +64,16 @@ class RaftGroupActor(MajulaActor):
         self._throttle = EventThrottle()
         self._paths: dict[str, tuple[int, int]] = {}
         self._watchers: Watchers[_Watch] = Watchers()
-        self._backups: OrderedDict[int, tuple[Copy, float]] = OrderedDict()
+        self._backups: OrderedDict[int, tuple[Snapshot, float]] = OrderedDict()
         self._shown: tuple[int, bool, str] | None = None
         """Term, whether this member leads, and its problem, as published."""
         self._is_follower = asyncio.Event()
         """Set while this member does not lead."""
-        self._letters = RaftLetters(self, boot_epoch=config.boot_epoch, voters=config.peers, on_letter=self._on_letter)
-        self._letters.on_path = self._on_path
-        self._letters.on_turn = self._on_turn
-        self._letters.deadline = lambda: self._member.next_deadline() if self._member is not None else inf
-        self._table = self._letters.tables.publish(MEMBERS, to=_BROKER)
+        self._transport = RaftTransport(self, boot_epoch=config.boot_epoch, voters=config.peers, on_message=self._on_peer_message)
+        self._transport.on_path = self._on_path
+        self._transport.on_turn = self._on_turn
+        self._transport.deadline = lambda: self._member.next_deadline() if self._member is not None else inf
+        self._table = self._transport.tables.publish(MEMBERS, to=_BROKER)
         self.spawn(self._keep_open(), name="raft.file")
 
     async def _keep_open(self) -> None:
@@ -87,15 +87,21 @@ class RaftGroupActor(MajulaActor):
                     if error.message != self._problem:
                         self._problem = error.message
                         self.event("raft.stopped", group=config.group, reason=error.message)
-                        self._letters.wake()
+                        self._transport.wake()
                     await (disk.changed() if isinstance(error, Damaged | OtherPeers) else asyncio.sleep(_AGAIN_S))
                     continue
                 self._member = RaftMember(
-                    self, self.settings, store=store, state=state, disk=disk, letters=self._letters, on_applied=self._on_applied
+                    self,
+                    self.settings,
+                    store=store,
+                    state=state,
+                    disk=disk,
+                    transport=self._transport,
+                    on_applied=self._on_applied,
                 )
                 for node, (life, _) in self._paths.items():
-                    self._member.core.path_changed(node, life, self._letters.now)
-                self._letters.wake()
+                    self._member.core.path_changed(node, life, self._transport.now)
+                self._transport.wake()
             await asyncio.Event().wait()
         finally:
             disk.close()
@@ -108,32 +114,32 @@ class RaftGroupActor(MajulaActor):
     # --- events from other actors
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
-        self._letters.role_changed(role, address, incarnation)
+        self._transport.role_changed(role, address, incarnation)
 
     def on_message(self, message: Message, sender: Address) -> None:
-        self._letters.receive(message, sender)
+        self._transport.receive(message, sender)
 
     def on_frames(self, frames: bytes, sender: Address) -> None:
-        self.gather(lambda: self._letters.receive_frames(frames, sender))
+        self.gather(lambda: self._transport.receive_frames(frames, sender))
 
     def on_writable(self, target: Address) -> None:
-        self._letters.writable(target)
+        self._transport.writable(target)
 
     def on_deadline(self, deadline: float) -> None:
         if self._member is not None:
-            self._member.on_timer(max(deadline, self._letters.now))
-        self._letters.timer(deadline)
+            self._member.on_timer(max(deadline, self._transport.now))
+        self._transport.timer(deadline)
 
     async def on_drain(self, deadline: float) -> None:
         """Let another member lead before this node is gone."""
         member = self._member
         if member is not None and member.core.is_leader and any(role != "missing" for role, _ in member.core.members().values()):
-            member.core.hand_over(self._letters.wake())
+            member.core.hand_over(self._transport.wake())
             with suppress(TimeoutError):  # the others elect a leader when this node is gone
                 async with asyncio.timeout(2.0 * self.settings.election_s):
                     await self._is_follower.wait()
 
-    def _on_letter(self, node: str, kind: int, data: bytes) -> None:
+    def _on_peer_message(self, node: str, kind: int, data: bytes) -> None:
         if self._member is None:
             return  # it is repeated
         if node not in self.settings.peers and not self._policy.rights(node).grants.allows("raft", self.settings.group):
@@ -146,7 +152,7 @@ class RaftGroupActor(MajulaActor):
             self._report_stranger(node)
 
     def _report_stranger(self, node: str) -> None:
-        repeated = self._throttle.occurred((node,), self._letters.now)
+        repeated = self._throttle.occurred((node,), self._transport.now)
         if repeated:
             self.event("raft.stranger", group=self.settings.group, id=node, repeated=repeated - 1)
 
@@ -158,13 +164,13 @@ class RaftGroupActor(MajulaActor):
         if not life:
             del self._paths[node]
         if self._member is not None:
-            self._member.core.path_changed(node, life, self._letters.now)
+            self._member.core.path_changed(node, life, self._transport.now)
 
     # --- a turn
 
     def _on_turn(self) -> None:
         backups = self._backups
-        while backups and self._letters.now > next(iter(backups.values()))[1] + _BACKUP_S:
+        while backups and self._transport.now > next(iter(backups.values()))[1] + _BACKUP_S:
             backups.popitem(last=False)
         if self._member is not None:
             self._member.turn()
@@ -190,7 +196,7 @@ class RaftGroupActor(MajulaActor):
         shown = (core.term, core.is_leader, problem) if core is not None else (0, False, problem)
         if shown == self._shown:
             return
-        config, now = self.settings, self._letters.now
+        config, now = self.settings, self._transport.now
         term, is_leader, _ = self._shown = shown
         if is_leader and self._is_follower.is_set():
             self.event("raft.leader", group=config.group, term=term)
@@ -200,7 +206,7 @@ class RaftGroupActor(MajulaActor):
         is_full = self._member is not None and self._member.disk_is_full
         member = Member(config.group, term, is_leader, config.is_learner, config.peers, problem, disk_is_full=is_full)
         self._table.put(*member_entry(member), now)
-        self._letters.carry_out(self._letters.tables.flush(MEMBERS, now))
+        self._transport.carry_out(self._transport.tables.flush(MEMBERS, now))
 
     def _refuse_watches(self) -> None:
         """This member does not lead any more, so others learn of changes earlier."""
@@ -222,9 +228,9 @@ class RaftGroupActor(MajulaActor):
 
     def statistics(self) -> dict[str, int | float | str]:
         found: dict[str, int | float | str] = {
-            **self._letters.tables.statistics(),
+            **self._transport.tables.statistics(),
             "watching": len(self._watchers),
-            "letters_malformed_total": self._letters.core.malformed,
+            "letters_malformed_total": self._transport.core.malformed,
             "is_working": int(not self._describe_problem()),
         }
         return found if self._member is None else found | self._member.statistics()
@@ -241,7 +247,7 @@ class RaftGroupActor(MajulaActor):
         if self._member is None:
             raise Unavailable(f"the member at {self.node_id} does not work: {self._problem}", retry_after_s=1.0)
         core = self._member.core
-        return self._member, 0.0 if core.is_leader else min(self._letters.now - self._member.heard_at, _AGE_MOST_S)
+        return self._member, 0.0 if core.is_leader else min(self._transport.now - self._member.heard_at, _AGE_MOST_S)
 
     @serves(raft.GET, bound=_REQUESTS)
     def get(self, request: raft.GetRequest, caller: Caller) -> raft.GetAnswer | Later[raft.GetAnswer]:
@@ -320,13 +326,13 @@ class RaftGroupActor(MajulaActor):
 
     @serves(raft.BACKUP, bound=_REQUESTS)
     def backup(self, request: raft.BackupRequest, caller: Caller) -> raft.BackupAnswer | Later[raft.BackupAnswer]:
-        now, backups = self._letters.now, self._backups
+        now, backups = self._transport.now, self._backups
         if request.copy:
             if request.copy not in backups:
                 raise NotFound("this copy is not kept any more: begin again", copy=request.copy)
-            copy = backups.pop(request.copy)[0]
-            backups[request.copy] = copy, now
-            return requests.backup(copy, request.copy, request.position)
+            snapshot = backups.pop(request.copy)[0]
+            backups[request.copy] = snapshot, now
+            return requests.backup(snapshot, request.copy, request.position)
         member = self._active()
         later: Later[raft.BackupAnswer] = Later()
 
@@ -337,9 +343,9 @@ class RaftGroupActor(MajulaActor):
             if len(backups) >= _BACKUPS:
                 backups.popitem(last=False)
             number = 1 + secrets.randbits(52)
-            copy = member.state.copy()
-            backups[number] = copy, now
-            later.answer(requests.backup(copy, number, 0))
+            snapshot = member.state.copy()
+            backups[number] = snapshot, now
+            later.answer(requests.backup(snapshot, number, 0))
 
         member.read(begin)
         return later

@@ -1,6 +1,6 @@
-"""Letters between the members of a Raft group, carried by the links of their nodes. Part of the actor of a group.
+"""Messages between the members of a Raft group, carried by the links of their nodes. Part of the actor of a group.
 
-Small letters travel alone, and the core of the group repeats what is lost. A large one gets a stream: links refuse frames over
+Small messages travel alone, and the core of the group repeats what is lost. A large one gets a stream: links refuse frames over
 the limit of their node, and drop what their queues cannot hold.
 """
 
@@ -24,47 +24,47 @@ _TYPE_AT = 1
 # Every node accepts messages of 1 MiB with the headers around them.
 _FRAME_BYTES = (1 << 20) + (64 << 10)
 # Of one node at once. The core of the sender has little more under way than one large entry.
-_LARGE_LETTERS = 8
+_LARGE_MESSAGES = 8
 # The largest message that a gateway may accept is 64 MiB, and an entry holds one.
-_LETTER_BYTES = 80 << 20
+_MESSAGE_BYTES = 80 << 20
 
 
-class RaftLetters(LinkedStreams):
-    """The letters of one member.
+class RaftTransport(LinkedStreams):
+    """The messages of one member.
 
     Args:
         boot_epoch: which start of the node.
-        voters: nodes that may send large letters.
-        on_letter: handles a letter: its node, its type and its content. It may raise ProtocolError.
+        voters: nodes that may send large messages.
+        on_message: handles a message: its node, its type and its content. It may raise ProtocolError.
     """
 
     unrepeated_bytes = 8 << 20  # the core bounds what is under way, and repeats what is lost only after a while
 
     def __init__(
-        self, actor: MajulaActor, *, boot_epoch: int, voters: Collection[str], on_letter: Callable[[str, int, bytes], None]
+        self, actor: MajulaActor, *, boot_epoch: int, voters: Collection[str], on_message: Callable[[str, int, bytes], None]
     ) -> None:
-        limits = StreamLimits(streams=2 * _LARGE_LETTERS * (len(voters) + 1), total_bytes=64 << 20)
+        limits = StreamLimits(streams=2 * _LARGE_MESSAGES * (len(voters) + 1), total_bytes=64 << 20)
         super().__init__(actor, boot_epoch=boot_epoch, limits=limits, on_event=self._stream_event)
         self._voters = frozenset(voters)
-        self._on_letter = on_letter
+        self._on_message = on_message
         self._outgoing: Counter[str] = Counter()
         self._incoming: dict[Stream, tuple[int, bytearray]] = {}
         self.on_other_frames = self._receive
 
-    def send_letter(self, node: str, letter: bytes, kind: int = LETTER_TYPE) -> None:
-        """Send a letter at the end of this turn. It may be lost. kind: the type of its frame."""
-        if len(letter) <= _FRAME_BYTES:
-            self.send(node, BULK if kind == COPYING_TYPE else INTERACTIVE, pack_frame(_HEADS[kind], letter))
-        elif self._outgoing[node] < _LARGE_LETTERS and self.core.count < self.core.limits.streams:
+    def send_message(self, node: str, message: bytes, kind: int = LETTER_TYPE) -> None:
+        """Send a message at the end of this turn. It may be lost. kind: the type of its frame."""
+        if len(message) <= _FRAME_BYTES:
+            self.send(node, BULK if kind == COPYING_TYPE else INTERACTIVE, pack_frame(_HEADS[kind], message))
+        elif self._outgoing[node] < _LARGE_MESSAGES and self.core.count < self.core.limits.streams:
             self._outgoing[node] += 1
             stream = self.core.open(node, _HEADS[kind], self.now)
-            stream.write(letter, self.now)
+            stream.write(message, self.now)
             stream.end(self.wake())
 
     def _receive(self, node: str, chunk: bytes, at: int, end: int) -> None:
         try:
             for start, body, stop in find_frames(chunk, at, end):
-                self._on_letter(node, chunk[start + PREFIX_BYTES + _TYPE_AT], chunk[body:stop])
+                self._on_message(node, chunk[start + PREFIX_BYTES + _TYPE_AT], chunk[body:stop])
         except ProtocolError:
             self.core.malformed += 1
 
@@ -74,25 +74,25 @@ class RaftLetters(LinkedStreams):
             case Requested(request=head):
                 kind = head[_TYPE_AT] if len(head) > _TYPE_AT else 0
                 if kind not in _HEADS or stream.node not in self._voters:
-                    stream.reset("only letters of voting members are accepted", now)
-                elif sum(other.node == stream.node for other in self._incoming) >= _LARGE_LETTERS:
-                    stream.reset("too many letters are on their way", now)
+                    stream.reset("only messages of voting members are accepted", now)
+                elif sum(other.node == stream.node for other in self._incoming) >= _LARGE_MESSAGES:
+                    stream.reset("too many messages are on their way", now)
                 else:
                     self._incoming[stream] = kind, bytearray()
                     stream.accept(now)
             case Received(data=data):
                 stream.consume(len(data), now)
-                _, letter = self._incoming.get(stream, (0, None))
-                if letter is None or len(letter) + len(data) > _LETTER_BYTES:
-                    stream.reset("this is no letter", now)
+                _, message = self._incoming.get(stream, (0, None))
+                if message is None or len(message) + len(data) > _MESSAGE_BYTES:
+                    stream.reset("this is no message", now)
                 else:
-                    letter += data
+                    message += data
             case PeerEnded():
                 stream.end(now)
                 if stream in self._incoming:
-                    kind, letter = self._incoming.pop(stream)
+                    kind, message = self._incoming.pop(stream)
                     try:
-                        self._on_letter(stream.node, kind, bytes(letter))
+                        self._on_message(stream.node, kind, bytes(message))
                     except ProtocolError:
                         self.core.malformed += 1
             case Closed():

@@ -1,6 +1,6 @@
-"""One member of a Raft group: its core, its state, its disk and its letters. Part of the actor of a group.
+"""One member of a Raft group: its core, its state, its disk and its messages. Part of the actor of a group.
 
-A turn has this order: committed entries are applied, letters and results go out, and then the disk begins to write. Meanwhile
+A turn has this order: committed entries are applied, messages and results go out, and then the disk begins to write. Meanwhile
 the next entries gather.
 """
 
@@ -13,16 +13,16 @@ from math import inf
 from random import Random
 
 from majula.actors.raft_disk import RaftDisk, load_state
-from majula.actors.raft_letters import RaftLetters
+from majula.actors.raft_letters import RaftTransport
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import DiskFull, MajulaError
 from majula.raft import messages
 from majula.raft.commands import Command, encode_command
-from majula.raft.copying import CopyPart, CopySender, CopyWanted, decode_copying, encode_copying
+from majula.raft.copying import SnapshotPart, SnapshotSender, SnapshotWanted, decode_transfer, encode_transfer
 from majula.raft.core import NotLeader, RaftCore, Timing, Write
-from majula.raft.messages import decode_letter, encode_letter
+from majula.raft.messages import decode_message, encode_message
 from majula.raft.settings import RaftGroupSettings
-from majula.raft.state import Copy, Outcome, State, StateWrite
+from majula.raft.state import Outcome, Snapshot, State, StateWrite
 from majula.raft.store import Store
 from majula.wire.mesh import COPYING_TYPE, LETTER_TYPE
 
@@ -54,11 +54,11 @@ class RaftMember:
         store: Store,
         state: State,
         disk: RaftDisk,
-        letters: RaftLetters,
+        transport: RaftTransport,
         on_applied: Callable[[int], None],
     ) -> None:
         self._actor, self.settings = actor, settings
-        self._disk, self._letters, self._on_applied = disk, letters, on_applied
+        self._disk, self._transport, self._on_applied = disk, transport, on_applied
         self.state = state
         self.core = RaftCore(
             me=actor.node_id,
@@ -68,19 +68,19 @@ class RaftMember:
             stored=store.stored,
             timing=Timing(settings.heartbeat_s, settings.election_s),
             random=Random(secrets.randbits(64)),  # noqa: S311 - spreads elections, no secret
-            now=letters.now,
+            now=transport.now,
         )
         self.disk_is_full = False
         self.heard_at = -inf
-        """When a letter of the leader has come."""
+        """When a message of the leader has come."""
         self._writes: dict[int, OnWrite] = {}
         self._is_busy = False
         """The disk writes. One write is under way at a time."""
         self._write: Write | None = None
         self._unsaved, self._save_at = 0, inf
-        self._copies = CopySender(self._make_copy)
+        self._snapshots = SnapshotSender(self._make_snapshot)
         self._storing_part = False
-        self._last_part: tuple[str, CopyPart] | None = None
+        self._last_part: tuple[str, SnapshotPart] | None = None
 
     # --- clients
 
@@ -90,7 +90,7 @@ class RaftMember:
         Raises:
             NotLeader: nothing was done.
         """
-        self.core.read(on_read, self._letters.wake())
+        self.core.read(on_read, self._transport.wake())
 
     def write(self, command: Command, on_write: OnWrite) -> int:
         """Propose a checked command. Returns the index of its entry.
@@ -98,7 +98,7 @@ class RaftMember:
         Raises:
             NotLeader, Overloaded: nothing was done.
         """
-        index = self.core.propose(encode_command(command), self._letters.wake())
+        index = self.core.propose(encode_command(command), self._transport.wake())
         self._writes[index] = on_write
         return index
 
@@ -116,31 +116,31 @@ class RaftMember:
     # --- other members
 
     def receive(self, node: str, kind: int, data: bytes) -> None:
-        """A letter of another member.
+        """A message of another member.
 
         Raises:
             ProtocolError: it is malformed.
         """
-        now = self._letters.now
+        now = self._transport.now
         if kind == LETTER_TYPE:
-            self.core.receive(node, decode_letter(data), now)
+            self.core.receive(node, decode_message(data), now)
             if node == self.core.leader:
                 self.heard_at = now
         elif kind == COPYING_TYPE:
-            found = decode_copying(data)
-            if isinstance(found, CopyWanted):
-                self._send_part(node, self._copies.wanted(node, found, now))
+            found = decode_transfer(data)
+            if isinstance(found, SnapshotWanted):
+                self._send_part(node, self._snapshots.wanted(node, found, now))
             elif node in self.settings.peers:
                 self._receive_part(node, found)
 
-    def _make_copy(self, node: str) -> tuple[messages.Copy, Copy]:
-        return self.core.copy(node), self.state.copy()
+    def _make_snapshot(self, node: str) -> tuple[messages.SnapshotHeader, Snapshot]:
+        return self.core.snapshot(node), self.state.copy()
 
-    def _send_part(self, node: str, part: CopyPart | None) -> None:
+    def _send_part(self, node: str, part: SnapshotPart | None) -> None:
         if part is not None:
-            self._letters.send_letter(node, encode_copying(part), COPYING_TYPE)
+            self._transport.send_message(node, encode_transfer(part), COPYING_TYPE)
 
-    def _receive_part(self, node: str, part: CopyPart) -> None:
+    def _receive_part(self, node: str, part: SnapshotPart) -> None:
         if self._storing_part:
             return  # it is sent again
         content = part.decode()
@@ -151,50 +151,50 @@ class RaftMember:
         else:
             self._disk.run(lambda store: store.add_part(part.part), partial(self._part_stored, node, part))
 
-    def _check_last_part(self, node: str, part: CopyPart, begins_at: int, position: int | Exception) -> None:
+    def _check_last_part(self, node: str, part: SnapshotPart, begins_at: int, position: int | Exception) -> None:
         """The core gives up its log for the last part, so all others must be on disk first."""
         if position == begins_at:
             self._last_part = node, part
-            self._letters.turn_or_crash()
+            self._transport.turn_or_crash()
         else:
             self._part_stored(node, part, position)
 
-    def _part_stored(self, node: str, part: CopyPart, position: int | Exception) -> None:
+    def _part_stored(self, node: str, part: SnapshotPart, position: int | Exception) -> None:
         self._storing_part = False
         if isinstance(position, int):
-            self._letters.send_letter(node, encode_copying(CopyWanted(part.copy.index, position)), COPYING_TYPE)
+            self._transport.send_message(node, encode_transfer(SnapshotWanted(part.snapshot.index, position)), COPYING_TYPE)
         elif not isinstance(position, DiskFull):  # else it is sent again
             self._actor.crash(position)
-        self._letters.turn_or_crash()
+        self._transport.turn_or_crash()
 
-    def _store_last_part(self, node: str, part: CopyPart) -> None:
-        """The copy takes the place of the log and the state."""
-        if self.core.accepts(node, part.copy, self._letters.now):
+    def _store_last_part(self, node: str, part: SnapshotPart) -> None:
+        """The snapshot takes the place of the log and the state."""
+        if self.core.accepts(node, part.snapshot, self._transport.now):
             self._is_busy = True
             self._replace_state(node, part)
         else:
             self._storing_part = False
 
-    def _replace_state(self, node: str, part: CopyPart) -> None:
+    def _replace_state(self, node: str, part: SnapshotPart) -> None:
         def store_part(store: Store) -> State:
             store.add_part(part.part)
             return load_state(store)
 
-        self._disk.run(store_part, partial(self._copy_stored, node, part))
+        self._disk.run(store_part, partial(self._snapshot_stored, node, part))
 
-    def _copy_stored(self, node: str, part: CopyPart, found: State | Exception) -> None:
+    def _snapshot_stored(self, node: str, part: SnapshotPart, found: State | Exception) -> None:
         self._is_busy = False
         if isinstance(found, State):
             before, self.state = self.state.revision, found
             self._unsaved, self._save_at = 0, inf
-            self.core.copied(part.copy, self._letters.now)
+            self.core.installed(part.snapshot, self._transport.now)
             self._on_applied(before)
             self._part_stored(node, part, found.summary.length)
         elif isinstance(found, DiskFull):
             self._is_busy = True
             self._actor.loop.call_later(_FULL_S, self._replace_state, node, part)
         else:
-            # The log waits for this copy, and only a new start can say what is on disk.
+            # The log waits for this snapshot, and only a new start can say what is on disk.
             self._actor.crash(found)
 
     # --- a turn
@@ -206,19 +206,19 @@ class RaftMember:
     def on_timer(self, now: float) -> None:
         if now >= self.core.next_deadline():
             self.core.on_timer(now)
-            self._copies.expire(now)
+            self._snapshots.expire(now)
 
     def turn(self) -> None:
         """Do what the core asks for."""
-        core, letters, state = self.core, self._letters, self.state
+        core, transport, state = self.core, self._transport, self.state
         revision, has_sent = state.revision, False
         while state.revision < revision + _TURN_ENTRIES and (ready := core.take()) is not None:
             encoded: dict[int, bytes] = {}
-            for node, letter in ready.send:  # followers that are equally far get the same one
-                data = encoded.get(id(letter))
+            for node, message in ready.send:  # followers that are equally far get the same one
+                data = encoded.get(id(message))
                 if data is None:
-                    data = encoded[id(letter)] = encode_letter(letter)
-                letters.send_letter(node, data)
+                    data = encoded[id(message)] = encode_message(message)
+                transport.send_message(node, data)
             has_sent = has_sent or bool(ready.send)
             self._write = ready.write or self._write
             for entry in ready.committed:
@@ -231,17 +231,17 @@ class RaftMember:
                 on_read(None)  # type: ignore[operator]
             if ready.lost or ready.superseded:
                 self._refuse(ready.lost, ready.superseded)
-            for node in ready.copy_for:
-                self._send_part(node, self._copies.needed(node, core.first_index, letters.now))
+            for node in ready.snapshot_for:
+                self._send_part(node, self._snapshots.needed(node, core.first_index, transport.now))
         if state.revision >= revision + _TURN_ENTRIES:
-            self._actor.loop.call_soon(letters.turn_or_crash)
+            self._actor.loop.call_soon(transport.turn_or_crash)
         if state.revision != revision:
-            self._save_at = min(self._save_at, letters.now + _SAVE_S)
+            self._save_at = min(self._save_at, transport.now + _SAVE_S)
             self._on_applied(revision)
-        if len(self._copies) and core.leader != self._actor.node_id:  # a founder with a restored state sends copies too
-            self._copies.end()
+        if len(self._snapshots) and core.leader != self._actor.node_id:  # a founder with a restored state sends snapshots too
+            self._snapshots.end()
         if has_sent and not self._is_busy and self._has_work_for_disk():
-            # After the letters of this turn are sent: the thread would take the interpreter's lock, and the others begin later.
+            # After the messages of this turn are sent: the thread would take the interpreter's lock, and the others begin later.
             self._actor.loop.call_soon(self._use_disk_or_crash)
         else:
             self._use_disk()
@@ -263,7 +263,7 @@ class RaftMember:
 
     def _must_save(self) -> bool:
         """Whether it is time to store what entries have changed in the state."""
-        return self._unsaved >= _SAVE_ENTRIES or self._save_at <= self._letters.now
+        return self._unsaved >= _SAVE_ENTRIES or self._save_at <= self._transport.now
 
     def _use_disk_or_crash(self) -> None:
         try:
@@ -291,7 +291,7 @@ class RaftMember:
         self._disk.run(lambda store: store.commit(write, changed, first), partial(self._committed, write, changed))
 
     def _committed(self, write: Write | None, changed: StateWrite | None, error: Exception | None) -> None:
-        now = self._letters.now
+        now = self._transport.now
         if isinstance(error, DiskFull):
             if not self.disk_is_full:
                 self.disk_is_full = True
@@ -305,4 +305,4 @@ class RaftMember:
             self._is_busy = self.disk_is_full = False
             if write is not None:
                 self.core.written(write.number, now)
-        self._letters.turn_or_crash()
+        self._transport.turn_or_crash()

@@ -5,7 +5,7 @@
 *What the members agree on.* This is Raft, as in the paper "In Search of an Understandable Consensus Algorithm". Section numbers
 in comments are those of the paper, or of Ongaro's thesis. Read in this order:
 
-- `messages`: entries of the log, and the letters between members. `effects`: what the core asks its actor to do.
+- `messages`: entries of the log, and the messages between members. `effects`: what the core asks its actor to do.
 - `log`: the entries in memory. `members`: which members count. `member`: what all parts of one member's core share.
 - `elections`: votes. `follower`: takes the leader's entries.
 - `leader`: sends entries and commits them. `progress`: how far each member is. `reads`: reads without entries in the log.

@@ -1,9 +1,9 @@
-"""Copies of a leader's state for members that its log no longer reaches: InstallSnapshot of the Raft paper, in parts.
+"""Snapshots of a leader's state for members that its log no longer reaches: InstallSnapshot of the Raft paper, in parts.
 
-    leader -> member    CopyPart      the first one, or the one that the member wants
-    member -> leader    CopyWanted    the part is on disk: where to go on
+    leader -> member    SnapshotPart      the first one, or the one that the member wants
+    member -> leader    SnapshotWanted    the part is on disk: where to go on
 
-A position counts rows, so the copy of another leader at the same revision continues where the last one ended. The leader's core
+A position counts rows, so another leader's snapshot at the same revision continues where the last one ended. The leader's core
 names the member again as long as it lacks the state; then a part that was lost is sent again.
 """
 
@@ -25,10 +25,10 @@ REPEAT_S: Final = 2.0
 _IDLE_S: Final = 120.0
 
 
-class CopyPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """copy: what it is a copy of. part: for `Store.add_part`. is_last: with it the copy is complete."""
+class SnapshotPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """snapshot: what it is a snapshot of. part: for `Store.add_part`. is_last: with it the snapshot is complete."""
 
-    copy: messages.Copy
+    snapshot: messages.SnapshotHeader
     part: bytes
     is_last: bool
 
@@ -41,24 +41,24 @@ class CopyPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
         try:
             part = state.decode_part(self.part)
         except DECODE_ERRORS as error:
-            raise ProtocolError(f"malformed part of a copy: {error}") from None
-        if (part.summary.revision, part.is_last) != (self.copy.index, self.is_last):
-            raise ProtocolError("a part of a copy contradicts its header")
+            raise ProtocolError(f"malformed part of a snapshot: {error}") from None
+        if (part.summary.revision, part.is_last) != (self.snapshot.index, self.is_last):
+            raise ProtocolError("a part of a snapshot contradicts its header")
         return part
 
 
-class CopyWanted(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The sender has the copy at `index` up to `position`."""
+class SnapshotWanted(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """The sender has the snapshot at `index` up to `position`."""
 
     index: Count
     position: Count
 
 
-encode_copying = msgspec.msgpack.Encoder().encode
-_decoder: msgspec.msgpack.Decoder[CopyPart | CopyWanted] = msgspec.msgpack.Decoder(CopyPart | CopyWanted)
+encode_transfer = msgspec.msgpack.Encoder().encode
+_decoder: msgspec.msgpack.Decoder[SnapshotPart | SnapshotWanted] = msgspec.msgpack.Decoder(SnapshotPart | SnapshotWanted)
 
 
-def decode_copying(data: bytes) -> CopyPart | CopyWanted:
+def decode_transfer(data: bytes) -> SnapshotPart | SnapshotWanted:
     """Decode what another member sent.
 
     Raises:
@@ -67,46 +67,46 @@ def decode_copying(data: bytes) -> CopyPart | CopyWanted:
     try:
         return _decoder.decode(data)
     except DECODE_ERRORS as error:
-        raise ProtocolError(f"malformed part of a copy: {error}") from None
+        raise ProtocolError(f"malformed part of a snapshot: {error}") from None
 
 
 class _Transfer(msgspec.Struct):
-    """A copy on its way to one member."""
+    """A snapshot on its way to one member."""
 
-    copy: messages.Copy
-    content: state.Copy
+    snapshot: messages.SnapshotHeader
+    content: state.Snapshot
     position: int
     sent_at: float
 
 
-class CopySender:
-    """The copies that a leader sends.
+class SnapshotSender:
+    """The snapshots that a leader sends.
 
     Args:
         make: copies the state for a member.
     """
 
-    def __init__(self, make: Callable[[str], tuple[messages.Copy, state.Copy]]) -> None:
+    def __init__(self, make: Callable[[str], tuple[messages.SnapshotHeader, state.Snapshot]]) -> None:
         self._make = make
         self._transfers: dict[str, _Transfer] = {}
 
     def __len__(self) -> int:
         return len(self._transfers)
 
-    def needed(self, node: str, first_index: int, now: float) -> CopyPart | None:
-        """The core names a member that needs a copy. first_index: of the log, which has to continue the copy."""
+    def needed(self, node: str, first_index: int, now: float) -> SnapshotPart | None:
+        """The core names a member that needs a snapshot. first_index: of the log, which has to continue the snapshot."""
         transfer = self._transfers.get(node)
-        if transfer is None or transfer.copy.index + 1 < first_index:
-            copy, content = self._make(node)
-            transfer = self._transfers[node] = _Transfer(copy, content, 0, now)
+        if transfer is None or transfer.snapshot.index + 1 < first_index:
+            snapshot, content = self._make(node)
+            transfer = self._transfers[node] = _Transfer(snapshot, content, 0, now)
         elif now < transfer.sent_at + REPEAT_S:
             return None
         return self._part(transfer, now)
 
-    def wanted(self, node: str, answer: CopyWanted, now: float) -> CopyPart | None:
-        """A member has stored a part. Returns the next one; None: it has all, or means another copy."""
+    def wanted(self, node: str, answer: SnapshotWanted, now: float) -> SnapshotPart | None:
+        """A member has stored a part. Returns the next one; None: it has all, or means another snapshot."""
         transfer = self._transfers.get(node)
-        if transfer is None or transfer.copy.index != answer.index:
+        if transfer is None or transfer.snapshot.index != answer.index:
             return None
         if answer.position >= transfer.content.summary.length:
             del self._transfers[node]
@@ -115,7 +115,7 @@ class CopySender:
         return self._part(transfer, now)
 
     def expire(self, now: float) -> None:
-        """Release the copies of members that are gone, or have caught up in another way."""
+        """Release the snapshots of members that are gone, or have caught up in another way."""
         self._transfers = {node: transfer for node, transfer in self._transfers.items() if now < transfer.sent_at + _IDLE_S}
 
     def end(self) -> None:
@@ -123,7 +123,7 @@ class CopySender:
         self._transfers.clear()
 
     @staticmethod
-    def _part(transfer: _Transfer, now: float) -> CopyPart:
+    def _part(transfer: _Transfer, now: float) -> SnapshotPart:
         transfer.sent_at = now
         part = transfer.content.part_at(transfer.position)
-        return CopyPart(transfer.copy, state.encode_part(part), part.is_last)
+        return SnapshotPart(transfer.snapshot, state.encode_part(part), part.is_last)

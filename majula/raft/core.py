@@ -2,7 +2,7 @@
 
 The core has no clock, socket or disk. Its actor reports events and then calls `take` until it returns None:
 
-    core.receive(node, letter, now)         a letter has arrived
+    core.receive(node, message, now)         a message has arrived
     core.propose(data, now)                 a client writes
     core.written(number, now)               the disk has finished a write
     while (ready := core.take()) is not None:
@@ -26,15 +26,15 @@ from majula.raft.groups import NotLeader
 from majula.raft.leader import Leader
 from majula.raft.member import Member
 from majula.raft.messages import (
-    AnyLetter,
+    AnyMessage,
     Append,
     AppendAnswer,
     Campaign,
-    Copy,
     Entry,
     Hello,
     HelloAnswer,
     Members,
+    SnapshotHeader,
     Vote,
     VoteRequest,
 )
@@ -84,7 +84,7 @@ class RaftCore:
         self._lives: dict[str, int] = {}
         self._hello_at = now
         self.ignored = 0
-        """Letters that no member of this group sends."""
+        """Messages that no member of this group sends."""
         self._handlers: dict[type, Callable[..., None]] = {
             Hello: self._hello,
             HelloAnswer: self._founding.answered,
@@ -159,51 +159,51 @@ class RaftCore:
 
     # --- events
 
-    def receive(self, node: str, letter: AnyLetter, now: float) -> None:
-        """A letter from another member. Whatever it contains, this does not raise."""
+    def receive(self, node: str, message: AnyMessage, now: float) -> None:
+        """A message from another member. Whatever it contains, this does not raise."""
         self._has_news = True
         member = self._member
-        handle = self._handlers.get(type(letter))
-        if handle is None or not self._is_admitted(node, letter):
+        handle = self._handlers.get(type(message))
+        if handle is None or not self._is_admitted(node, message):
             self.ignored += 1
             return
-        if letter.term > member.term and not self._enter(node, letter, now):
+        if message.term > member.term and not self._enter(node, message, now):
             return
-        if letter.term < member.term and isinstance(letter, Append | AppendAnswer | Campaign):
-            if isinstance(letter, Append):
+        if message.term < member.term and isinstance(message, Append | AppendAnswer | Campaign):
+            if isinstance(message, Append):
                 # A leader that was cut off: it steps down when it sees this term.
                 member.send(node, AppendAnswer(member.group, member.id, member.term, 0, 0))
             return
-        handle(node, letter, now)
+        handle(node, message, now)
 
-    def _is_admitted(self, node: str, letter: AnyLetter) -> bool:
-        """Whether a letter concerns this group, and the sender may send it."""
+    def _is_admitted(self, node: str, message: AnyMessage) -> bool:
+        """Whether a message concerns this group, and the sender may send it."""
         member = self._member
-        if letter.term > member.term + TERMS_AHEAD_MAX:
+        if message.term > member.term + TERMS_AHEAD_MAX:
             return False
-        if isinstance(letter, Hello | HelloAnswer):
-            return node in member.peers or (isinstance(letter, Hello) and letter.is_learner)
+        if isinstance(message, Hello | HelloAnswer):
+            return node in member.peers or (isinstance(message, Hello) and message.is_learner)
         if node not in member.peers:
-            return isinstance(letter, AppendAnswer)
-        if letter.group == member.group:
+            return isinstance(message, AppendAnswer)
+        if message.group == member.group:
             return True
-        if isinstance(letter, Append) and letter.group and not member.is_bound:
+        if isinstance(message, Append) and message.group and not member.is_bound:
             return True
-        return letter.group == 0 and isinstance(letter, AppendAnswer | Vote)
+        return message.group == 0 and isinstance(message, AppendAnswer | Vote)
 
-    def _enter(self, node: str, letter: AnyLetter, now: float) -> bool:
-        """Enter a later term than the own one, if this letter begins it. Returns whether the letter is to be handled."""
-        if isinstance(letter, Hello | HelloAnswer):
+    def _enter(self, node: str, message: AnyMessage, now: float) -> bool:
+        """Enter a later term than the own one, if this message begins it. Returns whether the message is to be handled."""
+        if isinstance(message, Hello | HelloAnswer):
             return True
         if node not in self._member.peers:
             return False  # A learner that follows a later leader. Those who vote will tell.
-        if isinstance(letter, VoteRequest):
-            if letter.is_trial:
+        if isinstance(message, VoteRequest):
+            if message.is_pre_vote:
                 return True
-            if self._elections.hears_leader(now) and not letter.is_handed_over:
+            if self._elections.hears_leader(now) and not message.is_handed_over:
                 return False
         self._end_leadership(now)
-        self._member.enter(letter.term)
+        self._member.enter(message.term)
         return True
 
     def _end_leadership(self, now: float) -> None:
@@ -267,11 +267,11 @@ class RaftCore:
         self._has_news = True
         member = self._member
         member.written(number)
-        own = [letter for node, letter in member.letters if node == member.me]
+        own = [message for node, message in member.outbox if node == member.me]
         if own:
-            member.letters = [(node, letter) for node, letter in member.letters if node != member.me]
-            for letter in own:
-                self.receive(member.me, letter, now)
+            member.outbox = [(node, message) for node, message in member.outbox if node != member.me]
+            for message in own:
+                self.receive(member.me, message, now)
         if self._leader is not None:
             self._leader.advance(now)
 
@@ -308,7 +308,7 @@ class RaftCore:
     @property
     def _may_lead(self) -> bool:
         member = self._member
-        return member.is_founded and member.is_listed and not member.is_learner and not self._follower.is_copying
+        return member.is_founded and member.is_listed and not member.is_learner and not self._follower.is_installing
 
     @property
     def _seeks_group(self) -> bool:
@@ -316,65 +316,65 @@ class RaftCore:
         member = self._member
         return not member.leader and (member.is_learner or not member.is_founded)
 
-    # --- letters
+    # --- messages
 
-    def _hello(self, node: str, letter: Hello, now: float) -> None:
-        self._founding.answer(node, letter)
+    def _hello(self, node: str, message: Hello, now: float) -> None:
+        self._founding.answer(node, message)
         if self._leader is not None:
-            self._leader.greeted(node, is_learner=letter.is_learner, now=now)
+            self._leader.greeted(node, is_learner=message.is_learner, now=now)
 
-    def _vote(self, node: str, letter: Vote, now: float) -> None:
-        if self._leader is None and self._elections.counts(node, letter, now):
+    def _vote(self, node: str, message: Vote, now: float) -> None:
+        if self._leader is None and self._elections.counts(node, message, now):
             self._member.leader = self._member.me
             self._leader = Leader(self._member, self._timing, now)
 
-    def _append(self, node: str, letter: Append, now: float) -> None:
+    def _append(self, node: str, message: Append, now: float) -> None:
         member = self._member
         if self._leader is not None:
             self.ignored += 1
             return
-        if letter.group != member.group:
+        if message.group != member.group:
             member.cut(member.commit + 1)
         member.leader = node
         self._elections.heard(now)
-        self._follower.append(node, letter)
+        self._follower.append(node, message)
 
-    def _append_answer(self, node: str, letter: AppendAnswer, now: float) -> None:
+    def _append_answer(self, node: str, message: AppendAnswer, now: float) -> None:
         if self._leader is not None:
-            self._leader.answered(node, letter, now)
+            self._leader.answered(node, message, now)
 
-    def _campaign(self, node: str, letter: Campaign, now: float) -> None:
+    def _campaign(self, node: str, message: Campaign, now: float) -> None:
         if node == self._member.leader and self._may_lead:
             self._elections.campaign(now, is_handed_over=True)
 
-    # --- copies of the state
+    # --- snapshots
 
-    def copy(self, node: str = "") -> Copy:
-        """The begin of a copy of the state as it is now, for a member in `Ready.copy_for`. The log is kept from there on until
+    def snapshot(self, node: str = "") -> SnapshotHeader:
+        """The header of a snapshot as it is now, for a member in `Ready.snapshot_for`. The log is kept from there on until
         the member has it, unless it becomes very long."""
         member, index = self._member, self._member.applied
         if self._leader is not None and node:
-            self._leader.copy_begins(node)
+            self._leader.snapshot_begins(node)
         members = member.roster.settled if member.is_bound else Members()
-        return Copy(member.group, member.id, member.term, index, member.log.term_at(index) or 0, members)
+        return SnapshotHeader(member.group, member.id, member.term, index, member.log.term_at(index) or 0, members)
 
-    def accepts(self, node: str, copy: Copy, now: float) -> bool:
-        """Whether a copy that has arrived completely is of use. If so, put it in the place of the state, and then call `copied`.
+    def accepts(self, node: str, snapshot: SnapshotHeader, now: float) -> bool:
+        """Whether a complete snapshot is of use. If so, put it in the place of the state, and then call `installed`.
 
-        The log takes no entries until then. A copy stays valid when the leader changes: it contains committed entries only.
+        The log takes no entries until then. A snapshot stays valid when the leader changes: it contains committed entries only.
         """
         self._has_news = True
         member = self._member
-        is_ours = node in member.peers and (copy.group == member.group or not member.is_bound)
-        if self._leader is not None or not is_ours or not self._follower.accepts(copy):
+        is_ours = node in member.peers and (snapshot.group == member.group or not member.is_bound)
+        if self._leader is not None or not is_ours or not self._follower.accepts(snapshot):
             return False
         self._elections.heard(now)
         return True
 
-    def copied(self, copy: Copy, now: float) -> None:
-        """The copy is on disk."""
+    def installed(self, snapshot: SnapshotHeader, now: float) -> None:
+        """The snapshot is on disk."""
         self._has_news = True
-        self._follower.copied(copy)
+        self._follower.installed(snapshot)
 
     # --- what is to be done
 
@@ -395,16 +395,16 @@ class RaftCore:
             committed = log.between(member.applied, to)
             member.applied = to
         readable: list[object] = []
-        copy_for: tuple[str, ...] = ()
+        snapshot_for: tuple[str, ...] = ()
         if leader is not None:
-            readable, copy_for = leader.reads.take(), leader.take_copies()
+            readable, snapshot_for = leader.reads.take(), leader.take_snapshots()
         # More entries can be applied, or the next round of reads can begin.
         self._has_news = member.applied < min(member.commit, log.handed) or bool(readable)
-        if not (member.letters or write or committed or readable or self._lost or self._superseded or copy_for):
+        if not (member.outbox or write or committed or readable or self._lost or self._superseded or snapshot_for):
             return None
         ready = Ready(
-            tuple(member.letters), write, committed, tuple(readable), tuple(self._lost), tuple(self._superseded), copy_for
+            tuple(member.outbox), write, committed, tuple(readable), tuple(self._lost), tuple(self._superseded), snapshot_for
         )
-        member.letters, self._lost, self._superseded = [], [], range(0)
-        log.trim(min(member.applied, log.written), leader.oldest_copy if leader is not None else inf)
+        member.outbox, self._lost, self._superseded = [], [], range(0)
+        log.trim(min(member.applied, log.written), leader.oldest_snapshot if leader is not None else inf)
         return ready

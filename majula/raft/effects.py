@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from majula.raft.messages import AnyLetter, Entry, Members
+from majula.raft.messages import AnyMessage, Entry, Members
 
 
 class Timing(Struct, frozen=True):
@@ -48,20 +48,20 @@ class Write(Struct, frozen=True):
 class Ready(Struct, frozen=True):
     """What is to be done, in the order of these fields.
 
-    send: letters by node, to be sent at once. Letters that must wait for the disk come in a later one.
+    send: messages by node, to be sent at once. Messages that must wait for the disk come in a later one.
     write: None while the one before is not written.
     committed: apply them to the state, in order.
     readable: tokens of `read`: answer from the state, now that `committed` is applied.
     lost: tokens of `read` that this member cannot answer, because it does not lead any more.
     superseded: likewise indexes of proposals. They may be committed later, or other entries may take their place. `committed` has
         either in a later one.
-    copy_for: members that need a copy of the state. They are named again until they have it.
+    snapshot_for: members that need a snapshot. They are named again until they have it.
     """
 
-    send: tuple[tuple[str, AnyLetter], ...] = ()
+    send: tuple[tuple[str, AnyMessage], ...] = ()
     write: Write | None = None
     committed: tuple[Entry, ...] = ()
     readable: tuple[object, ...] = ()
     lost: tuple[object, ...] = ()
     superseded: tuple[int, ...] = ()
-    copy_for: tuple[str, ...] = ()
+    snapshot_for: tuple[str, ...] = ()

@@ -1,6 +1,6 @@
 """Elections: section 5.2 of the Raft paper, with the pre-vote of section 9.6 of Ongaro's thesis.
 
-A member that hears no leader first asks whether it would be elected (a *trial*). Members that hear a leader refuse. So one that
+A member that hears no leader first asks whether it would be elected (a pre-vote). Members that hear a leader refuse. So one that
 was cut off does not end the leadership of another when it returns.
 """
 
@@ -43,7 +43,7 @@ class Elections:
     def is_due(self, now: float) -> bool:
         """Whether it is time to look for another leader."""
         if now > self.deadline + self._timing.heartbeat_s and not self._was_late:
-            # This process or the whole machine stood still. The leader's letters may be about to be read, or to be sent.
+            # This process or the whole machine stood still. The leader's messages may be about to be read, or to be sent.
             self._was_late, self.deadline = True, now + self._timing.heartbeat_s
         return now >= self.deadline
 
@@ -72,7 +72,7 @@ class Elections:
             return
         self.wait(now)
         self._attempts += 1
-        request = self._ask(member.term + 1, is_trial=True)
+        request = self._ask(member.term + 1, is_pre_vote=True)
         for node in member.others:
             member.send(node, request)
         self._count(member.me, member.id, is_granted=True)
@@ -98,17 +98,17 @@ class Elections:
         self._granted.update(member.others)
         self._vote_for_itself()
 
-    def counts(self, node: str, letter: Vote, now: float) -> bool:
+    def counts(self, node: str, message: Vote, now: float) -> bool:
         """Count the answer to a request. Returns whether this member now leads."""
         member, asked = self._member, self._asked
-        if asked is None or asked.term != member.term + asked.is_trial:
+        if asked is None or asked.term != member.term + asked.is_pre_vote:
             return False
-        if (letter.of_term, letter.is_trial) != (asked.term, asked.is_trial):
+        if (message.of_term, message.is_pre_vote) != (asked.term, asked.is_pre_vote):
             return False
-        self._count(node, letter.member, letter.is_granted)
+        self._count(node, message.member, message.is_granted)
         if len(self._granted) >= member.quorum:
             self._asked = None
-            if not asked.is_trial:
+            if not asked.is_pre_vote:
                 return True
             self.campaign(now)
         elif len(self._refused | self.away) > len(member.peers) - member.quorum:
@@ -116,10 +116,10 @@ class Elections:
             self.soon(now)
         return False
 
-    def _ask(self, term: int, *, is_trial: bool = False, is_handed_over: bool = False) -> VoteRequest:
+    def _ask(self, term: int, *, is_pre_vote: bool = False, is_handed_over: bool = False) -> VoteRequest:
         member, log = self._member, self._member.log
         self._granted, self._refused = set(), set()
-        self._asked = VoteRequest(member.group, member.id, term, log.last_index, log.last_term, is_trial, is_handed_over)
+        self._asked = VoteRequest(member.group, member.id, term, log.last_index, log.last_term, is_pre_vote, is_handed_over)
         return self._asked
 
     def _vote_for_itself(self) -> None:
@@ -135,11 +135,11 @@ class Elections:
     # --- as a voter
 
     def answer(self, node: str, request: VoteRequest, now: float) -> None:
-        """RequestVote. The receiver has entered the candidate's term already, if it was later and this is no trial."""
+        """RequestVote. The receiver has entered the candidate's term already, if it was later and this is no pre-vote."""
         member, log = self._member, self._member.log
         may_vote = member.is_listed and not member.is_learner and request.group == member.group
         is_complete = (request.last_term, request.last_index) >= (log.last_term, log.last_index)
-        if request.is_trial:
+        if request.is_pre_vote:
             is_granted = may_vote and is_complete and request.term > member.term and not self.hears_leader(now)
             if is_granted:
                 self.deadline = max(self.deadline, now + 2 * SOON_S)

@@ -3,57 +3,57 @@
 from __future__ import annotations
 
 from majula.raft.member import Member
-from majula.raft.messages import Append, AppendAnswer, Copy, Entry
+from majula.raft.messages import Append, AppendAnswer, Entry, SnapshotHeader
 
 
 class Follower:
-    """Takes the leader's entries, or a copy of its state if the leader's log no longer reaches back."""
+    """Takes the leader's entries, or a snapshot of its state if the leader's log no longer reaches back."""
 
     def __init__(self, member: Member) -> None:
         self._member = member
-        self._copy: Copy | None = None
+        self._snapshot: SnapshotHeader | None = None
         """It is being written to disk. Until then the log takes no entries."""
         self._round = 0
         """The last one that was answered."""
 
     @property
-    def is_copying(self) -> bool:
-        """Whether a copy is being written to disk."""
-        return self._copy is not None
+    def is_installing(self) -> bool:
+        """Whether a snapshot is being written to disk."""
+        return self._snapshot is not None
 
-    def append(self, leader: str, letter: Append) -> None:
+    def append(self, leader: str, message: Append) -> None:
         """AppendEntries of this term's leader."""
         member, log = self._member, self._member.log
-        previous, entries = letter.previous_index, letter.entries
-        if self._copy is not None:
-            self._answer(leader, letter, 0)
+        previous, entries = message.previous_index, message.entries
+        if self._snapshot is not None:
+            self._answer(leader, message, 0)
             return
         if previous < log.before_index and member.is_bound:
             # Those are committed, so they are the same here.
             entries = entries[log.before_index - previous :]
             previous = log.before_index
-        elif log.term_at(previous) != letter.previous_term:
+        elif log.term_at(previous) != message.previous_term:
             # If this log is not too short, it has entries that were never committed: the whole term may be wrong.
             last = log.last_index if log.last_index < previous else max(member.commit, log.first_of_term_at(previous) - 1)
-            self._answer(leader, letter, 0, rejected=previous, last=last)
+            self._answer(leader, message, 0, rejected=previous, last=last)
             return
-        if entries and (entries[-1].term > letter.term or not self._take(previous, entries)):
+        if entries and (entries[-1].term > message.term or not self._take(previous, entries)):
             return
         last = previous + len(entries)
-        if letter.commit > member.commit:
-            member.commit_to(max(member.commit, min(letter.commit, last)))
+        if message.commit > member.commit:
+            member.commit_to(max(member.commit, min(message.commit, last)))
         if last <= log.written:
-            self._answer(leader, letter, last)
+            self._answer(leader, message, last)
             return
-        if not entries or letter.round != self._round:
+        if not entries or message.round != self._round:
             # Reads at the leader wait for this answer, so it does not wait for the disk.
-            self._answer(leader, letter, min(previous, log.written))
+            self._answer(leader, message, min(previous, log.written))
         if entries:
-            member.send_when_written(leader, AppendAnswer(member.group, member.id, member.term, last, letter.round))
+            member.send_when_written(leader, AppendAnswer(member.group, member.id, member.term, last, message.round))
 
-    def _answer(self, leader: str, letter: Append, match: int, rejected: int | None = None, last: int = 0) -> None:
-        member, self._round = self._member, letter.round
-        member.send(leader, AppendAnswer(member.group, member.id, member.term, match, letter.round, rejected, last))
+    def _answer(self, leader: str, message: Append, match: int, rejected: int | None = None, last: int = 0) -> None:
+        member, self._round = self._member, message.round
+        member.send(leader, AppendAnswer(member.group, member.id, member.term, match, message.round, rejected, last))
 
     def _take(self, previous: int, entries: tuple[Entry, ...]) -> bool:
         """Add the entries that the log does not have yet. False: no leader sends such entries."""
@@ -72,23 +72,23 @@ class Follower:
             member.append(entries[known:])
         return True
 
-    def accepts(self, copy: Copy) -> bool:
-        """Whether a complete copy is of use. If so, the log takes no entries until `copied`."""
+    def accepts(self, snapshot: SnapshotHeader) -> bool:
+        """Whether a complete snapshot is of use. If so, the log takes no entries until `installed`."""
         member, log = self._member, self._member.log
-        if copy.index <= member.commit or log.term_at(copy.index) == copy.index_term:
+        if snapshot.index <= member.commit or log.term_at(snapshot.index) == snapshot.index_term:
             return False
-        self._copy = copy
-        # The copy replaces the log, so nothing of it is written or acknowledged any more.
+        self._snapshot = snapshot
+        # The snapshot replaces the log, so nothing of it is written or acknowledged any more.
         log.handed = log.last_index
         member.drop_waiting()
         return True
 
-    def copied(self, copy: Copy) -> None:
-        """The copy is on disk."""
-        if copy is not self._copy:
+    def installed(self, snapshot: SnapshotHeader) -> None:
+        """The snapshot is on disk."""
+        if snapshot is not self._snapshot:
             return
-        self._copy = None
+        self._snapshot = None
         member = self._member
-        member.restart_at(copy)
+        member.restart_at(snapshot)
         if member.leader:
-            member.send(member.leader, AppendAnswer(member.group, member.id, member.term, copy.index, 0))
+            member.send(member.leader, AppendAnswer(member.group, member.id, member.term, snapshot.index, 0))

@@ -46,20 +46,20 @@ class Founding:
         for node in member.others:
             member.send(node, Hello(0, member.id, 0, member.is_learner))
 
-    def answer(self, node: str, letter: Hello) -> None:
+    def answer(self, node: str, message: Hello) -> None:
         """Tell another member what this one knows."""
         member = self._member
         group = member.group if member.is_founded else 0
-        member.send(node, HelloAnswer(group, member.id, member.term, letter.member, 0 if group else member.commit))
+        member.send(node, HelloAnswer(group, member.id, member.term, message.member, 0 if group else member.commit))
 
-    def answered(self, node: str, letter: HelloAnswer, now: float) -> None:
+    def answered(self, node: str, message: HelloAnswer, now: float) -> None:
         """Another member has told what it knows."""
-        if letter.to != self._member.id:
+        if message.to != self._member.id:
             return
-        if letter.group:
+        if message.group:
             self._answers.pop(node, None)
         else:
-            self._answers[node] = letter, now
+            self._answers[node] = message, now
             self._found(now)
 
     def _found(self, now: float) -> None:
@@ -67,10 +67,10 @@ class Founding:
         member, log = self._member, self._member.log
         if member.is_founded or member.leader or member.is_learner or self.missing or log.written < log.last_index:
             return
-        answers = {node: letter for node, (letter, _) in self._answers.items()}
-        restored = {member.me: member.commit} | {node: letter.restored for node, letter in answers.items()}
+        answers = {node: message for node, (message, _) in self._answers.items()}
+        restored = {member.me: member.commit} | {node: message.restored for node, message in answers.items()}
         if member.me == max(member.peers, key=lambda node: restored[node]):
-            ids = {member.me: member.id} | {node: letter.member for node, letter in answers.items()}
-            term = 1 + max([member.term, *(letter.term for letter in answers.values())])
+            ids = {member.me: member.id} | {node: message.member for node, message in answers.items()}
+            term = 1 + max([member.term, *(message.term for message in answers.values())])
             self._answers.clear()
             self._elections.found(1 + self._random.getrandbits(60), ids, term, now)

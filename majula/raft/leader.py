@@ -8,13 +8,13 @@ from operator import attrgetter
 from majula.errors import Overloaded
 from majula.raft.effects import Timing
 from majula.raft.member import Member
-from majula.raft.messages import COMMAND, MEMBERS, NOTHING, Append, AppendAnswer, Campaign, Entry, Members, encode_members
+from majula.raft.messages import COMMAND, MEMBERS, NOOP, Append, AppendAnswer, Campaign, Entry, Members, encode_members
 from majula.raft.progress import Progress, reached
 from majula.raft.reads import Reads
 
-# Entries in one letter.
-LETTER_BYTES = 256 << 10
-# Followers hear of a commit with the next entries, or after this time. A letter for each commit would double their number.
+# Entries in one message.
+MESSAGE_BYTES = 256 << 10
+# Followers hear of a commit with the next entries, or after this time. A message for each commit would double their number.
 COMMIT_S = 0.02
 LEARNERS_MAX = 64
 # Followers whose disks stall still answer heartbeats, so the leader stays, and its log would grow without limit.
@@ -41,16 +41,16 @@ class Leader:
         self.has_to_send = True
         """Whether `send` may find something. Most answers of members leave nothing to be sent."""
         self.reads = Reads(member, self.members)
-        self._needs_copy: set[str] = set()
-        self._copying: dict[str, int] = {}
-        """Members that get a copy, and its index. They need the log from there on."""
-        self._heir = ""
-        self._heir_until = 0.0
-        self._is_heir_asked = False
+        self._needs_snapshot: set[str] = set()
+        self._pending_snapshots: dict[str, int] = {}
+        """Members that get a snapshot, and its index. They need the log from there on."""
+        self._transferee = ""
+        self._transferee_until = 0.0
+        self._is_transferee_asked = False
         self.first = 0
         """Its first entry. Earlier ones are committed with it, never alone (section 5.4.2). 0: the group is being founded."""
         if member.is_founded or not member.others:
-            self.first = self._append(NOTHING, b"")
+            self.first = self._append(NOOP, b"")
         else:
             for progress in self.members.values():
                 progress.next = member.log.last_index
@@ -60,7 +60,7 @@ class Leader:
     @property
     def is_handing_over(self) -> bool:
         """Whether another member is to lead, so that the log must come to an end here."""
-        return bool(self._heir)
+        return bool(self._transferee)
 
     @property
     def is_ready(self) -> bool:
@@ -88,31 +88,31 @@ class Leader:
     def hand_over(self, now: float) -> None:
         """Let the member lead that has the most of the log."""
         counted = self._member.roster.counted
-        heirs = [node for node, progress in self.members.items() if counted.get(node) == progress.id]
-        if heirs:
-            self._heir = max(heirs, key=lambda node: (self.members[node].match, self.members[node].heard_at))
-            self._heir_until = now + self._timing.election_s
-            self._is_heir_asked = False
+        transferees = [node for node, progress in self.members.items() if counted.get(node) == progress.id]
+        if transferees:
+            self._transferee = max(transferees, key=lambda node: (self.members[node].match, self.members[node].heard_at))
+            self._transferee_until = now + self._timing.election_s
+            self._is_transferee_asked = False
             self.has_to_send = True
 
     # --- members
 
-    def answered(self, node: str, letter: AppendAnswer, now: float) -> None:
+    def answered(self, node: str, message: AppendAnswer, now: float) -> None:
         """A member has answered an `Append`."""
         progress = self.members.get(node)
         if progress is None:
             return
         member, last = self._member, self._member.log.last_index
-        progress.answered(letter, last, now)
-        if progress.next <= last or self._heir:
+        progress.answered(message, last, now)
+        if progress.next <= last or self._transferee:
             self.has_to_send = True
-        if progress.match >= self._copying.get(node, inf):
-            del self._copying[node]
-        if letter.rejected is not None and progress.next <= member.log.before_index:
-            self._needs_copy.add(node)
+        if progress.match >= self._pending_snapshots.get(node, inf):
+            del self._pending_snapshots[node]
+        if message.rejected is not None and progress.next <= member.log.before_index:
+            self._needs_snapshot.add(node)
         if not self.first:
             if all(self._has_founding_entry(node) for node in member.others):
-                self.first = self._append(NOTHING, b"")
+                self.first = self._append(NOOP, b"")
         elif progress.match > member.commit:
             self.advance(now)
         if progress.id != member.roster.last.ids.get(node):
@@ -141,7 +141,7 @@ class Leader:
     def path_changed(self, node: str, life: int) -> None:
         """What was on its way to a member may be lost."""
         if not life:
-            self._copying.pop(node, None)
+            self._pending_snapshots.pop(node, None)
         progress = self.members.get(node)
         if progress is not None:
             progress.probe(progress.next)
@@ -170,24 +170,24 @@ class Leader:
                 # Until the others know this too, they could not elect the newcomer, nor with its vote.
                 self._tell_commit(index, now)
 
-    def copy_begins(self, node: str) -> None:
-        """A member gets a copy of the state as it is now, and then needs the log from there on."""
-        self._copying[node] = self._member.applied
+    def snapshot_begins(self, node: str) -> None:
+        """A member gets a snapshot as it is now, and then needs the log from there on."""
+        self._pending_snapshots[node] = self._member.applied
 
     @property
-    def oldest_copy(self) -> float:
-        """The index of the oldest copy under way."""
-        return min(self._copying.values(), default=inf)
+    def oldest_snapshot(self) -> float:
+        """The index of the oldest snapshot under way."""
+        return min(self._pending_snapshots.values(), default=inf)
 
-    def take_copies(self) -> tuple[str, ...]:
-        """Members that need a copy of the state."""
-        found, self._needs_copy = tuple(self._needs_copy), set()
+    def take_snapshots(self) -> tuple[str, ...]:
+        """Members that need a snapshot."""
+        found, self._needs_snapshot = tuple(self._needs_snapshot), set()
         return found
 
-    # --- letters
+    # --- messages
 
     def send(self) -> None:
-        """Send to each member what it lacks. Letters to members that are equally far are the same object."""
+        """Send to each member what it lacks. Messages to members that are equally far are the same object."""
         if self.is_ready and self.reads.begin():
             self.has_to_send = True
         if not self.has_to_send:
@@ -195,27 +195,27 @@ class Leader:
         self.has_to_send = False
         member, log = self._member, self._member.log
         last, commit = log.last_index, member.commit
-        letters: dict[int, tuple[Append, int]] = {}
+        messages: dict[int, tuple[Append, int]] = {}
         for node, progress in self.members.items():
             must_send = progress.must_send
             while log.before_index < progress.next <= last and progress.has_room:
-                found = letters.get(progress.next)
+                found = messages.get(progress.next)
                 if found is None:
-                    entries, size = log.batch(progress.next, LETTER_BYTES)
-                    found = letters[progress.next] = self._letter(progress.next - 1, entries), size
-                letter, size = found
-                member.send(node, letter)
-                progress.sent(letter.entries[-1].index, size)
+                    entries, size = log.batch(progress.next, MESSAGE_BYTES)
+                    found = messages[progress.next] = self._message(progress.next - 1, entries), size
+                message, size = found
+                member.send(node, message)
+                progress.sent(message.entries[-1].index, size)
                 must_send = False
                 progress.must_send, progress.commit_sent = False, commit
             if must_send:
-                member.send(node, self._letter(max(progress.next - 1, log.before_index), ()))
+                member.send(node, self._message(max(progress.next - 1, log.before_index), ()))
                 progress.must_send, progress.commit_sent = False, commit
-        if self._heir and not self._is_heir_asked and self.members[self._heir].match == last:
-            self._is_heir_asked = True
-            member.send(self._heir, Campaign(member.group, member.id, member.term))
+        if self._transferee and not self._is_transferee_asked and self.members[self._transferee].match == last:
+            self._is_transferee_asked = True
+            member.send(self._transferee, Campaign(member.group, member.id, member.term))
 
-    def _letter(self, previous: int, entries: tuple[Entry, ...]) -> Append:
+    def _message(self, previous: int, entries: tuple[Entry, ...]) -> Append:
         member = self._member
         term = member.log.term_at(previous) or 0
         return Append(member.group, member.id, member.term, previous, term, member.commit, self.reads.round, entries)
@@ -243,9 +243,9 @@ class Leader:
             progress.must_send = True
             if node not in self._member.peers and progress.heard_at < now - 10 * self._timing.election_s:
                 del self.members[node]
-                self._copying.pop(node, None)
-        if now >= self._heir_until:
-            self._heir = ""
+                self._pending_snapshots.pop(node, None)
+        if now >= self._transferee_until:
+            self._transferee = ""
         listed = self._member.roster.last.ids
         if not self.first and any(self.members[node].id not in (0, listed.get(node)) for node in self._member.others):
             return False  # A member has lost its disk during the founding, which must begin anew.

@@ -9,10 +9,10 @@ from majula.raft.messages import ENTRIES_MAX, Entry
 
 # What an entry takes beside its data, roughly.
 ENTRY_BYTES = 64
-# Entries that are kept for members that are behind. One that lacks earlier ones gets a copy of the state.
+# Entries that are kept for members that are behind. One that lacks earlier ones gets a snapshot.
 KEEP_ENTRIES = 50_000
 KEEP_BYTES = 32 << 20
-# While a member gets a copy of the state, this much is kept for it.
+# While a member gets a snapshot, this much is kept for it.
 HOLD_BYTES = 128 << 20
 
 
@@ -68,7 +68,7 @@ class Log:
         return sum([len(entry.data) for entry in self.between(after, to)])
 
     def batch(self, first: int, limit_bytes: int) -> tuple[tuple[Entry, ...], int]:
-        """As many entries from `first` on as one letter carries, at least one, and their size."""
+        """As many entries from `first` on as one message carries, at least one, and their size."""
         start = first - self.before_index - 1
         entries = self._entries[start : start + ENTRIES_MAX]
         size = 0

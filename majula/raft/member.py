@@ -1,11 +1,11 @@
-"""What all parts of a member's core share: the state of a server in figure 2 of the Raft paper, and the letters that it sends."""
+"""What all parts of a member's core share: the state of a server in figure 2 of the Raft paper, and its outbox."""
 
 from __future__ import annotations
 
 from majula.raft.effects import Stored, Write
 from majula.raft.log import Log
 from majula.raft.members import Roster
-from majula.raft.messages import MEMBERS, AnyLetter, Copy, Entry, decode_members
+from majula.raft.messages import MEMBERS, AnyMessage, Entry, SnapshotHeader, decode_members
 
 
 class Member:
@@ -28,9 +28,9 @@ class Member:
         self.roster = Roster(stored.members, stored.applied)
         self._find_members([entry for entry in stored.entries if entry.index > stored.applied])
 
-        self.letters: list[tuple[str, AnyLetter]] = []
-        self._after_next_write: list[tuple[str, AnyLetter]] = []
-        self._after_this_write: list[tuple[str, AnyLetter]] = []
+        self.outbox: list[tuple[str, AnyMessage]] = []
+        self._after_next_write: list[tuple[str, AnyMessage]] = []
+        self._after_this_write: list[tuple[str, AnyMessage]] = []
         self._saved = (self.term, self.vote)
         self._write: Write | None = None
         self._writes = 0
@@ -69,11 +69,11 @@ class Member:
         self.log.cut(first)
         self.roster.cut(first)
 
-    def restart_at(self, copy: Copy) -> None:
-        """The state on disk is a copy, and the log goes on after it."""
-        self.log = Log(copy.index, copy.index_term, ())
-        self.roster = Roster(copy.members, copy.index)
-        self.commit = self.applied = copy.index
+    def restart_at(self, snapshot: SnapshotHeader) -> None:
+        """The state on disk is a snapshot, and the log goes on after it."""
+        self.log = Log(snapshot.index, snapshot.index_term, ())
+        self.roster = Roster(snapshot.members, snapshot.index)
+        self.commit = self.applied = snapshot.index
 
     def commit_to(self, index: int) -> None:
         """The entries up to `index` are committed."""
@@ -93,20 +93,20 @@ class Member:
         self.term, self.vote, self.leader = term, "", ""
         self.drop_waiting()
 
-    # --- letters and the disk
+    # --- messages and the disk
 
-    def send(self, node: str, letter: AnyLetter) -> None:
+    def send(self, node: str, message: AnyMessage) -> None:
         """Send this at once."""
-        self.letters.append((node, letter))
+        self.outbox.append((node, message))
 
-    def send_when_written(self, node: str, letter: AnyLetter) -> None:
+    def send_when_written(self, node: str, message: AnyMessage) -> None:
         """Send this as soon as all that this member knows now is on its disk."""
         if self._has_unwritten:
-            self._after_next_write.append((node, letter))
+            self._after_next_write.append((node, message))
         elif self._write is not None:
-            self._after_this_write.append((node, letter))
+            self._after_this_write.append((node, message))
         else:
-            self.letters.append((node, letter))
+            self.outbox.append((node, message))
 
     def drop_waiting(self) -> None:
         """Never send what waits for the disk. Entries that are acknowledged there may be replaced before they are written."""
@@ -137,5 +137,5 @@ class Member:
         if write.entries:
             # Some of them may have been removed meanwhile.
             self.log.written = max(self.log.written, min(write.entries[-1].index, self.log.handed))
-        self.letters += self._after_this_write
+        self.outbox += self._after_this_write
         self._after_this_write = []

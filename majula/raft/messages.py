@@ -1,4 +1,4 @@
-"""Entries of the log, and the letters that members of a group send each other: msgpack arrays `[type, group, member, term, ...]`.
+"""Entries of the log, and the messages between members of a group: msgpack arrays `[type, group, member, term, ...]`.
 
 Fields are added at the end, with a default value; earlier versions ignore them.
 """
@@ -16,9 +16,9 @@ from majula.messages.base import DECODE_ERRORS
 # Kinds of entries.
 COMMAND: Final = 0
 MEMBERS: Final = 1
-NOTHING: Final = 2
+NOOP: Final = 2
 
-# Of one letter. What a client may write at once is bounded by the gateway's limit of a message.
+# Of one message. What a client may write at once is bounded by the gateway's limit of a message.
 ENTRIES_MAX: Final = 1_024
 MEMBERS_MAX: Final = 64
 
@@ -47,8 +47,8 @@ class Members(Struct, frozen=True, array_like=True):
     ids: Annotated[dict[Name, Count], Meta(max_length=MEMBERS_MAX)] = {}
 
 
-class Letter(Struct, frozen=True, array_like=True, gc=False):
-    """The begin of each letter.
+class Message(Struct, frozen=True, array_like=True, gc=False):
+    """The header of each message.
 
     group: as in `Members`; 0: the sender belongs to none yet.
     member: the id of the sender's file.
@@ -60,13 +60,13 @@ class Letter(Struct, frozen=True, array_like=True, gc=False):
     term: Count
 
 
-class Hello(Letter, frozen=True, array_like=True, gc=False, tag=1):
+class Hello(Message, frozen=True, array_like=True, gc=False, tag=1):
     """From a member without a leader. It is answered with `HelloAnswer`."""
 
     is_learner: bool = False
 
 
-class HelloAnswer(Letter, frozen=True, array_like=True, gc=False, tag=2):
+class HelloAnswer(Message, frozen=True, array_like=True, gc=False, tag=2):
     """The sender's `group` tells whether it is founded.
 
     to: the id of the member that asked. A member that has lost its disk since must not count the answer.
@@ -77,29 +77,29 @@ class HelloAnswer(Letter, frozen=True, array_like=True, gc=False, tag=2):
     restored: Count = 0
 
 
-class VoteRequest(Letter, frozen=True, array_like=True, gc=False, tag=3):
+class VoteRequest(Message, frozen=True, array_like=True, gc=False, tag=3):
     """RequestVote. `term` is the one that the candidate wants to lead.
 
     last_index, last_term: of the candidate's log.
-    is_trial: a pre-vote: nobody changes its term or stores a vote.
+    is_pre_vote: a pre-vote: nobody changes its term or stores a vote.
     is_handed_over: the leader asked for this election, so its followers vote although they hear from it.
     """
 
     last_index: Count
     last_term: Count
-    is_trial: bool = False
+    is_pre_vote: bool = False
     is_handed_over: bool = False
 
 
-class Vote(Letter, frozen=True, array_like=True, gc=False, tag=4):
+class Vote(Message, frozen=True, array_like=True, gc=False, tag=4):
     """The answer to a `VoteRequest`. `of_term`: the term of that request."""
 
     of_term: Count
     is_granted: bool
-    is_trial: bool = False
+    is_pre_vote: bool = False
 
 
-class Append(Letter, frozen=True, array_like=True, gc=False, tag=5):
+class Append(Message, frozen=True, array_like=True, gc=False, tag=5):
     """AppendEntries; without entries a heartbeat.
 
     previous_index, previous_term: the entry before `entries`.
@@ -114,7 +114,7 @@ class Append(Letter, frozen=True, array_like=True, gc=False, tag=5):
     entries: Annotated[tuple[Entry, ...], Meta(max_length=ENTRIES_MAX)] = ()
 
 
-class AppendAnswer(Letter, frozen=True, array_like=True, gc=False, tag=6):
+class AppendAnswer(Message, frozen=True, array_like=True, gc=False, tag=6):
     """
     match: the sender has all entries up to this one on disk, as the leader has them.
     round: of the `Append`.
@@ -128,14 +128,14 @@ class AppendAnswer(Letter, frozen=True, array_like=True, gc=False, tag=6):
     last: Count = 0
 
 
-class Campaign(Letter, frozen=True, array_like=True, gc=False, tag=7):
+class Campaign(Message, frozen=True, array_like=True, gc=False, tag=7):
     """TimeoutNow: the leader asks the receiver to take over."""
 
 
-class Copy(Letter, frozen=True, array_like=True, gc=False, tag=8):
-    """InstallSnapshot: the begin of a copy of the leader's state, for a member that the log no longer reaches. Not for `receive`.
+class SnapshotHeader(Message, frozen=True, array_like=True, gc=False, tag=8):
+    """InstallSnapshot: the header of the leader's snapshot, for a member that the log no longer reaches. Not for `receive`.
 
-    index, index_term: the last entry that the copy contains.
+    index, index_term: the last entry that the snapshot contains.
     members: as of that entry.
     """
 
@@ -144,24 +144,24 @@ class Copy(Letter, frozen=True, array_like=True, gc=False, tag=8):
     members: Members
 
 
-AnyLetter = Hello | HelloAnswer | VoteRequest | Vote | Append | AppendAnswer | Campaign | Copy
+AnyMessage = Hello | HelloAnswer | VoteRequest | Vote | Append | AppendAnswer | Campaign | SnapshotHeader
 
-encode_letter = msgspec.msgpack.Encoder().encode
+encode_message = msgspec.msgpack.Encoder().encode
 encode_members = msgspec.msgpack.Encoder().encode
-_letters: msgspec.msgpack.Decoder[AnyLetter] = msgspec.msgpack.Decoder(AnyLetter)
+_messages: msgspec.msgpack.Decoder[AnyMessage] = msgspec.msgpack.Decoder(AnyMessage)
 _members = msgspec.msgpack.Decoder(Members)
 
 
-def decode_letter(body: bytes) -> AnyLetter:
+def decode_message(body: bytes) -> AnyMessage:
     """Decode what another node sent.
 
     Raises:
         ProtocolError: it is malformed.
     """
     try:
-        return _letters.decode(body)
+        return _messages.decode(body)
     except DECODE_ERRORS as error:
-        raise ProtocolError("malformed letter of a Raft group's member") from error
+        raise ProtocolError("malformed message of a Raft group's member") from error
 
 
 def decode_members(data: bytes) -> Members | None:

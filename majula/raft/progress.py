@@ -19,7 +19,7 @@ class Progress:
     match: it has all entries up to this one on disk.
     next: the first entry to be sent.
     round: the last round of heartbeats that it has answered.
-    is_probing: where its log fits is not known, so one letter is sent at a time. Else they are sent without waiting.
+    is_probing: where its log fits is not known, so one message is sent at a time. Else they are sent without waiting.
     """
 
     def __init__(self, next: int, now: float) -> None:
@@ -61,25 +61,25 @@ class Progress:
         self._flight.clear()
         self._flight_bytes = 0
 
-    def answered(self, letter: AppendAnswer, last_index: int, now: float) -> None:
+    def answered(self, message: AppendAnswer, last_index: int, now: float) -> None:
         """It has answered. last_index: of the leader's log."""
         self.heard_at = now
-        if letter.member != self.id:
+        if message.member != self.id:
             # Another file: what the old one had does not count.
-            self.id, self.match, self.round = letter.member, 0, 0
-        self.round = max(self.round, letter.round)
-        if letter.rejected is not None:
-            is_current = letter.rejected == self.next - 1 or (not self.is_probing and letter.rejected > self.match)
+            self.id, self.match, self.round = message.member, 0, 0
+        self.round = max(self.round, message.round)
+        if message.rejected is not None:
+            is_current = message.rejected == self.next - 1 or (not self.is_probing and message.rejected > self.match)
             if is_current:
-                if letter.rejected <= self.match:
+                if message.rejected <= self.match:
                     self.match = 0  # Its disk has lost acknowledged entries, or this answer is late. Too low a match is safe.
-                self.probe(max(self.match, min(letter.last, letter.rejected - 1)) + 1)
+                self.probe(max(self.match, min(message.last, message.rejected - 1)) + 1)
             return
         if self.is_probing:
             self.is_probing = self.is_waiting = False
             self.next = max(self.next, self._probed + 1)
-        if self.match < letter.match <= last_index:
-            self.match = letter.match
+        if self.match < message.match <= last_index:
+            self.match = message.match
             self.next = max(self.next, self.match + 1)
             flight = self._flight
             while flight and flight[0][0] <= self.match:

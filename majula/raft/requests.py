@@ -9,7 +9,7 @@ import msgspec
 from majula.errors import Conflict, LimitReached
 from majula.raft import operations as raft
 from majula.raft.commands import Delete, Put
-from majula.raft.state import CONFLICT, FULL, Copy, Outcome, Removed, Row, State, encode_part
+from majula.raft.state import CONFLICT, FULL, Outcome, Removed, Row, Snapshot, State, encode_part
 from majula.wire.headers import MSGPACK, RAW
 
 ANSWER_BYTES: Final = 512 << 10
@@ -83,10 +83,10 @@ def changes(state: State, request: raft.ChangesRequest, *, unchanged_until: int 
     return raft.ChangesAnswer(lines, max(request.after, state.revision) if is_all else found[-1].revision)
 
 
-def backup(copy: Copy, number: int, position: int) -> raft.BackupAnswer:
-    """Answer `raft.backup` with the part of a copy at a position."""
-    part = copy.part_at(position)
-    return raft.BackupAnswer(number, copy.summary.revision, encode_part(part), part.end, part.end < part.summary.length)
+def backup(snapshot: Snapshot, number: int, position: int) -> raft.BackupAnswer:
+    """Answer `raft.backup` with the part of a snapshot at a position."""
+    part = snapshot.part_at(position)
+    return raft.BackupAnswer(number, snapshot.summary.revision, encode_part(part), part.end, part.end < part.summary.length)
 
 
 def _count(rows: list[Row] | list[Row | Removed]) -> int:

@@ -31,7 +31,7 @@ CHANGES_BYTES: Final = 64 << 20
 """The values of the changes that are kept for `State.changes` take at most this: old values would else be without limit."""
 
 PART_BYTES: Final = 256 << 10
-"""About the size of one part of a copy."""
+"""About the size of one part of a snapshot."""
 _ROW_BYTES: Final = 16
 _PART_IDS: Final = 5_000
 
@@ -73,7 +73,7 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Summary(msgspec.Struct, frozen=True, array_like=True):
-    """All of a state but its rows and ids: stored with them, and sent before a copy.
+    """All of a state but its rows and ids: stored with them, and sent before a snapshot.
 
     revision, term: of the last entry applied.
     members: of the last entry of kind MEMBERS; without one the group is not founded.
@@ -89,7 +89,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def length(self) -> int:
-        """Of a copy: the position after its last part."""
+        """Of a snapshot: the position after its last part."""
         return self.rows + self.ids
 
 
@@ -329,16 +329,16 @@ class State:
                     for change in command.changes:
                         self._keep(_made_by(change, entry.index))
 
-    def copy(self) -> Copy:
+    def copy(self) -> Snapshot:
         """The state as it is now. Takes tens of milliseconds for a million keys."""
-        return Copy(self.summary, list(self._keys), self._rows.copy(), list(self._ids), list(self._ids.values()))
+        return Snapshot(self.summary, list(self._keys), self._rows.copy(), list(self._ids), list(self._ids.values()))
 
 
-class Copy:
+class Snapshot:
     """A state that does not change any more, to be read in parts by members that are behind, and for backups.
 
-    A part is named by its position: how many rows and ids come before it. Copies of one revision have the same content in the
-    same order at all members, so a transfer can continue with the copy of another one.
+    A part is named by its position: how many rows and ids come before it. Snapshots of one revision have the same content in the
+    same order at all members, so a transfer can continue with the snapshot of another one.
     """
 
     def __init__(
@@ -360,10 +360,6 @@ class Copy:
             found.append(row)
         return found
 
-    def part(self, position: int) -> bytes:
-        """The encoded part at a position, for `Store.add_part`."""
-        return encode_part(self.part_at(position))
-
     def part_at(self, position: int) -> Part:
         """The part at a position."""
         rows = self.rows(position)
@@ -373,7 +369,7 @@ class Copy:
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
-    """Rows or ids of a copy from a position on."""
+    """Rows or ids of a snapshot from a position on."""
 
     summary: Summary
     position: int

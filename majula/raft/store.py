@@ -4,13 +4,13 @@
     state = read_state(store)
     store.commit(write, state.take_changed())
 
-A table `about` (name, data, crc) has the `_File`, the `_Saved` and, while a copy arrives, the `_Progress`. The others are logs
+Table `about` (name, data, crc) has the `_File`, the `_Saved` and, while a snapshot arrives, the `_Progress`. The others are logs
 (`_Log`): new rows are appended, the oldest are deleted. So all writes are sequential.
 
     writes   `_Write`: its entries replace all former ones from the first one's index on
     rows     `_Rows`: what changed in the state. For each key the newest one counts
     ids      outcomes of writes, in their order
-    new_rows, new_ids   of an unfinished copy
+    new_rows, new_ids   of an unfinished snapshot
 
 `data` is msgpack, `crc` the CRC-32 of the row. The version of the format is SQLite's `user_version`.
 """
@@ -80,7 +80,7 @@ class _Saved(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Progress(msgspec.Struct, frozen=True, array_like=True):
-    """An unfinished copy, and how much of it is here."""
+    """An unfinished snapshot, and how much of it is here."""
 
     summary: Summary
     position: int
@@ -345,13 +345,13 @@ class Store:
             self._run("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
             self._pages = 0
 
-    # --- copies
+    # --- snapshots
 
     def add_part(self, data: bytes) -> int:
-        """Store a part of another member's `Copy`. Returns the position of the part that is wanted next: another than the end of
+        """Store a part of another member's `Snapshot`. Returns the position of the part that is wanted next: not the end of
         this one, if parts are missing, or here already from an earlier attempt.
 
-        With the last part the copy replaces log and state. `summary.revision` is then the copy's: read all as after opening.
+        With the last part the snapshot replaces log and state. `summary.revision` is then its own: read all as after opening.
 
         Raises:
             ValueError: the part is malformed. DiskFull, sqlite3.Error: as with `commit`.
@@ -359,7 +359,7 @@ class Store:
         try:
             part = decode_part(data)
         except DECODE_ERRORS as error:
-            raise ValueError(f"a part of a copy is malformed: {error}") from None
+            raise ValueError(f"a part of a snapshot is malformed: {error}") from None
         with self._explained():
             position = self.position_in(part.summary)
             if part.position != position:
@@ -368,7 +368,7 @@ class Store:
             with self._transaction():
                 for log in (self._new_rows, self._new_ids):
                     if not position:
-                        log.create()  # deletes any other copy
+                        log.create()  # deletes any other snapshot
                     log.open()
                 self._pages += self._new_rows.append(part.summary.revision, _Rows(part.rows))
                 self._pages += self._new_ids.append(part.end - part.summary.rows, part.ids)
@@ -380,7 +380,7 @@ class Store:
         return part.end
 
     def position_in(self, summary: Summary) -> int:
-        """How much of that copy is here."""
+        """How much of that snapshot is here."""
         with self._explained():
             if not self._run("SELECT 1 FROM about WHERE name = 'copy'").fetchone():
                 return 0
@@ -464,7 +464,7 @@ class Store:
 
 
 def read_state(store: Store) -> State:
-    """The state in a store that was just opened, or has got a copy."""
+    """The state in a store that was just opened, or has got a snapshot."""
     state = State(store.summary, store.ids(), store.sweep)
     for rows in store.read_rows():
         state.load(rows)

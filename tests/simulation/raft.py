@@ -1,7 +1,7 @@
 """Three to five members of a group, and learners, under everything that can happen to them.
 
-Letters are lost, doubled, delayed and overtaken; pairs are cut off, also in one direction; processes die with writes that are not
-synced, are stopped, and come back; disks are slow, lost, and replaced by an older one. Clients write with ids, repeat what was
+Messages are lost, doubled, delayed and overtaken; pairs are cut off, also in one direction; processes die with unsynced
+writes, are stopped, and come back; disks are slow, lost, and replaced by an older one. Clients write with ids, repeat what was
 not answered, and read. `raft_history` says what must hold at every step; in the end the network heals, and
 
 - requests are answered again, and no term ends;
@@ -15,7 +15,7 @@ from typing import NoReturn
 from unittest.mock import patch
 
 from majula.raft import log
-from majula.raft.messages import AnyLetter, decode_letter, encode_letter
+from majula.raft.messages import AnyMessage, decode_message, encode_message
 from tests.simulation.network import Faults, Network, SimulationFailure
 from tests.simulation.node import Plan
 from tests.simulation.raft_clients import Client
@@ -26,7 +26,7 @@ from tests.simulation.raft_member import Member
 FAULT_S = 12.0
 """The longest fault."""
 HEAL_S = 20.0
-"""Until everything is in order again: elections, copies and readmissions, one after the other."""
+"""Until everything is in order again: elections, snapshots and readmissions, one after the other."""
 REST_S = 5.0
 """Nothing may happen in this time."""
 ALONE_S = 5.0
@@ -35,16 +35,16 @@ LATE_S = 2.0
 CLIENTS = 6
 
 
-def describe(letter: AnyLetter) -> str:
-    """A letter for people: short ids, and entries as `index@term`."""
-    told = [f"term {letter.term}", f"of {letter.member % 10_000}"]
-    for name in letter.__struct_fields__[3:]:
-        value = getattr(letter, name)
+def describe(message: AnyMessage) -> str:
+    """A message for people: short ids, and entries as `index@term`."""
+    told = [f"term {message.term}", f"of {message.member % 10_000}"]
+    for name in message.__struct_fields__[3:]:
+        value = getattr(message, name)
         if name == "entries":
             told += [f"{entry.index}@{entry.term}" + ("", " members", "")[entry.kind] for entry in value]
         elif value not in (None, False):
             told.append(name if value is True else f"{name} {value}")
-    return f"{type(letter).__name__}({', '.join(told)})"
+    return f"{type(message).__name__}({', '.join(told)})"
 
 
 class World:
@@ -57,7 +57,7 @@ class World:
         self.peers = tuple(f"n{number}" for number in range(random.choice((3, 4, 5))))
         self.nodes = (*self.peers, *(f"l{number}" for number in range(random.choice((0, 1, 2)))))
         self.history = History(self.peers, self.fail)
-        self.copies = 0
+        self.snapshots = 0
         self.lives = dict.fromkeys(self.nodes, 0)
         self.members: dict[str, Member] = {}
         self.disks = {name: self.new_disk() for name in self.nodes}
@@ -72,7 +72,7 @@ class World:
         # Each run has a mixture of its own: some bugs show only where one fault is frequent and another one rare.
         self.delay_s = random.choice((0.001, 0.01, 0.1))
         self.late = random.choice((0.0, 0.03, 0.3))
-        """Share of the letters that come so late that others overtake them."""
+        """Share of the messages that come so late that others overtake them."""
         self.deaths_at_sync = random.choice((0.0, 0.0, 0.01, 0.05))
         """Share of the writes to disk after which the process dies."""
         self.faults = {kind: random.choice((0, 1, 1, 5)) for kind in kinds} | {
@@ -127,13 +127,13 @@ class World:
     def is_cut(self, sender: str, receiver: str) -> bool:
         return self.cuts.get((sender, receiver), 0) > 0
 
-    def carry(self, sender: Member, node: str, letter: AnyLetter) -> None:
+    def carry(self, sender: Member, node: str, message: AnyMessage) -> None:
         net, random = self.net, self.net.random
-        data = encode_letter(letter)
+        data = encode_message(message)
         while True:
             if self.is_cut(sender.name, node) or random.random() < net.faults.loss:
                 if net.log is not None:
-                    net.trace(f"LOST    {sender.title} -> {node} {describe(letter)}")
+                    net.trace(f"LOST    {sender.title} -> {node} {describe(message)}")
             else:
                 delay_s = LATE_S if not self.is_quiet and random.random() < self.late else self.delay_s
                 net.at(net.now + random.uniform(0.0001, delay_s), lambda: self._arrive(sender, node, data))
@@ -146,10 +146,10 @@ class World:
             return
 
         def receive() -> None:
-            letter = decode_letter(data)
+            message = decode_message(data)
             if self.net.log is not None:
-                self.net.trace(f"        {sender.title} -> {member.title} {describe(letter)}")
-            member.core.receive(sender.name, letter, member.now())
+                self.net.trace(f"        {sender.title} -> {member.title} {describe(message)}")
+            member.core.receive(sender.name, message, member.now())
 
         member.at(self.net.now, receive)
 
@@ -278,7 +278,7 @@ class World:
             answers=sum(client.answered for client in self.clients),
             crashes=sum(self.lives.values()) - len(self.nodes),
             disks=sum(map(len, self.old_disks.values())),
-            copies=self.copies,
+            snapshots=self.snapshots,
         )
 
     def check_alone(self, member: Member, term: int | None) -> None:
@@ -330,7 +330,7 @@ class Count:
     answers: int = 0
     crashes: int = 0
     disks: int = 0
-    copies: int = 0
+    snapshots: int = 0
 
     def __add__(self, other: Count) -> Count:
         return Count(*(getattr(self, field.name) + getattr(other, field.name) for field in fields(self)))
@@ -339,7 +339,7 @@ class Count:
         return (
             f"{self.steps:,} steps in {self.seconds / 60:,.0f} simulated minutes, {self.answers:,} requests answered, "
             f"{self.entries:,} entries committed by {self.terms:,} leaders, {self.crashes:,} crashes, "
-            f"{self.disks:,} disks replaced, {self.copies:,} copies of the state"
+            f"{self.disks:,} disks replaced, {self.snapshots:,} snapshots"
         )
 
 
@@ -350,7 +350,7 @@ def run(plan: Plan, *, until: int | None = None, trace: bool = False) -> Count:
         SimulationFailure: an invariant does not hold.
     """
     net = Network(seed=plan.seed, faults=Faults(loss=plan.loss), trace=print if trace else None)
-    # So few that members that are behind need copies.
+    # So few that members that are behind need snapshots.
     with patch.object(log, "KEEP_ENTRIES", net.random.choice((5, 50, 50_000))):
         world = World(plan, net)
         _go_through(world, until)

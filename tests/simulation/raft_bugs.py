@@ -53,10 +53,10 @@ BUGS = {
     "log is not truncated": Bug(Follower._take, "if log.term_at(entry.index) != entry.term:", "if False:"),
     "log is truncated too much": Bug(Follower._take, "if log.term_at(entry.index) != entry.term:", "if True:"),
     "previous entry is not compared": Bug(
-        Follower.append, "elif log.term_at(previous) != letter.previous_term:", "elif log.last_index < previous:"
+        Follower.append, "elif log.term_at(previous) != message.previous_term:", "elif log.last_index < previous:"
     ),
-    "entries are committed that the leader did not send": Bug(Follower.append, "min(letter.commit, last)", "letter.commit"),
-    "letters of earlier terms are obeyed": Bug(RaftCore.receive, "if letter.term < member.term and", "if False and"),
+    "entries are committed that the leader did not send": Bug(Follower.append, "min(message.commit, last)", "message.commit"),
+    "messages of earlier terms are obeyed": Bug(RaftCore.receive, "if message.term < member.term and", "if False and"),
     # Reads
     "reads do not ask a majority": Bug(Reads.take, "reached(self._member, self._members, _round, inf) < self.round", "False"),
     "reads do not wait for the first entry of a leader": Bug(
@@ -68,15 +68,15 @@ BUGS = {
     "newcomer counts as the member it was": Bug(reached, "if counted.get(node) == progress.id", "if node in counted"),
     "vote of a newcomer counts": Bug(Elections._count, "if self._member.roster.counted.get(node) == id:", "if True:"),
     "newcomer has what the lost disk had": Bug(
-        Progress.answered, "self.id, self.match, self.round = letter.member, 0, 0", "self.id = letter.member"
+        Progress.answered, "self.id, self.match, self.round = message.member, 0, 0", "self.id = message.member"
     ),
     "two members are readmitted at once": Bug(Leader._readmit, " and not member.roster.is_changing", ""),
     "readmission outlives its entry": Bug(Member.cut, "self.roster.cut(first)", "pass"),
-    # State and copies
+    # State and snapshots
     "repeated write is applied twice": Bug(State.apply, "if outcome is None:", "if True:"),
-    "copy lacks the ids of writes": Bug(Summary.length.fget, "self.rows + self.ids", "self.rows"),
-    "copy lacks the term": Bug(RaftCore.copy, "member.log.term_at(index) or 0", "0"),
-    "copy lacks the members": Bug(RaftCore.copy, "member.roster.settled if member.is_bound else Members()", "Members()"),
+    "snapshot lacks the ids of writes": Bug(Summary.length.fget, "self.rows + self.ids", "self.rows"),
+    "snapshot lacks the term": Bug(RaftCore.snapshot, "member.log.term_at(index) or 0", "0"),
+    "snapshot lacks the members": Bug(RaftCore.snapshot, "member.roster.settled if member.is_bound else Members()", "Members()"),
 }
 
 

@@ -72,11 +72,11 @@ class Disk:
         self.ids += changed.ids
         self.log.drop_before(min(drop_before, changed.summary.revision))
 
-    def replace(self, copy: list[Part]) -> None:
-        """The copy of another member's state takes the place of state and log."""
-        self.summary = copy[0].summary
-        self.rows = {row.key: row for part in copy for row in part.rows}
-        self.ids = [remembered for part in copy for remembered in part.ids]
+    def replace(self, snapshot: list[Part]) -> None:
+        """The snapshot of another member's state takes the place of state and log."""
+        self.summary = snapshot[0].summary
+        self.rows = {row.key: row for part in snapshot for row in part.rows}
+        self.ids = [remembered for part in snapshot for remembered in part.ids]
         self.log = Log(self.summary.revision + 1, self.summary.term)
 
     def load(self) -> tuple[Stored, State]:

@@ -38,7 +38,7 @@ class _Written:
 
 
 def _key(entry: Entry) -> tuple[int, int, bytes]:
-    """What names an entry. A founder that lost its disk may begin again in the same term; letters tell the foundings apart."""
+    """What names an entry. A founder that lost its disk may begin again in the same term; messages tell the foundings apart."""
     return entry.index, entry.term, entry.data if entry.index == 1 else b""
 
 

@@ -9,8 +9,8 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from majula.raft.core import NotLeader, RaftCore, Ready, Timing, Write
-from majula.raft.messages import MEMBERS, Copy
-from majula.raft.state import Outcome, Part, Row, decode_part
+from majula.raft.messages import MEMBERS, SnapshotHeader
+from majula.raft.state import Outcome, Part, Row
 from tests.simulation.network import SimulationFailure
 from tests.simulation.raft_disk import Disk, Log
 
@@ -59,7 +59,7 @@ class Member:
         self._requests: dict[int, Request] = {}
         self._copying_to: set[str] = set()
         self._write: Write | None = None
-        self._copied: tuple[Copy, list[Part]] | None = None
+        self._copied: tuple[SnapshotHeader, list[Part]] | None = None
         self._syncing: Callable[[], None] | None = None
         self._armed = inf
 
@@ -137,8 +137,8 @@ class Member:
         if leads and self.core.term != self._led_term:
             self._led_term = self.core.term
             history.elected(self.title, self.name, self._led_term, self.log)
-        for node, letter in ready.send:
-            world.carry(self, node, letter)
+        for node, message in ready.send:
+            world.carry(self, node, message)
         for index in ready.superseded:
             if index in self._requests:
                 self._requests.pop(index).refuse()
@@ -158,10 +158,10 @@ class Member:
         for request in ready.lost:
             assert isinstance(request, Request)
             request.refuse()
-        for node in ready.copy_for:
+        for node in ready.snapshot_for:
             if node not in self._copying_to:
                 self._copying_to.add(node)
-                self._send_copy(node)
+                self._send_snapshot(node)
 
     # --- the disk
 
@@ -185,8 +185,8 @@ class Member:
 
             self._sync_by(sync, tell)
         elif self._copied is not None:
-            (copy, parts), self._copied = self._copied, None
-            self._sync_by(lambda: disk.replace(parts), lambda: self._take_copy(copy))
+            (snapshot, parts), self._copied = self._copied, None
+            self._sync_by(lambda: disk.replace(parts), lambda: self._take_snapshot(snapshot))
 
     def _sync_by(self, sync: Callable[[], None], then: Callable[[], None]) -> None:
         self._syncing = sync
@@ -206,13 +206,13 @@ class Member:
 
         self.at(net.now + takes_s, synced)
 
-    # --- copies of the state
+    # --- snapshots
 
-    def _send_copy(self, node: str) -> None:
+    def _send_snapshot(self, node: str) -> None:
         """On a stream of its own: complete, or cut off."""
         world, net = self.world, self.world.net
-        letter, copy = self.core.copy(node), self.state.copy()
-        net.trace(f"COPY    {self.title} -> {node} {letter}")
+        message, snapshot = self.core.snapshot(node), self.state.copy()
+        net.trace(f"COPY    {self.title} -> {node} {message}")
         receiver = world.members.get(node)
         parts: list[Part] = []
 
@@ -222,20 +222,20 @@ class Member:
                 self._copying_to.discard(node)
             elif parts and parts[-1].is_last:
                 self._copying_to.discard(node)
-                world.copies += 1
-                receiver.at(net.now, lambda: receiver.take_copy(self.name, letter, parts))
+                world.snapshots += 1
+                receiver.at(net.now, lambda: receiver.take_snapshot(self.name, message, parts))
             else:
-                parts.append(decode_part(copy.part(position)))
+                parts.append(snapshot.part_at(position))
                 self.at(net.now + net.random.choice((0.001, 1.0)) * net.random.random(), go_on)
 
         self.at(net.now, go_on)
 
-    def take_copy(self, node: str, copy: Copy, parts: list[Part]) -> None:
+    def take_snapshot(self, node: str, snapshot: SnapshotHeader, parts: list[Part]) -> None:
         """All parts are here."""
-        if self.core.accepts(node, copy, self.now()):
-            self._copied = copy, parts
+        if self.core.accepts(node, snapshot, self.now()):
+            self._copied = snapshot, parts
 
-    def _take_copy(self, copy: Copy) -> None:
-        self.log = Log(copy.index + 1, copy.index_term)
+    def _take_snapshot(self, snapshot: SnapshotHeader) -> None:
+        self.log = Log(snapshot.index + 1, snapshot.index_term)
         _, self.state = self.disk.load()
-        self.core.copied(copy, self.now())
+        self.core.installed(snapshot, self.now())

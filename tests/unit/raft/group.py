@@ -1,4 +1,4 @@
-"""Members of a group on one clock, which the test moves. Letters and writes take a millisecond."""
+"""Members of a group on one clock, which the test moves. Messages and writes take a millisecond."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from itertools import count
 from random import Random
 
 from majula.raft.core import Entry, RaftCore, Ready, Stored, Timing
-from majula.raft.messages import COMMAND, MEMBERS, Copy, Members, decode_letter, decode_members, encode_letter
+from majula.raft.messages import COMMAND, MEMBERS, Members, SnapshotHeader, decode_members, decode_message, encode_message
 
 STEP_S = 0.001
 
@@ -53,7 +53,7 @@ class Group:
         self.random = Random(seed)
         self.cut: set[str] = set()
         """Nodes that reach nobody."""
-        self.letters = 0
+        self.messages = 0
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers, self._ids = count(), count(100)
         self.nodes = {name: Node(name, next(self._ids)) for name in (*peers, *learners)}
@@ -148,9 +148,9 @@ class Group:
 
     def _carry_out(self, node: Node, ready: Ready) -> None:
         core = node.core
-        for to, letter in ready.send:
-            self.letters += 1
-            self.send(node.name, to, encode_letter(letter))
+        for to, message in ready.send:
+            self.messages += 1
+            self.send(node.name, to, encode_message(message))
         if (write := ready.write) is not None and not node.is_disk_full:
 
             def written() -> None:
@@ -163,24 +163,26 @@ class Group:
         node.lost += ready.lost
         node.superseded += ready.superseded
         assert not (ready.superseded and ready.committed), "a client would take another's entry for its own"
-        for to in ready.copy_for:
-            self._copy(node, self.nodes[to], core.copy())
+        for to in ready.snapshot_for:
+            self._snapshot(node, self.nodes[to], core.snapshot())
 
     def send(self, sender: str, to: str, body: bytes) -> None:
-        """Carry a letter, unless the node is unknown or the way is cut before it arrives."""
+        """Carry a message, unless the node is unknown or the way is cut before it arrives."""
         if to in self.nodes and not {sender, to} & self.cut:
             node = self.nodes[to]
 
             def arrive() -> None:
                 if not {sender, to} & self.cut:
-                    node.core.receive(sender, decode_letter(body), self.now)
+                    node.core.receive(sender, decode_message(body), self.now)
 
             self._soon(node, node.core, arrive)
 
-    def _copy(self, sender: Node, node: Node, copy: Copy) -> None:
+    def _snapshot(self, sender: Node, node: Node, snapshot: SnapshotHeader) -> None:
         """Put the sender's state in the place of the receiver's."""
         applied = list(sender.applied)
-        if not {sender.name, node.name} & self.cut and node.is_up and node.core.accepts(sender.name, copy, self.now):
+        if not {sender.name, node.name} & self.cut and node.is_up and node.core.accepts(sender.name, snapshot, self.now):
             node.applied = applied
-            node.stored = Stored(node.stored.term, node.stored.vote, copy.index, copy.members, copy.index, copy.index_term)
-            self._soon(node, node.core, lambda: node.core.copied(copy, self.now))
+            node.stored = Stored(
+                node.stored.term, node.stored.vote, snapshot.index, snapshot.members, snapshot.index, snapshot.index_term
+            )
+            self._soon(node, node.core, lambda: node.core.installed(snapshot, self.now))

@@ -1,12 +1,12 @@
-"""Copies of the state in parts, over a network that loses some."""
+"""Snapshots in parts, over a network that loses some."""
 
 from __future__ import annotations
 
 from majula.raft import messages
 from majula.raft.commands import Command, Put, encode_command
-from majula.raft.copying import REPEAT_S, CopyPart, CopySender, CopyWanted, decode_copying, encode_copying
+from majula.raft.copying import REPEAT_S, SnapshotPart, SnapshotSender, SnapshotWanted, decode_transfer, encode_transfer
 from majula.raft.messages import COMMAND, Entry, Members
-from majula.raft.state import Copy, State, decode_part
+from majula.raft.state import Snapshot, State, decode_part
 
 
 def filled(count: int) -> State:
@@ -22,18 +22,18 @@ class World:
 
     def __init__(self) -> None:
         self.state = filled(12)
-        self.sender = CopySender(self._make)
+        self.sender = SnapshotSender(self._make)
         self.made = 0
 
-    def _make(self, node: str) -> tuple[messages.Copy, Copy]:
+    def _make(self, node: str) -> tuple[messages.SnapshotHeader, Snapshot]:
         self.made += 1
-        return messages.Copy(1, 2, 3, self.state.revision, 1, Members()), self.state.copy()
+        return messages.SnapshotHeader(1, 2, 3, self.state.revision, 1, Members()), self.state.copy()
 
 
-def answer(part: CopyPart) -> CopyWanted:
-    found = decode_copying(encode_copying(part))
-    assert isinstance(found, CopyPart)
-    return CopyWanted(found.copy.index, decode_part(found.part).end)
+def answer(part: SnapshotPart) -> SnapshotWanted:
+    found = decode_transfer(encode_transfer(part))
+    assert isinstance(found, SnapshotPart)
+    return SnapshotWanted(found.snapshot.index, decode_part(found.part).end)
 
 
 def test_member_gets_every_part_once_and_the_last_one_is_marked() -> None:
@@ -58,21 +58,21 @@ def test_lost_part_is_sent_again_after_a_while() -> None:
     assert world.sender.needed("b", 1, REPEAT_S) == second
 
 
-def test_copy_that_the_log_cannot_continue_begins_anew() -> None:
+def test_snapshot_that_the_log_cannot_continue_begins_anew() -> None:
     world = World()
     world.sender.needed("b", 1, 0.0)
     assert world.sender.needed("b", world.state.revision + 1, 0.1) is None
     assert world.sender.needed("b", world.state.revision + 2, 0.1) is not None and world.made == 2
 
 
-def test_answer_to_another_copy_is_ignored() -> None:
+def test_answer_to_another_snapshot_is_ignored() -> None:
     world = World()
     world.sender.needed("b", 1, 0.0)
-    assert world.sender.wanted("b", CopyWanted(5, 1), 0.0) is None
-    assert world.sender.wanted("c", CopyWanted(12, 1), 0.0) is None
+    assert world.sender.wanted("b", SnapshotWanted(5, 1), 0.0) is None
+    assert world.sender.wanted("c", SnapshotWanted(12, 1), 0.0) is None
 
 
-def test_copy_for_a_member_that_stays_away_is_released() -> None:
+def test_snapshot_for_a_member_that_stays_away_is_released() -> None:
     world = World()
     world.sender.needed("b", 1, 0.0)
     world.sender.needed("c", 1, 3_599.0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from majula.raft.core import NotLeader
-from majula.raft.messages import Vote, VoteRequest, decode_letter
+from majula.raft.messages import Vote, VoteRequest, decode_message
 from tests.unit.raft.group import Group
 
 
@@ -138,15 +138,15 @@ def test_member_votes_once_in_a_term() -> None:
     group = Group("a", "b", "c", "d", "e")
     group.leader()
     group.run(0.1)
-    voter, known = group["e"], group["a"].core.copy()
+    voter, known = group["e"], group["a"].core.snapshot()
     group.cut = {"e"}
     answers = []
-    group.send = lambda sender, to, body: answers.append((to, decode_letter(body)))  # type: ignore[method-assign]
+    group.send = lambda sender, to, body: answers.append((to, decode_message(body)))  # type: ignore[method-assign]
     for candidate in ("b", "c", "b"):
         request = VoteRequest(known.group, group[candidate].member, known.term + 1, 100, 1, is_handed_over=True)
         voter.core.receive(candidate, request, group.now)
     group.run(0.01)
-    votes = [(to, letter.is_granted) for to, letter in answers if isinstance(letter, Vote)]
+    votes = [(to, message.is_granted) for to, message in answers if isinstance(message, Vote)]
     assert sorted(votes) == [("b", True), ("b", True), ("c", False)]
 
 

@@ -20,13 +20,13 @@ def test_reads_that_wait_share_a_round() -> None:
     group = Group("a", "b", "c")
     group.write(b"1")
     group.run(0.1)
-    group.letters = 0
+    group.messages = 0
     for number in range(100):
         group["a"].core.read(number, group.now)
         group.turn()
     group.run(0.01)
     assert group["a"].readable == list(range(100))
-    assert group.letters == 2 * 2  # the first one's round and that of the others: to one member and back
+    assert group.messages == 2 * 2  # the first one's round and that of the others: to one member and back
 
 
 def test_reads_that_came_during_a_round_begin_the_next_one_at_once() -> None:

@@ -1,4 +1,4 @@
-"""A member with a real file receives a copy of the state. No part ends its actor."""
+"""A member with a real file receives a snapshot. No part ends its actor."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from majula.actors.raft_member import RaftMember
 from majula.errors import ProtocolError
-from majula.raft.copying import decode_copying, encode_copying
+from majula.raft.copying import decode_transfer, encode_transfer
 from majula.raft.settings import RaftGroupSettings
 from majula.raft.state import State
 from majula.raft.store import Store
@@ -25,14 +25,14 @@ class Receiver:
     def __init__(self, store):
         self.store, self.sent = store, []
         settings = RaftGroupSettings(node_id="b", boot_epoch=1, group="g", peers=("a", "b"), path="")
-        self.member = RaftMember(self, settings, store=store, state=State(), disk=self, letters=self, on_applied=lambda _: None)
+        self.member = RaftMember(self, settings, store=store, state=State(), disk=self, transport=self, on_applied=lambda _: None)
 
     def receive(self, part):
-        self.member.receive("a", COPYING_TYPE, encode_copying(part))
+        self.member.receive("a", COPYING_TYPE, encode_transfer(part))
         self.member.turn()
-        return decode_copying(self.sent.pop())
+        return decode_transfer(self.sent.pop())
 
-    def send_letter(self, node, data, kind):
+    def send_message(self, node, data, kind):
         self.sent.append(data)
 
     def run(self, job, done):
@@ -64,6 +64,6 @@ def test_member_that_gets_the_last_part_first_asks_for_the_others(receiver):
 
 def test_part_that_contradicts_its_header_is_a_protocol_error(receiver):
     part = World().sender.needed("b", 1, 0.0)
-    for bad in (replace(part, is_last=True), replace(part, part=b"?"), replace(part, copy=replace(part.copy, index=99))):
+    for bad in (replace(part, is_last=True), replace(part, part=b"?"), replace(part, snapshot=replace(part.snapshot, index=99))):
         with pytest.raises(ProtocolError):
             receiver.receive(bad)

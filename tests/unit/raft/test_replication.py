@@ -6,7 +6,7 @@ import pytest
 
 from majula.errors import Overloaded
 from majula.raft import log
-from majula.raft.leader import LETTER_BYTES
+from majula.raft.leader import MESSAGE_BYTES
 from majula.raft.messages import AppendAnswer
 from majula.raft.progress import FLIGHT_BYTES
 from tests.unit.raft.group import Group
@@ -75,34 +75,34 @@ def test_entries_of_earlier_terms_are_committed_only_together_with_one_of_the_le
     leader = group["a"]
     group.run_until(lambda: leader.core.leader == "a")
     group.cut = {"c"}
-    known = leader.core.copy()
+    known = leader.core.snapshot()
     for match, commands in ((index, []), (index + 1, [b"1", b"2"])):
         leader.core.receive("c", AppendAnswer(known.group, group["c"].member, leader.core.term, match, 0), group.now)
         group.run(0.01)
         assert leader.commands == commands
 
 
-def test_entries_of_one_turn_are_one_letter_for_each_member() -> None:
+def test_entries_of_one_turn_are_one_message_for_each_member() -> None:
     group = Group("a", "b", "c")
     group.write(b"1")
     group.run(0.1)
-    group.letters = 0
+    group.messages = 0
     for _ in range(500):
         group["a"].core.propose(b"2", group.now)
     group.turn()
-    assert group.letters == 2
+    assert group.messages == 2
 
 
 def test_entries_are_sent_without_waiting_for_answers_up_to_a_limit() -> None:
     group = Group("a", "b", "c")
     group.write(b"1")
     group.run(0.1)
-    group.letters = 0
+    group.messages = 0
     group.cut = {"b", "c"}
     for _ in range(100):
-        group["a"].core.propose(b"x" * LETTER_BYTES, group.now)
+        group["a"].core.propose(b"x" * MESSAGE_BYTES, group.now)
         group.turn()
-    assert group.letters == 2 * FLIGHT_BYTES // LETTER_BYTES
+    assert group.messages == 2 * FLIGHT_BYTES // MESSAGE_BYTES
     group.cut = set()
     group.run(2)
     assert len(group["c"].commands) == 101
@@ -128,7 +128,7 @@ def test_whole_group_restarts_from_its_disks() -> None:
     assert group.leader().commands == [b"1", b"2"]
 
 
-def test_member_gets_a_copy_if_the_log_no_longer_reaches_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_member_gets_a_snapshot_if_the_log_no_longer_reaches_back(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log, "KEEP_ENTRIES", 10)
     group = Group("a", "b", "c")
     group.write(b"1")

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from majula.errors import Compacted, InvalidRequest, TooLarge
 from majula.raft.commands import CHANGES_MOST, KEY_BYTES, Command, Delete, Put, check_command, encode_command
-from majula.raft.messages import COMMAND, MEMBERS, NOTHING, Entry, Members, encode_members
+from majula.raft.messages import COMMAND, MEMBERS, NOOP, Entry, Members, encode_members
 from majula.raft.state import (
     APPLIED,
     CHANGES_BYTES,
@@ -97,7 +97,7 @@ def test_a_full_group_takes_no_more_but_can_shrink() -> None:
 def test_an_entry_out_of_order_or_without_sense_stops_the_member() -> None:
     state = filled("a")
     with pytest.raises(ValueError, match="entry 3 was to be applied after 1"):
-        state.apply(Entry(3, 1, NOTHING, b""))
+        state.apply(Entry(3, 1, NOOP, b""))
     with pytest.raises(ValueError, match="entry 2 is malformed"):
         state.apply(Entry(2, 1, COMMAND, b"\x91\x07"))
     with pytest.raises(ValueError, match="malformed list of members"):
@@ -168,17 +168,17 @@ def test_only_the_last_changes_are_kept() -> None:
         state.changes(state.revision - 3)
 
 
-# --- disk and copies
+# --- disk and snapshots
 
 
-def test_a_copy_does_not_change_and_its_parts_have_everything() -> None:
+def test_a_snapshot_does_not_change_and_its_parts_have_everything() -> None:
     state = filled(*(f"k{number}" for number in range(3_000)))
     write(state, Put("large", bytes(600_000)))
-    copy, rows, summary = state.copy(), state.scan(limit=10_000), state.summary
+    snapshot, rows, summary = state.copy(), state.scan(limit=10_000), state.summary
     write(state, Put("k1", b"new"), Delete("k2"))
     found, ids, position = [], [], 0
     while not found or position < summary.length:
-        part = copy.part_at(position)
+        part = snapshot.part_at(position)
         assert part.summary == summary
         found += part.rows
         ids += part.ids

@@ -14,7 +14,7 @@ import pytest
 from majula.errors import ConfigError, DiskFull
 from majula.raft.commands import Command, Delete, Put, encode_command
 from majula.raft.effects import Stored, Write
-from majula.raft.messages import COMMAND, MEMBERS, NOTHING, Entry, Members, encode_members
+from majula.raft.messages import COMMAND, MEMBERS, NOOP, Entry, Members, encode_members
 from majula.raft.restore import REVISIONS_SKIPPED, parts_of, restore
 from majula.raft.state import IDS_KEPT, Outcome, Row, State, encode_part
 from majula.raft.store import FILE, Damaged, OtherPeers, Store, read_state
@@ -127,7 +127,7 @@ def test_dropped_entries_leave_the_term_of_the_last_one_and_the_vote(directory: 
 
 def test_file_opens_when_its_oldest_entries_were_replaced_from_an_earlier_index(directory: Path) -> None:
     def entries(first: int, last: int, term: int) -> tuple[Entry, ...]:
-        return tuple(Entry(index, term, NOTHING, b"") for index in range(first, last + 1))
+        return tuple(Entry(index, term, NOOP, b"") for index in range(first, last + 1))
 
     member = Member(directory)
     for first, last, term in ((1, 4, 1), (5, 8, 1), (3, 9, 2)):
@@ -361,14 +361,14 @@ def test_a_write_ahead_log_without_its_file_is_not_read(directory: Path, tmp_pat
     assert content(crashed)[0] == Stored()
 
 
-# --- copies, backup, restore
+# --- snapshots, backup, restore
 
 
 def parts(state: State) -> Iterator[tuple[int, bytes]]:
-    """All parts of a copy, with their positions."""
-    copy, position = state.copy(), 0
+    """All parts of a snapshot, with their positions."""
+    snapshot, position = state.copy(), 0
     while True:
-        part = copy.part_at(position)
+        part = snapshot.part_at(position)
         yield position, encode_part(part)
         position = part.end
         if part.is_last:
@@ -383,7 +383,7 @@ def large_state() -> State:
     return state
 
 
-def test_a_copy_replaces_log_and_state_and_continues_after_a_cut(directory: Path) -> None:
+def test_a_snapshot_replaces_log_and_state_and_continues_after_a_cut(directory: Path) -> None:
     state = large_state()
     sent = list(parts(state))
     assert len(sent) > 5
@@ -416,7 +416,7 @@ def test_a_copy_replaces_log_and_state_and_continues_after_a_cut(directory: Path
     assert_equal(content(directory)[1], member.state)
 
 
-def test_another_copy_begins_anew(directory: Path) -> None:
+def test_another_snapshot_begins_anew(directory: Path) -> None:
     state = large_state()
     member = Member(directory)
     sent = list(parts(state))

@@ -1,4 +1,4 @@
-"""Letters that no correct member sends: they must not end the actor, nor make a node of no member count."""
+"""Messages that no correct member sends: they must not end the actor, nor make a node of no member count."""
 
 from __future__ import annotations
 
@@ -8,40 +8,40 @@ import pytest
 
 from majula.errors import ProtocolError
 from majula.raft.messages import (
-    AnyLetter,
+    AnyMessage,
     Append,
     AppendAnswer,
     Campaign,
-    Copy,
     Entry,
     Hello,
     HelloAnswer,
     Members,
+    SnapshotHeader,
     Vote,
     VoteRequest,
-    decode_letter,
-    encode_letter,
+    decode_message,
     encode_members,
+    encode_message,
 )
 from tests.unit.raft.group import Group
 
 NUMBERS = (0, 1, 2, 3, 4, 5, 9, 100, 2**31, 2**62)
 
 
-def any_letter(random: Random, group: Group) -> AnyLetter:
+def any_message(random: Random, group: Group) -> AnyMessage:
     """Any kind, with numbers that are likely to hit something."""
 
     def number() -> int:
         return random.choice(NUMBERS)
 
-    known = group["a"].core.copy()
+    known = group["a"].core.snapshot()
     members = [number(), *(node.member for node in group.nodes.values())]
     head = random.choice((known.group, known.group, number())), random.choice(members), random.choice((known.term, number()))
     is_true = random.random() < 0.5
     first = number()
     data = random.choice((b"", b"x", encode_members(Members(number(), {"b": number()}))))
     entries = tuple(Entry(min(first + at, 2**62), number(), number(), data) for at in range(random.randrange(4)))
-    letters: tuple[AnyLetter, ...] = (
+    messages: tuple[AnyMessage, ...] = (
         Hello(*head, is_true),
         HelloAnswer(*head, random.choice(members)),
         VoteRequest(*head, number(), number(), is_true, random.random() < 0.5),
@@ -49,35 +49,35 @@ def any_letter(random: Random, group: Group) -> AnyLetter:
         Append(*head, random.choice((first - 1, number())) if first else 0, number(), number(), number(), entries),
         AppendAnswer(*head, number(), number(), number() if is_true else None, number()),
         Campaign(*head),
-        Copy(*head, number(), number(), Members(number(), {"a": 1})),
+        SnapshotHeader(*head, number(), number(), Members(number(), {"a": 1})),
     )
-    return random.choice(letters)
+    return random.choice(messages)
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_no_letter_raises(seed: int) -> None:
+def test_no_message_raises(seed: int) -> None:
     random = Random(seed)
     group = Group("a", "b", "c", learners=["d"], seed=seed)
     group.run(random.choice((0.0, 0.002, 0.5)))
     for _ in range(300):
         node = group[random.choice("abcd")]
-        letter = decode_letter(encode_letter(any_letter(random, group)))
-        node.core.receive(random.choice(["a", "b", "c", "d", "stranger"]), letter, group.now)
+        message = decode_message(encode_message(any_message(random, group)))
+        node.core.receive(random.choice(["a", "b", "c", "d", "stranger"]), message, group.now)
         if random.random() < 0.3:
             group.run(random.choice((0.0, 0.01, 1.0)))
 
 
-def test_letters_of_strangers_are_ignored_and_counted() -> None:
+def test_messages_of_strangers_are_ignored_and_counted() -> None:
     group = Group("a", "b", "c")
     group.write(b"1")
     core = group["a"].core
-    known = core.copy()
+    known = core.snapshot()
     core.receive("stranger", VoteRequest(known.group, 1, known.term + 1, 100, 100, is_handed_over=True), group.now)
     assert core.is_leader
     assert core.ignored == 1
 
 
-@pytest.mark.parametrize("body", [b"", b"\x90", b"\x93\x05\x01\x02", b"\xff", encode_letter(Campaign(-1, 0, 0))])
-def test_malformed_letter_is_refused(body: bytes) -> None:
+@pytest.mark.parametrize("body", [b"", b"\x90", b"\x93\x05\x01\x02", b"\xff", encode_message(Campaign(-1, 0, 0))])
+def test_malformed_message_is_refused(body: bytes) -> None:
     with pytest.raises(ProtocolError):
-        decode_letter(body)
+        decode_message(body)
