@@ -24,6 +24,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import container_bytes, keep_freed_memory, resident_bytes
 from majula.actorsystem.sockets import take_sockets
 from majula.auth.book import TOKENS
+from majula.election.rows import CANDIDATES
 from majula.errors import (
     Draining,
     InvalidRequest,
@@ -31,6 +32,7 @@ from majula.errors import (
     from_code,
 )
 from majula.gateway.client_reports import ClientReports
+from majula.gateway.exchange import ActorRequests
 from majula.gateway.load import SAMPLE_S
 from majula.gateway.peers import Peer
 from majula.gateway.session import Session
@@ -105,11 +107,13 @@ class GatewayActor(MajulaActor):
         self._exchange.hold(READERS, of="router")
         self._exchange.hold(PRESENCE, of="router", is_backup=True)
         self._exchange.hold(RETAINED, of="topic_manager", is_backup=True)
+        self._exchange.hold(CANDIDATES, of="election_group", is_backup=True)
         self._exchange.hold(TOKENS, of="config")
         self._exchange.hold(FORWARDING, of="router")
         self._exchange.role_changed(self.role, self.address, self.incarnation, now)
         self._admission = SessionAdmission(self)
         self.admit, self.attach = self._admission.admit, self._admission.attach
+        self._actor_requests = ActorRequests(self.switch, config.limits, now)
         self._stream_readers = Readers()
         self._measurements = 0
         self._gateways: dict[Address, Role] = {}
@@ -224,7 +228,7 @@ class GatewayActor(MajulaActor):
                 case tables.Retained(number=number, code=code):
                     self.switch.session_changes.retained_settled(number, code, now)
                 case operations.NodeRequest():
-                    self.switch.outgoing_requests.forward(message, now, partial(self.send, sender))
+                    self._actor_requests.forward(message, now, partial(self.send, sender))
                 case telemetry.PublishEvent(topic=topic, payload=payload):
                     self.switch.publish_own(topic, payload, now)
                 case link.Congested(peer=peer, is_congested=is_congested):
@@ -338,6 +342,9 @@ class GatewayActor(MajulaActor):
 
     def session_ended(self, session: Session) -> None:
         self._admission.session_ended(session)
+        if session.is_candidate:
+            self.wake()  # its last requests go first
+            self.loop.call_soon(self.send_role, "election_group", operations.SessionEnded(self.role, session.name))
 
     # --- ClientDirectory
 

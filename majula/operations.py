@@ -56,7 +56,20 @@ ListLimit = Annotated[int, msgspec.Meta(ge=0, le=1_024)]
 ListOffset = Annotated[int, msgspec.Meta(ge=0, le=1 << 53)]
 """Number of lines of a list to skip."""
 
-PACKAGES = ("topics", "rpc", "flow", "gateway", "routing", "auth", "identity", "config", "tunnel", "raft", "telemetry")
+PACKAGES = (
+    "topics",
+    "rpc",
+    "flow",
+    "gateway",
+    "routing",
+    "auth",
+    "identity",
+    "config",
+    "tunnel",
+    "raft",
+    "election",
+    "telemetry",
+)
 """Packages with operations, in the order of the documents."""
 
 _DERIVED: Any = None

@@ -286,7 +286,6 @@ UNBUILT_PATHS = ("/majula/map/{action}",)
 
 UNBUILT_REST = (
     "certificates",
-    "elections",
     "proxies",
     "transfers",
 )

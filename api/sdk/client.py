@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from majula.api.sdk.address import Address, find_default_address, parse_address
 from majula.api.sdk.callbacks import callback_task, is_async
+from majula.api.sdk.election import Candidate, Duty
 from majula.api.sdk.operations import Operations
 from majula.api.sdk.outbox import BUFFER_BYTES
 from majula.api.sdk.payloads import Codec
@@ -26,6 +27,7 @@ from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.topics import Topics
 from majula.api.sdk.transport import CONNECT_S
 from majula.api.sdk.trust import Trust, check_plaintext, read_token
+from majula.election.operations import OVERTIME_MS, ElectionJoinRequest
 from majula.errors import Conflict, DeadlineExceeded, InvalidRequest, MajulaError
 from majula.tunnel.operations import OPEN, TunnelOpenAnswer, TunnelOpenRequest
 from majula.wire.headers import check_name
@@ -137,6 +139,30 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             holding.cancel()
             with suppress(MajulaError):  # it closes by itself
                 await self.ask(OPEN, replace(request, for_s=0.0), node=node)
+
+    @asynccontextmanager
+    async def election(
+        self, group: str, *, candidate: str = "", base_overtime_ms: int = OVERTIME_MS, backed_by: str = ""
+    ) -> AsyncIterator[Duty]:
+        """Join an election group, and stand by until this program is on duty. The end of the block leaves the group.
+
+        The block is not interrupted when the duty is lost: use `lost` or `is_valid` of the duty. Standing by survives lost
+        connections; a duty ends with its connection.
+
+        Args:
+            group: name of the group.
+            candidate: name of this program in it; empty: the client id.
+            base_overtime_ms: silence after which a candidate is given up, 100 ms to an hour; the same for the whole group.
+            backed_by: a Raft group that decides, so that two duties never overlap. Empty: a partition can put two on duty.
+        Raises:
+            Conflict: the candidate has joined already, or the others have another `base_overtime_ms` or `backed_by`.
+            PermissionDenied: the token lacks the scope `elect:` with the name of the group, or `raft:` with `backed_by`.
+            ConnectionLost: the client is closed.
+        """
+        self._running_loop()
+        request = ElectionJoinRequest(check_name(group, what="group"), candidate or self.client_id, base_overtime_ms, backed_by)
+        async with Candidate(request, ask=self.ask, until_connected=self._until_connected).on_duty() as duty:
+            yield duty
 
     def raft(self, group: str) -> RaftGroup:
         """The keys and values of a Raft group. `raft_groups` lists the groups.

@@ -12,6 +12,8 @@ from majula.auth import operations as auth_operations
 from majula.auth.operations import TokenCreateAnswer, TokenLine, TokensAnswer
 from majula.config import operations as config_operations
 from majula.config.operations import ConfigChangeAnswer, ConfigDocument
+from majula.election import operations as election_operations
+from majula.election.operations import ElectionsAnswer
 from majula.identity import operations as identity_operations
 from majula.identity.operations import IdentityAnswer, InviteAnswer
 from majula.raft import operations as raft_operations
@@ -664,6 +666,30 @@ class Operations(Requests):
         """
         found: GroupsAnswer = await self.ask(
             raft_operations.LIST, raft_operations.GroupsRequest(), node=node, timeout_s=timeout_s
+        )
+        return found
+
+    async def elections(
+        self, group: str = "", *, offset: int = 0, limit: int = 1024, node: str = "", timeout_s: float = ASK_S
+    ) -> ElectionsAnswer:
+        """List the candidates of election groups at all reachable nodes.
+
+        Args:
+            group: only this one; empty: all.
+            offset: candidates to skip.
+            limit: candidates at most.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            By group, then in the order in which they get duty.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+        """
+        found: ElectionsAnswer = await self.ask(
+            election_operations.LIST,
+            election_operations.ElectionsRequest(group=group, offset=offset, limit=limit),
+            node=node,
+            timeout_s=timeout_s,
         )
         return found
 

@@ -85,14 +85,18 @@ class Requests(Session):
             try:
                 return await self.ask(operation, request, node=node, timeout_s=max(deadline - loop.time(), 1e-3))
             except ConnectionLost as error:
-                self._check_not_closed()
                 try:
                     async with asyncio.timeout_at(deadline):
-                        while not self._is_open:
-                            await self._wait_for_room()
-                            self._check_not_closed()
+                        await self._until_connected()
                 except TimeoutError:
                     raise error from None
+
+    async def _until_connected(self) -> None:
+        """Raises ConnectionLost if the client is closed."""
+        self._check_not_closed()
+        while not self._is_open:
+            await self._wait_for_room()
+            self._check_not_closed()
 
     async def services(
         self,

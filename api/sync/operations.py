@@ -11,6 +11,7 @@ from majula.api.sdk.requests import ASK_S
 from majula.api.sync.requests import Requests
 from majula.auth.operations import TokenCreateAnswer, TokenLine, TokensAnswer
 from majula.config.operations import ConfigChangeAnswer, ConfigDocument
+from majula.election.operations import ElectionsAnswer
 from majula.identity.operations import IdentityAnswer, InviteAnswer
 from majula.raft.operations import GroupsAnswer
 from majula.routing.operations import ClientsAnswer, PingAnswer, TraceAnswer, WhyAnswer
@@ -559,6 +560,24 @@ class Operations(Requests):
             Ordered by name.
         """
         return self._thread.wait(self._async.raft_groups(node=node, timeout_s=timeout_s))
+
+    def elections(
+        self, group: str = "", *, offset: int = 0, limit: int = 1024, node: str = "", timeout_s: float = ASK_S
+    ) -> ElectionsAnswer:
+        """List the candidates of election groups at all reachable nodes.
+
+        Args:
+            group: only this one; empty: all.
+            offset: candidates to skip.
+            limit: candidates at most.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            By group, then in the order in which they get duty.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+        """
+        return self._thread.wait(self._async.elections(group, offset=offset, limit=limit, node=node, timeout_s=timeout_s))
 
     def status(self, *, node: str = "", timeout_s: float = ASK_S) -> StatusAnswer:
         """Show every role: process, restarts and their reasons, figures.

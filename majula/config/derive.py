@@ -8,6 +8,7 @@ import msgspec
 
 from majula.config.children import children_of, has_tunnels, isolation_of_links, mesh_settings, remote_policy
 from majula.config.schema import Gateway, NodeConfig
+from majula.election.core import ElectionSettings
 from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.messages.base import Role
 from majula.telemetry.settings import TelemetrySettings
@@ -29,6 +30,7 @@ def settings_of(
             version=version, data_dir=config.data_dir, level=config.log.level, levels=config.log.levels
         ),
         "topic_manager": RetainedSettings(limit_bytes=config.limits.retained_bytes),
+        "election_group": ElectionSettings(has_channels=bool(config.channels), remote_policy=remote_policy(config)),
     }
     for entry in config.majula_servers:
         found[gateway_role(entry)] = _gateway(entry, config, transports, version, boot_epoch)

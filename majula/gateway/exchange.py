@@ -12,8 +12,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from majula.errors import MajulaError
+from majula.gateway.accounts import Identity
+from majula.gateway.session import ConnectRequest, Session
+from majula.gateway.settings import GatewayLimits
+from majula.messages.operations import NodeRequest, OperationResponse, refused
 from majula.wire.frames import split_frame
 from majula.wire.headers import (
+    MSGPACK,
     Ack,
     AnyHeader,
     Call,
@@ -29,7 +34,6 @@ from majula.wire.headers import (
 )
 
 if TYPE_CHECKING:
-    from majula.gateway.session import Session
     from majula.gateway.switch import Switch
 
 OnAnswer = Callable[[AnyHeader, bytes], None]
@@ -120,3 +124,33 @@ class Exchange:
             on_answer(Error(0, "connection_lost", reason), b"")
         if self._on_end is not None:
             self._on_end(error)
+
+
+class ActorRequests:
+    """Requests of this node's actors to other nodes and to Raft groups. They take the way of a client's request."""
+
+    def __init__(self, switch: Switch, limits: GatewayLimits, now: float) -> None:
+        self._switch = switch
+        self._exchange = Exchange(switch)
+        request = ConnectRequest("actor", Identity())
+        self._exchange.open(
+            Session(number=0, request=request, connection=self._exchange, is_claimed=False, limits=limits, now=now)
+        )
+
+    def forward(self, message: NodeRequest, now: float, respond: Callable[[OperationResponse], object]) -> None:
+        """Send a request. respond: called once."""
+
+        def answer(header: AnyHeader, body: bytes, _: float = 0.0) -> None:
+            if isinstance(header, Error):
+                respond(OperationResponse(message.number, b"", header.code, header.message, header.detail))
+            else:
+                respond(OperationResponse(message.number, body))
+
+        request = Request(message.number, message.operation, MSGPACK)
+        try:
+            if message.node:
+                self._switch.outgoing_requests.ask(message.node, request, message.parameters, message.sender, 0.0, now, answer)
+            else:
+                self._exchange.ask(request, message.parameters, now, answer)
+        except MajulaError as error:
+            respond(refused(message, error))

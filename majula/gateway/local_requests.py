@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from majula.election.operations import MOST_GROUPS, ElectionJoinRequest
 from majula.errors import (
     DeadlineExceeded,
     InvalidRequest,
@@ -88,6 +89,7 @@ class LocalRequests:
     Args:
         here: operations that this gateway answers at once, by name.
         later: operations that it answers later.
+        role: of this gateway.
         unused_roles: see `GatewaySettings`.
         ask_node: None: there are no other nodes.
         groups: the requests to Raft groups.
@@ -100,13 +102,14 @@ class LocalRequests:
         here: Mapping[str, Answering],
         later: Mapping[str, AnsweringLater] | None = None,
         node_id: str = "",
+        role: Role = "",
         unused_roles: tuple[Role, ...] = (),
         ask_node: AskNode | None = None,
         groups: GroupRequests,
     ) -> None:
         self.unused_roles = unused_roles
         self._egress = egress
-        self._node_id = node_id
+        self._node_id, self._role = node_id, role
         self._ask_node = ask_node
         self._groups = groups
         self._elsewhere: dict[Session, int] = {}
@@ -135,6 +138,8 @@ class LocalRequests:
         request = _decode(operation, header.encoding, body)
         if session.grants is not None and operation.scope:
             check_operation(session.grants, operation.scope, operation.scope_object(request))
+        if session.grants is not None and isinstance(request, ElectionJoinRequest) and request.backed_by:
+            session.grants.require("raft", request.backed_by)
         if header.node and header.node != self._node_id:
             self._ask_elsewhere(session, header, body, _wait_s(operation.name, request), now)
             return
@@ -155,14 +160,16 @@ class LocalRequests:
             return
         if len(self._pending) >= _OPEN:
             raise Overloaded("too many requests are under way", retry_after_s=1.0)
-        if self._pending.count(session) >= OF_ONE_CLIENT:
+        session.is_candidate |= isinstance(request, ElectionJoinRequest)
+        limit = OF_ONE_CLIENT + (MOST_GROUPS if session.is_candidate else 0)  # a heartbeat waits for each group
+        if self._pending.count(session) >= limit:
             raise LimitReached("this client has too many requests without an answer", limit="questions")
         self._last += 1
         within_s = min(ANSWER_S + _wait_s(operation.name, request), LISTEN_S)
         # `self._last`, as a client may use one number for two requests.
         asked = _Asked(header.request, encoding, operation)
-        number = self._pending.add(session, self._last, role, now + within_s, asked).id
-        caller = Caller(session.who, session.client_id, session.identity.address)
+        number = self._pending.add(session, self._last, role, now + within_s, asked, limit=limit).id
+        caller = Caller(session.who, session.client_id, session.identity.address, self._role, session.name)
         message = OperationRequest(number, operation.name, _encode_msgpack(request), caller, within_s)
         if operation.method == "GET" and len(message.parameters) <= _KEPT_BYTES:
             asked.again = message

@@ -27,10 +27,9 @@ from majula.gateway.peers import RemoteGateway
 from majula.gateway.permissions import Rights
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.settings import GatewayLimits
-from majula.messages.operations import NodeRequest, OperationResponse, refused
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
 from majula.wire.frames import encode_frame, split_frame
-from majula.wire.headers import MSGPACK, Ack, Error, Reply, Request
+from majula.wire.headers import Ack, Error, Reply, Request
 from majula.wire.mesh import Ask
 
 # Requests under way of this gateway at other nodes, and of one gateway of another node here.
@@ -71,21 +70,6 @@ class OutgoingRequests:
         if not self._egress.call(ingress, encode_frame(Ask(number, request.operation, request.encoding, source), body), now):
             self._pending.take(number)
             raise Overloaded(f"the queue to node {node!r} is full", retry_after_s=0.25)
-
-    def forward(self, message: NodeRequest, now: float, respond: Callable[[OperationResponse], object]) -> None:
-        """An actor of this node asks another node. respond: called once."""
-
-        def answer(header: Reply | Ack | Error, body: bytes, _: float) -> None:
-            if isinstance(header, Error):
-                respond(OperationResponse(message.number, b"", header.code, header.message, header.detail))
-            else:
-                respond(OperationResponse(message.number, body))
-
-        request = Request(message.number, message.operation, MSGPACK)
-        try:
-            self.ask(message.node, request, message.parameters, message.sender, 0.0, now, answer)
-        except MajulaError as error:
-            respond(refused(message, error))
 
     def answered(self, node: str, header: Reply | Ack | Error, body: bytes, now: float) -> None:
         """A gateway of `node` has answered. An answer to no pending request is ignored."""

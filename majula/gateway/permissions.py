@@ -66,7 +66,7 @@ def check_subscribe(grants: Grants, topic: str, *, pattern: bool) -> None:
     raise denied(scope)
 
 
-DEFAULT = (RemoteRule(("*",), ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*")),)
+DEFAULT = (RemoteRule(("*",), ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*")),)
 """The rules of a node without `mesh.remote_policy`: everything but `admin` and `tunnel`. Clients of a group's members need
 no rule for this group, see `GroupRequests.ask`."""
 

@@ -108,6 +108,7 @@ class Session:
         "functions",
         "grants",
         "identity",
+        "is_candidate",
         "is_claimed",
         "is_dirty",
         "is_open",
@@ -163,6 +164,7 @@ class Session:
         self.on_answer: Callable[[], None] | None = None
         self.outbox = Outbox(limits, now)
         self.is_open = True
+        self.is_candidate = False  # it has joined an election group
         self.is_dirty = False  # it is in the egress's list
         self.was_slow = False  # the log has named it
         self.ended_by: MajulaError | None = None

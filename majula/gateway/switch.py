@@ -164,6 +164,7 @@ class Switch:
         self.local_requests = LocalRequests(
             egress=self.egress,
             node_id=node_id,
+            role=role,
             unused_roles=settings.unused_roles,
             ask_node=self.outgoing_requests.ask,
             groups=self.group_requests,

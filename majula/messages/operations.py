@@ -25,11 +25,20 @@ _encode = msgspec.msgpack.Encoder(enc_hook=str).encode
 
 class Caller(Struct, frozen=True, array_like=True):
     """Who has called the operation. who: id of a token, `uid:1000`, or empty without authentication. client_id: of the
-    session."""
+    session. gateway, session: role of its gateway, and name of the session; empty: it ends with this request."""
 
     who: str
     client_id: str
     address: str = ""
+    gateway: Role = ""
+    session: str = ""
+
+
+class SessionEnded(Message, frozen=True, array_like=True, tag="operations.SessionEnded"):
+    """A session has ended that had joined an election group. The fields are those of its `Caller`."""
+
+    gateway: Role
+    session: str
 
 
 class OperationRequest(Message, frozen=True, array_like=True, tag="operations.Perform"):
@@ -49,7 +58,8 @@ class OperationRequest(Message, frozen=True, array_like=True, tag="operations.Pe
 class NodeRequest(Message, frozen=True, array_like=True, tag="operations.NodeRequest"):
     """Request an operation of another node, as a client would. That node checks the scope. The answer is an OperationResponse.
 
-    number: chosen by the sender. sender: its role. parameters: the operation's request.
+    number: chosen by the sender. sender: its role. node: empty: this one, or the leader's for a Raft group.
+    parameters: the operation's request.
     """
 
     number: int

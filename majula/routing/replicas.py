@@ -34,6 +34,7 @@ REPLICATED: Final[Mapping[str, str]] = {
     "retained": "topic_manager",
     "services": "rpc_broker",
     "groups": "rpc_broker",
+    "candidates": "election_group",
 }
 """Tables that nodes share, as `node.X` and `mesh.X` -> the role that publishes the one and holds the other."""
 

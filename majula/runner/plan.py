@@ -39,6 +39,7 @@ CONTROL: Mapping[Role, str] = {
     "router": "majula.actors.router.RouterActor",
     "topic_manager": "majula.actors.topic_manager.TopicManagerActor",
     "rpc_broker": "majula.actors.rpc_broker.RpcBrokerActor",
+    "election_group": "majula.actors.election_group.ElectionGroupActor",
 }
 
 KEEPING: Mapping[Role, str] = {"config": "majula.actors.config.ConfigActor"}

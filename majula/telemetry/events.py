@@ -49,6 +49,7 @@ _TEMPORARY = {
     "at": "the node that listens, if it is another one",
     "who": "who has requested it there",
 }
+_CANDIDATE = {"group": "name of the election group", "candidate": "`NODE/NAME`, or `NODE` for the node itself"}
 
 EVENTS: Final[Mapping[str, EventType]] = {
     "auth.failed": EventType(
@@ -118,6 +119,15 @@ EVENTS: Final[Mapping[str, EventType]] = {
     "config.warning": EventType("warning", "A setting is probably a mistake.", {"reason": "which, and why"}),
     "flight.dumped": EventType("info", "The flight recorder was written.", {"file": "its path", "reason": "the reason"}),
     "flight.failed": EventType("warning", "The flight recorder could not be written.", {"reason": "the reason"}),
+    "election.lost": EventType(
+        "info", "The duty of a candidate has ended.", {**_CANDIDATE, "token": "of the duty", "reason": "the reason, as text"}
+    ),
+    "election.stalled": EventType(
+        "warning",
+        "The Raft group that backs an election group does not answer, so a candidate can neither get nor keep duty.",
+        {**_CANDIDATE, "reason": "the reason, as text"},
+    ),
+    "election.won": EventType("info", "A candidate is on duty.", {**_CANDIDATE, "token": "of the duty"}),
     "gateway.overloaded": EventType(
         "warning",
         "A gateway refuses new clients and requests.",

@@ -21,6 +21,7 @@ GROUPS: Final[Mapping[str, str]] = {
     "link": "link",
     "raft_group": "raft",
     "router": "routing",
+    "election_group": "election",
     "rpc_broker": "rpc",
     "supervisor": "supervision",
     "telemetry": "telemetry",
@@ -97,6 +98,11 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "retained_unreadable": _count("Malformed retained values of other nodes."),
         "retained_nodes": Metric("Other nodes whose topic manager is reachable."),
         "interest_unreadable": _count("Malformed subscriptions of gateways and other nodes."),
+    },
+    "election": {
+        "groups": Metric("Election groups in which this node has candidates."),
+        "candidates": Metric("Candidates of this node."),
+        "rows_refused_total": _count("Candidates of other nodes that were malformed, or that `mesh.remote_policy` refused."),
     },
     "raft": {
         "keys": Metric("Keys of the group."),

@@ -1,0 +1,232 @@
+"""The election groups of a node: it answers their candidates, and exchanges their rows with the router.
+
+The gateways keep a copy of the rows, so nobody loses duty when this actor restarts. The rules are in `majula.election`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import time
+from math import inf
+from typing import assert_never
+
+import msgspec
+
+from majula.actorsystem.actor import MajulaActor
+from majula.actorsystem.serving import Bound, serves
+from majula.election import core, operations
+from majula.election.core import Elections, ElectionSettings
+from majula.election.operations import (
+    CandidateAnswer,
+    ElectionEndRequest,
+    ElectionJoinRequest,
+    ElectionsAnswer,
+    ElectionsRequest,
+    ElectionStatusRequest,
+)
+from majula.election.rows import CANDIDATES
+from majula.errors import Conflict, Draining, NotFound
+from majula.messages.base import Address, Message, Role
+from majula.messages.operations import Caller, NodeRequest, OperationResponse, SessionEnded
+from majula.tables import Acknowledged, Changed, Effect, TableExchange
+
+_GATEWAYS = "gateway:"
+_OWN, _OTHERS = f"node.{CANDIDATES}", f"mesh.{CANDIDATES}"
+_WAITING = Bound(65_536, "too many candidates wait for their state")
+
+
+class ElectionGroupActor(MajulaActor):
+    """Role `election_group`."""
+
+    config_type = ElectionSettings
+
+    async def on_start(self, config: ElectionSettings) -> None:
+        now = self._started_at = self.loop.time()
+        self._settings = config
+        self._tables = TableExchange(role=self.role, incarnation=self.incarnation, random32=secrets.randbits(32), now=now)
+        self._published = (
+            self._tables.recover(CANDIDATES, of=_GATEWAYS),
+            self._tables.publish(_OWN, to="router", needs_holder=True, is_open=False),
+        )
+        self._tables.hold(_OTHERS, of="router", is_relay=True)
+        self._core: Elections | None = None  # until the gateways have returned the rows
+        self._is_recovered = asyncio.Event()
+        self._mesh_changes: dict[str, bytes | None] = {}
+        self._news: dict[tuple[str, str], asyncio.Event] = {}
+        self._gateways: set[Role] = set()
+        self._raft_gateway: Role = ""
+        self._is_draining = False
+        self._step([])
+
+    def on_settings(self, config: ElectionSettings) -> None:
+        self._settings = config
+        if self._core is not None:
+            self._core.apply_settings(config, self._tables.held(_OTHERS), self.loop.time())
+            self._step([])
+
+    def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
+        now = self.loop.time()
+        has_ended = role in self._gateways  # it is away, or has restarted
+        self._gateways.discard(role)
+        if address is not None and role.startswith(_GATEWAYS):
+            self._gateways.add(role)
+        if self._core is not None and has_ended:
+            self._core.sessions_ended(role)
+            if role == self._raft_gateway:
+                self._core.raft_requests_lost(now)
+        self._step(self._tables.role_changed(role, address, incarnation, now))
+
+    def on_message(self, message: Message, sender: Address) -> None:
+        now = self.loop.time()
+        if isinstance(message, SessionEnded):
+            # As a task, like a request of this session that has come just before it.
+            self.spawn(self._end_session(message), name="election.session_ended")
+        elif isinstance(message, OperationResponse) and self._core is not None:
+            problem = "" if message.code == Conflict.code else message.message
+            self._core.raft_answered(message.number, None if message.code else message.answer, now, problem=problem)
+        self._step(self._tables.receive(message, sender, now) or [])
+
+    def on_writable(self, target: Address) -> None:
+        self._step(self._tables.writable(target, self.loop.time()))
+
+    def on_deadline(self, deadline: float) -> None:
+        now = max(deadline, self.loop.time())
+        self._step(self._tables.timer(now), now)
+
+    async def on_drain(self, deadline: float) -> None:
+        self._is_draining = True
+        if self._core is not None:
+            self._core.stop()
+            self._step([])
+
+    def statistics(self) -> dict[str, int | float | str]:
+        return {**self._tables.statistics(), **(self._core.statistics() if self._core is not None else {})}
+
+    # --- operations
+
+    @serves(operations.JOIN)
+    async def join(self, request: ElectionJoinRequest, caller: Caller) -> CandidateAnswer:
+        elections = await self._recovered()
+        if self._is_draining:
+            raise Draining("this node stops")
+        now = self.loop.time()
+        try:
+            elections.join(request, caller, now)
+        finally:
+            self._step([], now)  # also a refused one may have replaced its predecessor
+        return elections.describe(request.group, request.candidate, caller, now)
+
+    @serves(operations.STATUS, bound=_WAITING)
+    async def status(self, request: ElectionStatusRequest, caller: Caller) -> CandidateAnswer:
+        elections = await self._recovered()
+        name, asked_at = (request.group, request.candidate), self.loop.time()
+        self._step([], asked_at)  # after a pause of this process, timers are overdue
+        elections.heartbeat(*name, caller, asked_at)
+        found = elections.describe(*name, caller, asked_at)
+        if found.token != request.token or not request.wait_s:
+            return found
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(request.wait_s, found.base_overtime_ms / 3_000)):
+                await self._news.setdefault(name, asyncio.Event()).wait()
+        return elections.describe(*name, caller, asked_at)
+
+    @serves(operations.GIVE_UP)
+    async def give_up(self, request: ElectionEndRequest, caller: Caller) -> CandidateAnswer:
+        elections = await self._recovered()
+        elections.give_up(request)
+        self._step([])
+        return elections.describe(request.group, request.candidate, None, self.loop.time())
+
+    @serves(operations.LEAVE)
+    async def leave(self, request: ElectionEndRequest, caller: Caller) -> None:
+        (await self._recovered()).leave(request)
+        self._step([])
+
+    @serves(operations.LIST)
+    async def list_candidates(self, request: ElectionsRequest, caller: Caller) -> ElectionsAnswer:
+        lines = tuple((await self._recovered()).lines(request.group))
+        if request.group and not lines:
+            raise NotFound(f"nobody has joined the election group {request.group!r}", group=request.group)
+        return ElectionsAnswer(lines[request.offset : request.offset + request.limit], len(lines))
+
+    # --- inside
+
+    async def _recovered(self) -> Elections:
+        await self._is_recovered.wait()
+        assert self._core is not None
+        return self._core
+
+    async def _end_session(self, ended: SessionEnded) -> None:
+        (await self._recovered()).sessions_ended(ended.gateway, ended.session)
+        self._step([])
+
+    def _step(self, effects: list[Effect], now: float | None = None) -> None:
+        """Carry out the effects of the tables and of the core, which are events for each other."""
+        now = self.loop.time() if now is None else now
+        while True:
+            for news in self._tables.carry_out(effects, self.send, now):
+                if isinstance(news, Changed):
+                    self._apply(news, now)
+                elif isinstance(news, Acknowledged) and self._core is not None:
+                    self._core.confirmed(news.token)
+            if self._core is None or not (effects := self._run(self._core, now)):
+                break
+        deadline = min(self._tables.next_deadline(), self._core.next_deadline() if self._core is not None else inf)
+        self.arm(deadline if deadline < inf else None)
+
+    def _apply(self, changed: Changed, now: float) -> None:
+        if changed.table == _OTHERS:
+            self._mesh_changes |= {**dict.fromkeys(changed.removed), **changed.entries}
+            return
+        started_at = self._started_at if self.incarnation == 1 else -inf
+        self._core = Elections(
+            self.node_id, self._settings, wall_clock=time.time, rows=changed.entries, started_at=started_at, now=now
+        )
+
+    def _run(self, elections: Elections, now: float) -> list[Effect]:
+        """Apply the rules. Returns what the tables have to do then."""
+        completed = self._tables.take_complete()
+        if completed:
+            changes, self._mesh_changes = self._mesh_changes, {}
+            elections.mesh_changed(changes.items(), now)
+        found: list[Effect] = []
+        orders = elections.take_effects(now)
+        for order in orders:
+            found += self._carry_out(order, now)
+        if not self._is_recovered.is_set():
+            self._is_recovered.set()
+            found += self._tables.open_table(_OWN, now)
+        if any(isinstance(order, core.Put) for order in orders):
+            # The gateways have a row before its candidate hears of it.
+            found += self._tables.flush(CANDIDATES, now)
+        for complete in completed:
+            found += self._tables.acknowledge(complete)
+        return found
+
+    def _carry_out(self, order: core.Effect, now: float) -> list[Effect]:
+        match order:
+            case core.Put(key=key, value=value):
+                for table in self._published:
+                    table.apply({key: value}, now)
+            case core.Confirm(number=number, within_s=within_s):
+                return self._tables.confirm(_OWN, number, now, timeout_s=within_s)
+            case core.AskRaft():
+                self._ask_raft(order)
+            case core.Wake(group=group, name=name):
+                if news := self._news.pop((group, name), None):
+                    news.set()
+            case core.ReportEvent(name=name, fields=fields):
+                self.event(name, **fields)
+            case _:
+                assert_never(order)
+        return []
+
+    def _ask_raft(self, order: core.AskRaft) -> None:
+        """Gateways know the way to the leaders."""
+        if self._raft_gateway not in self._gateways:
+            self._raft_gateway = min(self._gateways, default="")
+        request = NodeRequest(order.number, self.role, "", order.operation.name, msgspec.msgpack.encode(order.request))
+        if not self.send_role(self._raft_gateway, request):
+            self.send(self.address, OperationResponse(order.number, code="unavailable", message="no gateway runs"))

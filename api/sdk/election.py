@@ -1,0 +1,151 @@
+"""`Duty`: the time in which a program leads an election group. `Candidate` waits for it, and sends the heartbeats."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+from majula.api.sdk.raft_group import Ask
+from majula.election import operations as election
+from majula.election.operations import CandidateAnswer, ElectionEndRequest, ElectionJoinRequest, ElectionStatusRequest
+from majula.errors import Conflict, ConnectionLost, MajulaError, NotFound, NotNow
+
+_log = logging.getLogger("majula.sdk")
+
+_ASK_S = 10.0
+_LEAVE_S = 2.0  # without an answer the candidate expires
+
+
+class Duty:
+    """One duty of this program in an election group; made by `client.election`. Once it is lost, it does not come back."""
+
+    def __init__(self, token: str, valid_until: float) -> None:
+        self._token = token
+        self._valid_until = valid_until
+        self._reason = ""
+        self._is_lost = asyncio.Event()
+
+    @property
+    def token(self) -> str:
+        """The fencing token. That of a later duty sorts higher, so a resource can refuse a former holder."""
+        return self._token
+
+    @property
+    def valid_until(self) -> float:
+        """The `time.monotonic()` at which the duty ends. Each heartbeat moves it."""
+        return self._valid_until
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the program is still on duty. It reads the clock, so it is also right just after a pause of the process."""
+        return time.monotonic() < self._valid_until
+
+    async def lost(self) -> str:
+        """Wait until the duty has ended, and return the reason."""
+        await self._is_lost.wait()
+        return self._reason
+
+    def _end(self, reason: str) -> None:
+        self._valid_until = min(self._valid_until, time.monotonic())
+        self._reason = self._reason or reason
+        self._is_lost.set()
+
+
+class Candidate:
+    """One membership in a group.
+
+    Args:
+        ask: fails when the connection breaks. until_connected: waits for the next connection.
+    """
+
+    def __init__(self, request: ElectionJoinRequest, *, ask: Ask, until_connected: Callable[[], Awaitable[None]]) -> None:
+        self._request = request
+        self._ask, self._until_connected = ask, until_connected
+        # An answer counts from when its request was sent, so the duty has to outlast two waits.
+        self._wait_s = min(request.base_overtime_ms / 4_000, 30.0)
+        self._may_have_joined = False
+        self._token = ""
+
+    @contextlib.asynccontextmanager
+    async def on_duty(self) -> AsyncIterator[Duty]:
+        """Join, wait for duty, and leave at the end."""
+        try:
+            duty = await self._stand_by()
+            beating = asyncio.create_task(self._hold(duty), name="majula election")
+            try:
+                yield duty
+            finally:
+                duty._end("the program has left the group")
+                beating.cancel()
+        finally:
+            if self._may_have_joined:
+                leave = ElectionEndRequest(self._request.group, self._request.candidate, self._token)
+                with contextlib.suppress(MajulaError):  # it has ended with its session, or expires
+                    await self._ask(election.LEAVE, leave, timeout_s=_LEAVE_S)
+
+    async def _stand_by(self) -> Duty:
+        has_joined, problem = False, ""
+        while True:
+            await self._until_connected()
+            try:
+                if not has_joined:
+                    await self._join()
+                    has_joined = True
+                found, until = await self._beat()
+            except (NotFound, ConnectionLost) as error:
+                if isinstance(error, NotFound) and not has_joined:
+                    raise  # the node is of a version without elections
+                has_joined = self._may_have_joined = False
+            except NotNow:
+                await asyncio.sleep(min(self._wait_s, 1.0) / 4)
+            else:
+                if found.token and until > time.monotonic():
+                    return Duty(found.token, until)
+                if found.problem and not problem:
+                    _log.warning("election.stalled group=%s reason=%s", found.group, found.problem)
+                problem = found.problem
+
+    async def _join(self) -> None:
+        is_repeated, self._may_have_joined = self._may_have_joined, True
+        try:
+            await self._ask(election.JOIN, self._request, timeout_s=_ASK_S)
+        except NotNow:
+            raise
+        except MajulaError as error:
+            # The first request may have been carried out. The next heartbeat tells.
+            if not (is_repeated and isinstance(error, Conflict)):
+                self._may_have_joined = False
+                raise
+
+    async def _hold(self, duty: Duty) -> None:
+        reason = "the node has not confirmed the duty in time"
+        while duty.is_valid:
+            try:
+                async with asyncio.timeout(duty.valid_until - time.monotonic()):
+                    found, until = await self._beat()
+            except TimeoutError:
+                break
+            except NotNow:
+                await asyncio.sleep(min(self._wait_s / 8, duty.valid_until - time.monotonic()))
+                continue
+            except MajulaError as error:
+                reason, self._may_have_joined = error.message, not isinstance(error, NotFound | ConnectionLost)
+                break
+            if found.token != duty.token:
+                is_other = found.holder not in ("", found.candidate)
+                reason = f"{found.holder} is on duty" if is_other else found.problem or "the duty was given up"
+                break
+            if duty.is_valid:
+                duty._valid_until = max(duty.valid_until, until)
+        duty._end(reason)
+
+    async def _beat(self) -> tuple[CandidateAnswer, float]:
+        """One heartbeat. Returns the state, and until when a duty lasts."""
+        request = ElectionStatusRequest(self._request.group, self._request.candidate, self._token, self._wait_s)
+        sent_at = time.monotonic()
+        found: CandidateAnswer = await self._ask(election.STATUS, request, timeout_s=self._wait_s + _ASK_S)
+        self._token = found.token
+        return found, sent_at + found.valid_s

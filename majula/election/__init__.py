@@ -1,0 +1,12 @@
+"""Election groups: of the programs that have joined a group, one is on duty.
+
+There is no protocol between the candidates. Each is a row in a table that all nodes share, and each node applies the same rules
+to these rows, for its own candidates only. A group may be backed by a Raft group; then duty is a key there.
+
+Read in this order:
+
+- `operations`: what clients can ask for.
+- `rows`: what nodes know of each other's candidates, and the form of tokens.
+- `core`: who is on duty.
+- `lease`: duty as a key of a Raft group.
+"""

@@ -1,0 +1,505 @@
+"""Who is on duty. Every node applies these rules to the same rows, and changes only its own candidates.
+
+    busy     -> standby   all reachable nodes have its row, or the timeout is over
+    standby  -> on duty   nobody is on duty, and no candidate has a lower place
+    on duty  -> standby   it gives up, or another one is on duty with a higher token; it gets the last place
+    any      -> removed   it leaves, its session ends, or it sends no heartbeat for the timeout
+
+Places and the counters of tokens come from one logical clock, which is ahead of every number that the node has seen, and of the
+time in milliseconds. A candidate is on standby only when the other nodes have its row, so those who join later get a higher
+place, and it has heard of those who joined earlier. That is why two who join at the same moment do not both take duty.
+
+If the holder's node becomes unreachable, the others wait for the timeout, as the path may come back. With `backed_by`, the rows
+only say who tries first, and a `Lease` decides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import count
+from math import inf
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+from sortedcontainers import SortedList
+
+from majula.election.lease import DRIFT, Lease
+from majula.election.operations import (
+    MOST_CANDIDATES,
+    MOST_GROUPS,
+    CandidateAnswer,
+    CandidateLine,
+    ElectionEndRequest,
+    ElectionJoinRequest,
+    State,
+)
+from majula.election.rows import CLOCK, Row, decode_clock, decode_row, encode, full_name, token_of
+from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
+from majula.gateway.permissions import RemotePolicy
+from majula.gateway.settings import RemoteRule
+from majula.messages.base import DECODE_ERRORS
+from majula.messages.operations import Caller
+from majula.operations import Operation
+from majula.tables.mesh import split_mesh_key
+from majula.wire.headers import check_name
+
+# A node that has just started does not know the holders yet. Its peers dial again within 10 s.
+LINKING_S: Final = 10.0
+# Numbers of other nodes that are further ahead of the time are refused, so that none can use up the counter: 3,000 years.
+_AHEAD_MS: Final = 10**14
+
+
+class ElectionSettings(Struct, frozen=True):
+    """has_channels: there may be other nodes. remote_policy: the rules of `mesh.remote_policy`."""
+
+    has_channels: bool = False
+    remote_policy: tuple[RemoteRule, ...] = ()
+
+
+class Put(Struct, frozen=True):
+    """Set a row of this node's table; None: remove it."""
+
+    key: str
+    value: bytes | None
+
+
+class Confirm(Struct, frozen=True):
+    """Call `confirmed` if all reachable nodes have the table within this time."""
+
+    number: int
+    within_s: float
+
+
+class AskRaft(Struct, frozen=True):
+    """Send a request to a Raft group, and call `raft_answered`."""
+
+    number: int
+    operation: Operation
+    request: Struct
+
+
+class Wake(Struct, frozen=True):
+    """The answer for a candidate has changed."""
+
+    group: str
+    name: str
+
+
+class ReportEvent(Struct, frozen=True):
+    """An event for operators."""
+
+    name: str
+    fields: dict[str, str]
+
+
+Effect = Put | Confirm | AskRaft | Wake | ReportEvent
+
+_Name = tuple[str, str]
+"""Node and name of a candidate."""
+
+
+class _Candidate(Struct):
+    """A candidate of this node. awaited: number of its `Confirm` or `AskRaft`. problem: why the Raft group has last refused."""
+
+    group: _Group
+    name: str
+    row: Row
+    heard_at: float
+    busy_until: float
+    lease: Lease | None = None
+    awaited: int = 0
+    problem: str = ""
+    heartbeats: int = 0
+    state_changes: int = 0
+
+    @property
+    def expires_at(self) -> float:
+        return self.heard_at + self.row.overtime_s if self.name else inf
+
+
+class _Group:
+    """rows: of all nodes. vanished: nodes whose holder is no longer among them, and when its timeout is over."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.rows: dict[_Name, Row] = {}
+        self.own: dict[str, _Candidate] = {}
+        self.vanished: dict[str, float] = {}
+        self.holder = ""
+        self.due = inf
+
+    def in_line(self) -> list[_Name]:
+        """Holders first, with the highest token in front; then the others by their places."""
+        holders = [name for name, row in self.rows.items() if row.counter]
+        holders.sort(key=lambda name: token_of(self.rows[name].counter, *name), reverse=True)
+        return holders + [name for _, name in sorted((row.place, name) for name, row in self.rows.items() if not row.counter)]
+
+
+class Elections:
+    """The election groups of one node. After each event, call `take_effects`.
+
+    Args:
+        wall_clock: seconds since 1970.
+        rows: the table of the actor's predecessor.
+        started_at: when the node has started; -inf: long ago.
+    """
+
+    def __init__(
+        self,
+        node_id: str,
+        settings: ElectionSettings,
+        *,
+        wall_clock: Callable[[], float],
+        rows: Mapping[str, bytes],
+        started_at: float,
+        now: float,
+    ) -> None:
+        self._node_id = node_id
+        self._policy = RemotePolicy(settings.remote_policy)
+        self._wall_clock = wall_clock
+        self._started_at = started_at if settings.has_channels else -inf
+        self._groups: dict[str, _Group] = {}
+        self._joined: dict[str, _Group] = {}  # those with candidates here
+        self._changed: dict[str, _Group] = {}
+        self._timers: SortedList[tuple[float, str]] = SortedList()
+        self._awaited: dict[int, _Candidate] = {}
+        self._numbers = count(1)
+        self._reachable: set[str] = set()
+        self._is_mesh_known = False
+        self._effects: list[Effect] = [Put(key, value) for key, value in rows.items()]
+        self._clock: int = decode_clock(rows[CLOCK]) if CLOCK in rows else 0
+        self._refused = 0
+        for key, value in rows.items():
+            if key != CLOCK:
+                group, _, name = key.partition("\n")
+                self._add(group, name, decode_row(value), now)
+
+    # --- requests of clients
+
+    def join(self, request: ElectionJoinRequest, caller: Caller, now: float) -> None:
+        """Add a candidate. A named one ends with the caller's session.
+
+        Raises:
+            Conflict: it has joined already, or the group has other settings.
+            LimitReached: there are too many groups or candidates.
+        """
+        name = check_name(request.candidate, what="candidate", may_be_empty=True)
+        group = self._groups.get(check_name(request.group, what="group")) or _Group(request.group)
+        former = group.own.get(name)
+        if former and caller.session and former.row.client == caller.client_id and former.row.session != caller.session:
+            self._remove(former, "its client has connected again")
+        if group.rows:
+            first = min(group.rows.values(), key=lambda row: row.place)
+            in_force = {"base_overtime_ms": first.overtime_ms, "backed_by": first.backed_by}
+            if name in group.own:
+                raise Conflict(f"{full_name(self._node_id, name)} has joined {group.name!r} already", **in_force)
+            if (request.base_overtime_ms, request.backed_by) != (first.overtime_ms, first.backed_by):
+                backing = f"backed_by {first.backed_by!r}" if first.backed_by else "no backed_by"
+                raise Conflict(f"the group {group.name!r} has base_overtime_ms {first.overtime_ms} and {backing}", **in_force)
+        if len(group.rows) >= MOST_CANDIDATES:
+            raise LimitReached(f"an election group has at most {MOST_CANDIDATES:,} candidates", limit="candidates")
+        if not group.own and len(self._joined) >= MOST_GROUPS:
+            raise LimitReached(f"a node has candidates in at most {MOST_GROUPS:,} election groups", limit="election_groups")
+        row = Row("busy", self._tick(), 0, request.base_overtime_ms, request.backed_by)
+        if name and caller.session:
+            row = replace(row, gateway=caller.gateway, client=caller.client_id, session=caller.session)
+        self._add(group.name, name, row, now)
+
+    def heartbeat(self, group: str, name: str, caller: Caller, now: float) -> None:
+        """A candidate is alive. Raises NotFound if it has not joined, or by another session."""
+        candidate = self._find(group, name, caller)
+        candidate.heard_at = now
+        candidate.heartbeats += 1
+
+    def describe(self, group: str, name: str, caller: Caller | None, asked_at: float) -> CandidateAnswer:
+        """The state of a candidate, for a request that came at `asked_at`. Raises as `heartbeat`."""
+        candidate = self._find(group, name, caller)
+        row = candidate.row
+        until = min(candidate.expires_at, asked_at + row.overtime_s, candidate.lease.valid_until if candidate.lease else inf)
+        return CandidateAnswer(
+            group=group,
+            candidate=full_name(self._node_id, name),
+            state=row.state,
+            token=self._token(candidate),
+            valid_s=round(max(0.0, DRIFT * (until - asked_at)), 4) if row.counter else 0.0,
+            holder=candidate.group.holder,
+            base_overtime_ms=row.overtime_ms,
+            backed_by=row.backed_by,
+            heartbeats=candidate.heartbeats,
+            state_changes=candidate.state_changes,
+            problem=candidate.problem,
+        )
+
+    def give_up(self, request: ElectionEndRequest) -> None:
+        """End a candidate's duty, if it has one, and if that is the one of the request's token. Raises NotFound."""
+        candidate = self._find(request.group, request.candidate, None)
+        if candidate.row.counter and request.token in ("", self._token(candidate)):
+            self._end_lease(candidate, request.token)
+            self._set(candidate, "standby", reason="it has given up")
+
+    def leave(self, request: ElectionEndRequest) -> None:
+        """Remove a candidate. Raises NotFound."""
+        candidate = self._find(request.group, request.candidate, None)
+        self._end_lease(candidate, request.token)
+        self._remove(candidate, "it has left")
+
+    def lines(self, only: str = "") -> Iterator[CandidateLine]:
+        """The candidates of all groups, or of one."""
+        for title in sorted(self._groups.keys() & {only} if only else self._groups):
+            group = self._groups[title]
+            for name in group.in_line():
+                row = group.rows[name]
+                yield CandidateLine(title, *name, row.state, token_of(row.counter, *name), row.overtime_ms, row.backed_by)
+
+    # --- events
+
+    def sessions_ended(self, gateway: str, session: str = "") -> None:
+        """One session of a gateway has ended; empty: all."""
+        for candidate in self._candidates():
+            if candidate.row.gateway == gateway and session in ("", candidate.row.session):
+                self._remove(candidate, "its connection has ended")
+
+    def stop(self) -> None:
+        """The node stops. Its candidates leave, so that the others need not wait for the timeout."""
+        for candidate in self._candidates():
+            self._remove(candidate, "its node stops")
+
+    def mesh_changed(self, changes: Iterable[tuple[str, bytes | None]], now: float) -> None:
+        """Rows of `mesh.candidates` have changed, and the table is complete. Before the first call nobody takes duty."""
+        if not self._is_mesh_known:
+            self._is_mesh_known = True
+            self._changed |= self._joined
+        for mesh_key, value in changes:
+            node, key = split_mesh_key(mesh_key)
+            if key != CLOCK:
+                self._put_remote(node, key, value, now)
+            elif value is None:
+                self._reachable.discard(node)
+            else:
+                self._read_clock(value)
+                if node not in self._reachable:
+                    self._reachable.add(node)
+                    self._changed |= {name: group for name, group in self._groups.items() if node in group.vanished}
+
+    def apply_settings(self, settings: ElectionSettings, mesh: Mapping[str, bytes], now: float) -> None:
+        """Judge the rows of `mesh.candidates` by another policy."""
+        self._policy = RemotePolicy(settings.remote_policy)
+        if self._is_mesh_known:
+            self.mesh_changed(mesh.items(), now)
+
+    def confirmed(self, number: int) -> None:
+        """A `Confirm` has succeeded."""
+        if candidate := self._take_awaited(number):
+            candidate.busy_until = min(candidate.busy_until, self._started_at + min(candidate.row.overtime_s, LINKING_S))
+
+    def raft_answered(self, number: int, answer: bytes | None, now: float, *, problem: str = "") -> None:
+        """The answer to an `AskRaft`; None: it has failed. problem: why, unless another candidate was merely faster."""
+        candidate = self._take_awaited(number)
+        if candidate is None or candidate.lease is None:
+            return
+        candidate.lease.answered(answer, now)
+        if problem and not candidate.problem:
+            self._report("election.stalled", candidate, reason=problem)
+        if candidate.row.counter or problem != candidate.problem:
+            self._effects.append(Wake(candidate.group.name, candidate.name))
+        candidate.problem = problem
+
+    def raft_requests_lost(self, now: float) -> None:
+        """No `AskRaft` that is under way will be answered."""
+        for number in [number for number, candidate in self._awaited.items() if candidate.lease is not None]:
+            self.raft_answered(number, None, now)
+
+    def take_effects(self, now: float) -> list[Effect]:
+        """Apply the rules to the groups that have changed or are due, and return what to do, in order."""
+        while self._timers and self._timers[0][0] <= now:
+            self._touch(self._timers.pop(0)[1])
+        while self._changed:
+            _, group = self._changed.popitem()
+            self._timers.discard((group.due, group.name))
+            group.due = self._decide(group, now)
+            if group.due < inf:
+                self._timers.add((group.due, group.name))
+            elif not group.rows and group.name not in self._changed:
+                del self._groups[group.name]
+        effects, self._effects = self._effects, []
+        return effects
+
+    def next_deadline(self) -> float:
+        """When to call `take_effects` at the latest; inf: not needed."""
+        return self._timers[0][0] if self._timers else inf
+
+    def statistics(self) -> dict[str, int]:
+        own = sum(len(group.own) for group in self._joined.values())
+        return {"groups": len(self._joined), "candidates": own, "rows_refused_total": self._refused}
+
+    # --- the rules
+
+    def _decide(self, group: _Group, now: float) -> float:
+        """Change the candidates of this node. Returns when to look again. Each change marks the group for another round."""
+        for candidate in list(group.own.values()):
+            if now >= candidate.expires_at:
+                self._remove(candidate, "it has sent no heartbeat")
+            elif now >= candidate.busy_until:
+                candidate.busy_until = inf
+                self._awaited.pop(candidate.awaited, None)
+                self._set(candidate, "standby")
+        group.vanished = {node: until for node, until in group.vanished.items() if until > now and node not in self._reachable}
+        deadlines = [*group.vanished.values()]
+        line = group.in_line() if group.own else []
+        group.holder = full_name(*line[0]) if line and group.rows[line[0]].counter else ""
+        for rank, candidate in enumerate([group.own[name] for node, name in line if node == self._node_id]):
+            is_first, row = line[0] == (self._node_id, candidate.name), candidate.row
+            deadlines += (candidate.expires_at, candidate.busy_until)
+            if row.backed_by:
+                if row.state != "busy" and (rank == 0 or candidate.lease is not None):  # one for the node is enough
+                    deadlines.append(self._follow_lease(candidate, now, is_next=is_first))
+            elif row.counter and not is_first:
+                self._set(candidate, "standby", reason=f"{group.holder} is on duty with a higher token")
+            elif row.state == "standby" and is_first and self._is_mesh_known and not group.vanished:
+                self._set(candidate, "on_duty", counter=self._tick())
+        return min(deadlines, default=inf)
+
+    def _follow_lease(self, candidate: _Candidate, now: float, *, is_next: bool) -> float:
+        row = candidate.row
+        lease = candidate.lease = candidate.lease or Lease(
+            raft_group=row.backed_by,
+            group=candidate.group.name,
+            holder=full_name(self._node_id, candidate.name),
+            overtime_ms=row.overtime_ms,
+            counter=row.counter,
+            now=now,
+        )
+        if request := lease.take_request(now, is_next=is_next):
+            self._effects.append(AskRaft(self._await(candidate), *request))
+        if lease.counter != row.counter:
+            reason = f"the Raft group {row.backed_by!r} has not renewed it"
+            self._set(candidate, "on_duty" if lease.counter else "standby", counter=lease.counter, reason=reason)
+        return lease.next_deadline()
+
+    # --- candidates of this node
+
+    def _candidates(self) -> list[_Candidate]:
+        return [candidate for group in self._joined.values() for candidate in group.own.values()]
+
+    def _find(self, group: str, name: str, caller: Caller | None) -> _Candidate:
+        candidate = self._joined[group].own.get(name) if group in self._joined else None
+        who = full_name(self._node_id, name)
+        if candidate is None:
+            more = ", or was silent for too long" if name else ""
+            raise NotFound(f"{who} has not joined the election group {group!r}{more}", group=group)
+        if caller is not None and candidate.row.session not in ("", caller.session):
+            raise NotFound(f"{who} has joined the election group {group!r} by another connection", group=group)
+        return candidate
+
+    def _add(self, title: str, name: str, row: Row, now: float) -> None:
+        group = self._joined[title] = self._touch(title)
+        candidate = group.own[name] = _Candidate(group, name, row, now, inf)
+        self._publish(candidate, row)
+        if row.state == "busy":
+            candidate.busy_until = now + row.overtime_s
+            self._effects.append(Confirm(self._await(candidate), row.overtime_s))
+
+    def _set(self, candidate: _Candidate, state: State, *, counter: int = 0, reason: str = "") -> None:
+        """reason: why its present duty ends."""
+        row = replace(candidate.row, state=state, counter=counter)
+        if candidate.row.counter:
+            self._report("election.lost", candidate, token=self._token(candidate), reason=reason)
+            row = replace(row, place=self._tick())
+        candidate.row = row
+        candidate.state_changes += 1
+        self._publish(candidate, row)
+        if counter:
+            self._report("election.won", candidate, token=self._token(candidate))
+
+    def _remove(self, candidate: _Candidate, reason: str) -> None:
+        group = candidate.group
+        if candidate.row.counter:
+            self._report("election.lost", candidate, token=self._token(candidate), reason=reason)
+        self._awaited.pop(candidate.awaited, None)
+        del group.own[candidate.name]
+        if not group.own:
+            del self._joined[group.name]
+        self._publish(candidate, None)
+
+    def _end_lease(self, candidate: _Candidate, token: str) -> None:
+        """Stop renewing. Only the holder knows that its work has stopped, so the key is freed only for its token."""
+        if candidate.lease is not None and token and token == self._token(candidate):
+            self._effects.append(AskRaft(next(self._numbers), *candidate.lease.release()))
+        self._awaited.pop(candidate.awaited, None)
+        candidate.lease = None
+
+    def _publish(self, candidate: _Candidate, row: Row | None) -> None:
+        group = self._touch(candidate.group.name)
+        if row is None:
+            del group.rows[self._node_id, candidate.name]
+        else:
+            group.rows[self._node_id, candidate.name] = row
+        value = None if row is None else encode(row)
+        self._effects += (Put(f"{group.name}\n{candidate.name}", value), Wake(group.name, candidate.name))
+
+    def _await(self, candidate: _Candidate) -> int:
+        self._awaited.pop(candidate.awaited, None)
+        candidate.awaited = next(self._numbers)
+        self._awaited[candidate.awaited] = candidate
+        return candidate.awaited
+
+    def _take_awaited(self, number: int) -> _Candidate | None:
+        candidate = self._awaited.pop(number, None)
+        if candidate is not None:
+            self._touch(candidate.group.name)
+        return candidate
+
+    def _token(self, candidate: _Candidate) -> str:
+        return token_of(candidate.row.counter, self._node_id, candidate.name)
+
+    def _report(self, event: str, candidate: _Candidate, **fields: str) -> None:
+        named = {"group": candidate.group.name, "candidate": full_name(self._node_id, candidate.name)}
+        self._effects.append(ReportEvent(event, named | fields))
+
+    # --- groups, and rows of other nodes
+
+    def _touch(self, title: str) -> _Group:
+        """The group, marked for the rules."""
+        group = self._groups[title] = self._changed[title] = self._groups.get(title) or _Group(title)
+        return group
+
+    def _put_remote(self, node: str, key: str, value: bytes | None, now: float) -> None:
+        title, separator, name = key.partition("\n")
+        row = self._read_row(node, title, name, value) if value is not None and separator else None
+        self._refused += value is not None and row is None
+        group = self._touch(title)
+        old = group.rows.pop((node, name), None)
+        if row is not None:
+            group.rows[node, name] = row
+        elif old is not None and old.counter:
+            group.vanished[node] = now + old.overtime_s
+
+    def _read_row(self, node: str, title: str, name: str, value: bytes) -> Row | None:
+        """None: it is malformed, or `mesh.remote_policy` refuses it."""
+        try:
+            check_name(title)
+            check_name(name, may_be_empty=True)
+            row = decode_row(value)
+        except (*DECODE_ERRORS, InvalidRequest):
+            return None
+        is_valid = (row.state == "on_duty") == bool(row.counter) and self._policy.rights(node).grants.allows("elect", title)
+        return row if is_valid and self._witness(max(row.place, row.counter)) else None
+
+    def _read_clock(self, value: bytes) -> None:
+        try:
+            self._witness(decode_clock(value))
+        except DECODE_ERRORS:
+            self._refused += 1
+
+    def _witness(self, number: int) -> bool:
+        """Move the clock up to a number of another node. False: it is too far ahead."""
+        is_plausible = number <= self._wall_clock() * 1_000 + _AHEAD_MS
+        if is_plausible:
+            self._clock = max(self._clock, number)
+        return is_plausible
+
+    def _tick(self) -> int:
+        self._clock = max(self._clock + 1, int(self._wall_clock() * 1_000))
+        self._effects.append(Put(CLOCK, encode(self._clock)))
+        return self._clock

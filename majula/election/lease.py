@@ -1,0 +1,135 @@
+"""Duty as a key of a Raft group, for one candidate: `elect/GROUP`.
+
+The holder writes the key again after each third of the timeout, with the expected revision. Its duty lasts one timeout from when
+it *sent* the last write that succeeded. Another candidate takes the key when it has seen the same revision for one timeout,
+counted from when it *received* that revision. So two duties never overlap, and no clocks are compared: only their rates must be
+about equal.
+
+After any failure the key is read again. If it still names this duty, the holder continues. This covers writes whose answer was
+lost, and restarts of the actor.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+import msgspec
+
+from majula.election.operations import Overtime
+from majula.operations import Operation
+from majula.raft import operations as raft
+
+PREFIX: Final = "elect/"
+
+DRIFT: Final = 0.99
+"""The share of a timeout on which a holder relies. The rest allows for a clock that is slower than those of other machines."""
+
+RaftRequest = tuple[Operation, msgspec.Struct]
+
+
+class _Value(msgspec.Struct, frozen=True):
+    """The value of the key. counter: of the duty's token; 0 in the first write, whose revision it becomes."""
+
+    holder: str
+    counter: int
+    overtime_ms: Overtime
+
+
+class Lease:
+    """Takes the key and renews it. One request is under way at most.
+
+    Args:
+        holder: the candidate's full name.
+        counter: of a duty that the candidate had before the actor restarted.
+
+    Attributes:
+        counter: of its duty; 0: it has none.
+        valid_until: nobody else is on duty before this time.
+    """
+
+    def __init__(self, *, raft_group: str, group: str, holder: str, overtime_ms: int, counter: int, now: float) -> None:
+        self.counter = counter
+        self.valid_until = -inf
+        self._raft_group, self._key = raft_group, PREFIX + group
+        self._holder = holder
+        self._overtime_ms, self._overtime_s = overtime_ms, overtime_ms / 1_000
+        self._ends_at = now + self._overtime_s if counter else inf
+        self._revision = -1
+        self._free_at = inf  # if the key still has `_revision` then
+        self._is_current = False  # the last request has succeeded
+        self._sent: Operation | None = None
+        self._sent_at = self._due = -inf
+
+    def take_request(self, now: float, *, is_next: bool) -> RaftRequest | None:
+        """The request to send now. It replaces one that is still without an answer.
+
+        Args:
+            is_next: the rows give this candidate the duty. Others wait for one more timeout: they step in if the next one cannot
+                reach the Raft group.
+        """
+        if now >= self._ends_at:
+            self._lose()
+        write_at = self._sent_at + self._overtime_s / 3 if self.counter else self._free_at + (0 if is_next else self._overtime_s)
+        if self.counter and self.valid_until < self._sent_at + DRIFT * self._overtime_s:
+            write_at = now  # the last request was no renewal
+        read_at = self._sent_at + (min(self._overtime_s / 20, 1.0) if is_next or self.counter else self._overtime_s / 3)
+        if self._sent is not None:
+            self._due = self._sent_at + self._overtime_s
+        elif not self._is_current:
+            self._due = read_at
+        else:
+            self._due = write_at if self.counter else min(write_at, read_at)
+        if now < self._due:
+            return None
+        is_write = self._is_current and now >= write_at
+        self._is_current, self._sent_at, self._due = False, now, now + self._overtime_s
+        if is_write:
+            self._sent = raft.PUT
+            value = _Value(self._holder, self.counter, self._overtime_ms)
+            return raft.PUT, raft.PutRequest(self._raft_group, self._key, value, self._revision)
+        self._sent = raft.GET
+        return raft.GET, raft.GetRequest(self._raft_group, self._key)
+
+    def next_deadline(self) -> float:
+        """When to call `take_request` again, unless something else happens."""
+        return min(self._due, self._ends_at)
+
+    def answered(self, answer: bytes | None, now: float) -> None:
+        """The answer to the last request; None: it has failed."""
+        sent, self._sent = self._sent, None
+        if answer is None or sent is None:
+            return
+        try:
+            if sent is raft.PUT:
+                self._written(msgspec.msgpack.decode(answer, type=raft.WriteAnswer).revision)
+            else:
+                self._read(msgspec.msgpack.decode(answer, type=raft.GetAnswer), now)
+        except msgspec.DecodeError:
+            return  # from another node, and as good as no answer
+        self._is_current = True
+
+    def release(self) -> RaftRequest:
+        """The request that frees the key at once. If a renewal overtakes it, the key expires instead."""
+        return raft.DELETE, raft.DeleteRequest(self._raft_group, self._key, max(self._revision, 0))
+
+    def _written(self, revision: int) -> None:
+        self.counter = self.counter or revision
+        self._revision, self._free_at = revision, self._sent_at + self._overtime_s
+        self.valid_until = self._ends_at = self._sent_at + DRIFT * self._overtime_s
+
+    def _read(self, found: raft.GetAnswer, now: float) -> None:
+        try:
+            value = msgspec.convert(found.value, _Value)
+        except msgspec.ValidationError:
+            value = _Value("", 0, self._overtime_ms)
+        if found.revision != self._revision:
+            self._revision = found.revision
+            self._free_at = now + value.overtime_ms / 1_000 if found.revision else now
+        if (value.holder, value.counter or found.revision) != (self._holder, self.counter):
+            self._lose()
+
+    def _lose(self) -> None:
+        if self.counter:
+            self._sent = None  # a renewal that succeeds after all must not revive the duty
+        self.counter, self.valid_until, self._ends_at = 0, -inf, inf

@@ -1,0 +1,166 @@
+"""Declare the operations on election groups. The actor `election_group` of the candidate's node answers them."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from majula.errors import Conflict, LimitReached, NotFound
+from majula.operations import ClientName, FunctionName, ListLimit, ListOffset, Operation
+
+ROLE: Final = "election_group"
+
+OVERTIME_MS: Final = 3_000
+MOST_GROUPS: Final = 1_000
+"""Groups in which one node has candidates."""
+MOST_CANDIDATES: Final = 1_000
+"""Candidates of one group, at all nodes together."""
+
+Overtime = Annotated[int, msgspec.Meta(ge=100, le=3_600_000)]
+TokenText = Annotated[str, msgspec.Meta(max_length=512)]
+
+State = Literal["busy", "standby", "on_duty"]
+
+
+class ElectionJoinRequest(msgspec.Struct, frozen=True):
+    """group: its name; it exists while it has candidates. candidate: a name that no other program of this node uses; empty: the
+    node itself, which needs no heartbeats. base_overtime_ms: silence after which a candidate is given up; the same for the whole
+    group. backed_by: a Raft group that decides, so that two duties never overlap; empty: none."""
+
+    group: FunctionName
+    candidate: ClientName = ""
+    base_overtime_ms: Overtime = OVERTIME_MS
+    backed_by: ClientName = ""
+
+
+class ElectionStatusRequest(msgspec.Struct, frozen=True):
+    """group: its name. candidate: as it has joined. token: that of the last answer; if the candidate has another one now, the
+    answer comes at once. wait_s: how long to wait for a change; a third of `base_overtime_ms` at most is used."""
+
+    group: FunctionName
+    candidate: ClientName = ""
+    token: TokenText = ""
+    wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
+
+
+class ElectionEndRequest(msgspec.Struct, frozen=True):
+    """group: its name. candidate: as it has joined. token: of a duty whose work has stopped. Without it, the next candidate of a
+    group with `backed_by` waits until the duty has expired."""
+
+    group: FunctionName
+    candidate: ClientName = ""
+    token: TokenText = ""
+
+
+class CandidateAnswer(msgspec.Struct, frozen=True):
+    """A candidate, as its node sees it.
+
+    candidate: `NODE/NAME`, or `NODE` for the node itself. state: `busy`: not all nodes know of it yet. token: of its duty; a
+    later duty has one that sorts higher; empty: it is not on duty. valid_s: how long the duty lasts without another heartbeat,
+    counted from when the request was sent. holder: the candidate on duty; empty: none is known. heartbeats, state_changes: since
+    it has joined. problem: why the Raft group of `backed_by` decides nothing at the moment.
+    """
+
+    group: str
+    candidate: str
+    state: State
+    token: str
+    valid_s: float
+    holder: str
+    base_overtime_ms: int
+    backed_by: str
+    heartbeats: int
+    state_changes: int
+    problem: str = ""
+
+
+class ElectionsRequest(msgspec.Struct, frozen=True):
+    """group: only this one; empty: all. offset: candidates to skip. limit: candidates at most."""
+
+    group: ClientName = ""
+    offset: ListOffset = 0
+    limit: ListLimit = 1_024
+
+
+class CandidateLine(msgspec.Struct, frozen=True):
+    """One candidate. candidate: its name at its node; empty: the node itself. token: of its duty."""
+
+    group: str
+    node: str
+    candidate: str
+    state: State
+    token: str
+    base_overtime_ms: int
+    backed_by: str
+
+
+class ElectionsAnswer(msgspec.Struct, frozen=True):
+    """By group, then in the order in which they get duty. of: how many there are."""
+
+    candidates: tuple[CandidateLine, ...]
+    of: int
+
+
+LIST = Operation(
+    name="elections.list",
+    summary="List the candidates of election groups at all reachable nodes.",
+    request=ElectionsRequest,
+    answer=ElectionsAnswer,
+    method="GET",
+    sdk="elections",
+    errors=(NotFound,),
+    role=ROLE,
+)
+
+JOIN = Operation(
+    name="elections.join",
+    summary="Become a candidate of an election group.",
+    request=ElectionJoinRequest,
+    answer=CandidateAnswer,
+    scope="elect",
+    scope_field="group",
+    path="/elections/{group}",
+    errors=(Conflict, LimitReached),
+    role=ROLE,
+)
+
+STATUS = Operation(
+    name="elections.status",
+    summary="Get the state of a candidate, or wait for a change. This is the candidate's heartbeat.",
+    request=ElectionStatusRequest,
+    answer=CandidateAnswer,
+    scope="elect",
+    scope_field="group",
+    path="/elections/{group}",
+    method="GET",
+    errors=(NotFound,),
+    role=ROLE,
+)
+
+GIVE_UP = Operation(
+    name="elections.giveup",
+    summary="End the duty of a candidate. It stands by behind all others.",
+    request=ElectionEndRequest,
+    answer=CandidateAnswer,
+    scope="elect",
+    scope_field="group",
+    path="/elections/{group}/giveup",
+    errors=(NotFound,),
+    role=ROLE,
+)
+
+LEAVE = Operation(
+    name="elections.leave",
+    summary="Remove a candidate from its election group.",
+    request=ElectionEndRequest,
+    answer=None,
+    scope="elect",
+    scope_field="group",
+    path="/elections/{group}",
+    method="DELETE",
+    errors=(NotFound,),
+    role=ROLE,
+)
+
+OPERATIONS = (LIST, JOIN, STATUS, GIVE_UP, LEAVE)

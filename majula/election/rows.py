@@ -1,0 +1,62 @@
+"""The table of a node's candidates. The key of a row is `GROUP\\nNAME`.
+
+It goes to other nodes as `node.candidates`, and to the gateways as `candidates`. They only keep it for the next start of the
+actor. A row does not name its node: that is the one which has signed the announcement.
+
+A node that has had candidates also has the row `CLOCK`. If this row disappears with the others, the node is unreachable, and its
+candidates may still work. If it stays, they have left.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import msgspec
+
+from majula.election.operations import Overtime, State
+from majula.operations import ClientName
+
+CANDIDATES: Final = "candidates"
+
+CLOCK: Final = ""
+"""Key of the row with the highest counter that the node has used."""
+
+Counter = Annotated[int, msgspec.Meta(ge=0, lt=10**18)]
+
+
+class Row(msgspec.Struct, frozen=True, array_like=True):
+    """One candidate.
+
+    Args:
+        place: the candidate with the lowest one is next.
+        counter: of its token; 0: it is not on duty.
+        gateway, client, session: the connection with which it ends; empty: it has none.
+    """
+
+    state: State
+    place: Counter
+    counter: Counter
+    overtime_ms: Overtime
+    backed_by: ClientName = ""
+    gateway: str = ""
+    client: str = ""
+    session: str = ""
+
+    @property
+    def overtime_s(self) -> float:
+        return self.overtime_ms / 1_000
+
+
+encode = msgspec.msgpack.Encoder().encode
+decode_row = msgspec.msgpack.Decoder(Row).decode
+decode_clock = msgspec.msgpack.Decoder(Counter).decode
+
+
+def full_name(node: str, name: str) -> str:
+    """The name of a candidate in the whole mesh. It is unambiguous, as node ids have no slash."""
+    return f"{node}/{name}" if name else node
+
+
+def token_of(counter: int, node: str, name: str) -> str:
+    """The fencing token of a duty; empty for the counter 0. The counter has a fixed width, so that tokens sort as texts."""
+    return f"{counter:018d}-{full_name(node, name)}" if counter else ""
