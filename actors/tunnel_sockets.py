@@ -109,7 +109,7 @@ class TunnelSocket(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._is_full = self._is_held = False
         self._has_read_all = self._has_written_all = False
-        self._is_over = False
+        self._is_over = self._ends_in_order = False
         self.program: tuple[str, int] | None = None
         """IP address and port of the other end; None: it was reset at once."""
         self.listener: tuple[str, int] | None = None
@@ -125,12 +125,12 @@ class TunnelSocket(asyncio.Protocol):
         self._other = other
         early, self._early = self._early, []
         # All of them: `write` accepts what it is given also when it is full.
-        is_full = [data for data in early if not other.write(data)]
+        has_room = [other.write(data) for data in early]
         if self._is_over:
             other.reset(BROKEN_OFF)
         elif self._has_read_all:
             other.end()
-        elif not is_full:
+        elif all(has_room):
             self.resume()
 
     # --- OtherSide
@@ -154,7 +154,7 @@ class TunnelSocket(asyncio.Protocol):
 
     def reset(self, reason: str) -> None:
         """Close at once. The other end gets a reset, so that it cannot take what it has for the whole."""
-        self._is_over = True
+        self._is_over, self._ends_in_order = True, False
         if self._transport is not None:
             self._transport.abort()
 
@@ -165,10 +165,10 @@ class TunnelSocket(asyncio.Protocol):
 
     def close(self) -> None:
         """Write what is left, then close in order."""
-        self._is_over = True
+        if self._is_over:
+            return
+        self._is_over = self._ends_in_order = True
         if self._transport is not None:
-            with contextlib.suppress(OSError):  # it was reset just now
-                self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _ORDERLY)
             self._transport.close()
 
     # --- asyncio.Protocol
@@ -208,6 +208,10 @@ class TunnelSocket(asyncio.Protocol):
             self._other.resume()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        if self._transport is not None and self._ends_in_order and exc is None:
+            # Not in `close`: only now the kernel has the last byte. The loop closes the socket after this call.
+            with contextlib.suppress(OSError):  # it was reset just now
+                self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _ORDERLY)
         self._transport = None
         was_over, self._is_over = self._is_over, True
         if not was_over and self._other is not None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import select
 import socket
 import struct
-from collections.abc import Callable
+from contextlib import nullcontext
 
 import pytest
 import uvloop
@@ -19,12 +20,13 @@ class Other:
 
     def __init__(self) -> None:
         self.reason: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self.ended = asyncio.Event()
 
     def write(self, data: bytes | memoryview) -> bool:
         return True
 
     def end(self) -> None:
-        """The program has ended."""
+        self.ended.set()
 
     def resume(self) -> None:
         """The program reads again."""
@@ -33,8 +35,11 @@ class Other:
         self.reason.set_result(reason)
 
 
-@pytest.mark.parametrize("make_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
-def test_connection_can_be_ended_before_the_loop_has_seen_its_reset(make_loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
+with_each_loop = pytest.mark.parametrize("make_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+
+
+@with_each_loop
+def test_connection_can_be_ended_before_the_loop_has_seen_its_reset(make_loop) -> None:
     async def reset_then_end() -> str:
         loop, other = asyncio.get_running_loop(), Other()
         with socket.create_server(("127.0.0.1", 0)) as server:
@@ -51,6 +56,37 @@ def test_connection_can_be_ended_before_the_loop_has_seen_its_reset(make_loop: C
 
     with asyncio.Runner(loop_factory=make_loop) as runner:
         assert runner.run(asyncio.wait_for(reset_then_end(), 30.0)) == BROKEN_OFF
+
+
+@with_each_loop
+@pytest.mark.parametrize("dies", [False, True])
+def test_slow_reader_gets_an_orderly_end_only_after_the_last_byte(make_loop, dies) -> None:
+    size = 1 << 20
+
+    async def download() -> int:
+        loop, other = asyncio.get_running_loop(), Other()
+        with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname(), 30.0) as program:
+            accepted = server.accept()[0]
+            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
+            descriptor = accepted.fileno()
+            transport, sock = await loop.connect_accepted_socket(
+                lambda: TunnelSocket(lambda sock: sock.join(other), lambda sock: None), accepted
+            )
+            program.shutdown(socket.SHUT_WR)
+            await other.ended.wait()
+            sock.write(bytes(size))
+            sock.end()
+            with program.makefile("rb") as file:
+                if not dies:
+                    return len(await asyncio.to_thread(file.read))
+                os.dup2(server.fileno(), descriptor)  # closes the connection as the death of the process would
+                try:
+                    return len(file.read())
+                finally:
+                    transport.abort()
+
+    with asyncio.Runner(loop_factory=make_loop) as runner, pytest.raises(ConnectionResetError) if dies else nullcontext():
+        assert runner.run(asyncio.wait_for(download(), 30.0)) == size
 
 
 @pytest.mark.parametrize("host", ["a..b", "a" * 64, "\ud800"])
