@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from fnmatch import fnmatchcase
 from typing import Any
 
 from majula.config.operations import ConfigChangeRequest
@@ -80,27 +81,45 @@ def _expose(request: ExposeRequest, there: list[dict[str, Any]]) -> list[dict[st
     host, colon, ports = local_address(request.target).rpartition(":")
     if not colon:
         raise InvalidRequest(f"{request.target!r} has no port: expected 5432, 10.0.0.7:5432 or 10.0.0.0/8:8000-8100")
-    service = (LOOPBACK if host.lower() in ("", "localhost") else host.strip("[]"), [ports])
+    service = (LOOPBACK if host.lower() in ("", "localhost") else host.strip("[]"), [port.strip() for port in ports.split(",")])
     others = [entry for entry in there if _service(entry) != service]
-    if not request.remove:
-        entry = {"address": service[0], "ports": [ports], "nodes": list(request.to)}
-        if request.to == ("*",):
-            del entry["nodes"]
-        return [*others, entry]
-    if len(others) == len(there):
-        raise NotFound(f"tunnel.expose has no entry for exactly {request.target}")
-    return others
+    nodes = [node.strip() for given in request.to for node in given.split(",")]
+    if request.remove:
+        if len(others) == len(there):
+            raise NotFound(f"tunnel.expose has no entry for exactly {request.target}")
+        nodes = _remaining_nodes([entry for entry in there if _service(entry) == service], nodes, request.target)
+        if not nodes:
+            return others
+    entry = {"address": service[0], "ports": service[1], "nodes": nodes}
+    if nodes == ["*"]:
+        del entry["nodes"]
+    return [*others, entry]
+
+
+def _remaining_nodes(entries: list[dict[str, Any]], removed: list[str], target: str) -> list[str]:
+    """The nodes of these entries that keep a service when it is withdrawn from others."""
+    if not removed or "*" in removed:
+        return []
+    before = [node for entry in entries for node in _texts(entry.get("nodes"), default="*")]
+    remaining = [node for node in before if node not in removed]
+    for node in removed:
+        if node not in before or any(fnmatchcase(node, pattern) for pattern in remaining):
+            raise NotFound(f"{target} cannot be withdrawn from {node} alone: it is exposed to {', '.join(before)}")
+    return remaining
 
 
 def _service(entry: dict[str, Any]) -> tuple[object, list[str]]:
-    ports = entry.get("ports")
-    return entry.get("address"), [str(port) for port in ports] if isinstance(ports, list) else []
+    return entry.get("address"), _texts(entry.get("ports"))
+
+
+def _texts(value: object, *, default: str = "") -> list[str]:
+    return [str(one) for one in value] if isinstance(value, list) else [str(value or default)]
 
 
 def local_address(text: str) -> str:
-    """`host:port`; a port, or a range of ports, is one of 127.0.0.1."""
+    """`host:port`; ports without a host are those of 127.0.0.1."""
     text = text.strip()
-    return f"{LOOPBACK}:{text}" if re.fullmatch(r"[0-9-]+", text) else text
+    return f"{LOOPBACK}:{text}" if re.fullmatch(r"[0-9, -]+", text) else text
 
 
 def listen_address(text: str) -> str:

@@ -105,6 +105,8 @@ def test_tunnel_is_removed_by_its_name() -> None:
         (ExposeRequest("53/udp"), InvalidRequest, "by TCP and by UDP: leave out /udp"),
         (TunnelRemoveRequest("bd"), NotFound, "there is no tunnel 'bd'; there are db"),
         (ExposeRequest("localhost"), InvalidRequest, "'localhost' has no port"),
+        (ExposeRequest("8080", ("b",), remove=True), NotFound, r"from b alone: it is exposed to \*"),
+        (ExposeRequest("10.0.0.0/8:80,443", ("c",), remove=True), NotFound, "from c alone: it is exposed to b"),
         (ExposeRequest("80", remove=True), NotFound, "tunnel.expose has no entry for exactly 80"),
     ],
 )
@@ -117,6 +119,7 @@ def test_change_that_cannot_be_made_is_refused(request_: TunnelChange, error: ty
     ("request_", "entry"),
     [
         (ExposeRequest("5432"), {"address": "127.0.0.1", "ports": ["5432"]}),
+        (ExposeRequest("80, 443", ("b,c",)), {"address": "127.0.0.1", "ports": ["80", "443"], "nodes": ["b", "c"]}),
         (ExposeRequest("Localhost:5432"), {"address": "127.0.0.1", "ports": ["5432"]}),
         (ExposeRequest("10.0.0.7:5432", ("b", "c-*")), {"address": "10.0.0.7", "ports": ["5432"], "nodes": ["b", "c-*"]}),
         (ExposeRequest("[fd00::/8]:80-90"), {"address": "fd00::/8", "ports": ["80-90"]}),
@@ -135,3 +138,9 @@ def test_service_that_is_exposed_again_has_one_entry() -> None:
 
 def test_exposed_service_is_withdrawn() -> None:
     assert [entry["address"] for entry in after(ExposeRequest("8080", remove=True))["expose"]] == ["10.0.0.0/8"]
+
+
+@pytest.mark.parametrize(("to", "remaining"), [(("b",), [["c"]]), (("b", "c"), []), (("*",), [])])
+def test_service_is_withdrawn_only_from_the_named_nodes(to, remaining) -> None:
+    entries = after(ExposeRequest("10.0.0.0/8:80,443", to, remove=True), TEXT.replace(b"[b]", b"[b, c]"))["expose"]
+    assert [entry["nodes"] for entry in entries[1:]] == remaining
