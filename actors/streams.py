@@ -89,7 +89,7 @@ class LinkedStreams:
 
     @property
     def knows_paths(self) -> bool:
-        """Whether the router has told them all. Before that, `missing` may be wrong."""
+        """Whether the router has told them all. Before that, `has_path` and `has_role` may be wrong."""
         return self.tables.is_current(FORWARDING_LINKS)
 
     def boot_epoch(self, node: str) -> int:
@@ -97,12 +97,14 @@ class LinkedStreams:
         hop = self._hops.get(node)
         return hop.boot_epoch if hop is not None else 0
 
-    def missing(self, node: str) -> str:
-        """Why this role cannot be reached at a node now; empty: it can."""
+    def has_path(self, node: str) -> bool:
+        """Whether a node is reachable now."""
+        return node in self._hops
+
+    def has_role(self, node: str) -> bool:
+        """Whether a node is reachable now, and runs this role."""
         hop = self._hops.get(node)
-        if hop is None:
-            return f"no path leads to a node {node!r}: `majula why {node}` says what is missing"
-        return "" if hop.incarnation(self._actor.role) else f"node {node!r} has no tunnels and exposes nothing"
+        return hop is not None and bool(hop.incarnation(self._actor.role))
 
     def send(self, node: str, lane: int, frame: bytes) -> bool:
         """Send a frame that is part of no stream, and is not repeated. False: it is lost, because there is no room."""

@@ -26,6 +26,7 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, OperationResponse
 from majula.stream import Closed, Event, Opened, PeerEnded, Received, Requested, Stream, StreamLimits, Writable
 from majula.telemetry.lines import EventThrottle
+from majula.tunnel.expose import why_unreachable
 from majula.tunnel.operations import (
     CHECK,
     LIST,
@@ -106,6 +107,7 @@ class TunnelActor(MajulaActor):
         self._sockets: set[TunnelSocket] = set()
         self._tunnels: dict[str, ActiveTunnel] = {}
         self._listen_lock = asyncio.Lock()
+        self._paths_known = asyncio.Event()
         self._remote = RemoteListening(self)
         self._throttle = EventThrottle()
         limits = StreamLimits(
@@ -139,6 +141,8 @@ class TunnelActor(MajulaActor):
             self._remote.receive(message)
         else:
             self._streams.receive(message, sender)
+            if self._streams.knows_paths:
+                self._paths_known.set()
             self._remote.roles_or_paths_changed(self._streams)
 
     def on_frames(self, frames: bytes, sender: Address) -> None:
@@ -182,6 +186,7 @@ class TunnelActor(MajulaActor):
         remote = self._remote.core.get(rule)
         sent_bytes = found.sent_bytes + sum(one.read_bytes for one in found.connections)
         received_bytes = found.received_bytes + sum(one.written_bytes for one in found.connections)
+        unreachable = self._unreachable(rule) if self._streams.knows_paths else ""
         if rule.at:  # these are the connections to the service, not those of programs
             sent_bytes, received_bytes = received_bytes, sent_bytes
         return TunnelLine(
@@ -193,7 +198,7 @@ class TunnelActor(MajulaActor):
             opened=found.opened,
             sent_bytes=sent_bytes,
             received_bytes=received_bytes,
-            error=(remote and remote.error) or found.failed,
+            error=(remote and remote.error) or unreachable or found.failed,
             protocol=rule.protocol,
             at=rule.at,
             state="listening" if remote is None or remote.is_open else "waiting",
@@ -217,10 +222,17 @@ class TunnelActor(MajulaActor):
     async def _check_service(self, rule: Rule) -> str:
         """Connect to a service once. Returns why that failed; empty: it did not."""
         if rule.node != self.node_id:
-            return self._streams.missing(rule.node) or await self._check_stream(rule)
+            await self._paths_known.wait()  # this actor may have just started, for this rule
+            return self._unreachable(rule) or await self._check_stream(rule)
         if rule.protocol == "udp":
             return await self._udp.services.check(rule.at or rule.node, rule.target)
         return await self._dial(rule.at or rule.node, rule.target, TunnelSocket.close)
+
+    def _unreachable(self, rule: Rule) -> str:
+        """Why the tunnel actor that dials for a rule cannot be reached now; empty: it can."""
+        if rule.node == self.node_id or self._streams.has_role(rule.node):
+            return ""
+        return why_unreachable(rule.node, rule.target, own_node=self.node_id, has_path=self._streams.has_path(rule.node))
 
     async def _check_stream(self, rule: Rule) -> str:
         request = TunnelRequest(rule.target, rule.name, rule.protocol)

@@ -19,6 +19,7 @@ from majula.actors.udp_services import ServiceFlow, UdpServices
 from majula.actors.udp_sockets import Ancillary, UdpSocket, tell_destinations
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import ProtocolError
+from majula.tunnel.expose import why_unreachable
 from majula.tunnel.request import TunnelRequest
 from majula.tunnel.settings import Rule, TunnelSettings
 from majula.tunnel.udp_flows import Flow, Flows
@@ -106,10 +107,12 @@ class UdpTunnels:
         flow.read_bytes += len(data)
         if rule.node == self._actor.node_id:
             self.services.send(rule.node, flow.number, TunnelRequest(rule.target, rule.name), data)
-        elif missing := self._streams.missing(rule.node):
+        elif not self._streams.has_role(rule.node):
             self._lost += 1
             if self._streams.knows_paths:
-                self._on_failed(TunnelRequest(rule.target, rule.name), rule.node, missing, tunnel)
+                has_path = self._streams.has_path(rule.node)
+                reason = why_unreachable(rule.node, rule.target, own_node=self._actor.node_id, has_path=has_path)
+                self._on_failed(TunnelRequest(rule.target, rule.name), rule.node, reason, tunnel)
         else:
             self._send(flow, rule.node, Datagram(flow.number, rule.target, rule.name), data)
 

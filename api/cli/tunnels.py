@@ -64,11 +64,11 @@ def check_tunnel(options: NodeOptions, name: str) -> None:
         sys.exit(FAILED)
 
 
-def _check(options: NodeOptions, name: str) -> bool:
+def _check(options: NodeOptions, name: str, *, says_success: bool = True) -> bool:
     answer: tunnel.TunnelCheckAnswer = ask(options, tunnel.CHECK, tunnel.TunnelCheckRequest(name))
     if answer.error:
         click.echo(_failure(answer), err=True)
-    elif not options.as_json:
+    elif says_success and not options.as_json:
         is_udp = answer.protocol == "udp"
         click.echo(
             "no datagram was refused; only a reply shows that the service works" if is_udp else "the service accepts connections"
@@ -94,7 +94,10 @@ def open_tunnel(options: NodeOptions, target: str, listen: str, keep: bool, **mo
         raise InvalidRequest(f"{target!r} names no service: expected garage:5432 or garage:10.0.0.7:5432")
     if keep:
         request = tunnel.TunnelOpenRequest(node, service, listen, None, **more)
-        show(options, tunnel.OPEN, request, lambda answer: click.echo(answer.listen))
+        opened: tunnel.TunnelOpenAnswer = ask(options, tunnel.OPEN, request)
+        print_answer(options, opened, lambda _: click.echo(opened.listen))
+        with suppress(MajulaError):  # the scope `tunnel:NODE` alone allows no check
+            _check(options, opened.name, says_success=False)
         return
 
     async def hold() -> None:
@@ -136,7 +139,7 @@ def remove_tunnel(options: NodeOptions, name: str, dry_run: bool) -> None:
 @click.option(
     "--to", multiple=True, default=("*",), metavar="NODE", help="Only to tunnels of this node, or garage-*. May be repeated."
 )
-@click.option("--remove", is_flag=True, help="Withdraw it.")
+@click.option("--remove", is_flag=True, help="Withdraw it: from all nodes, or from those of --to.")
 @DRY_RUN
 @mesh_options
 def expose(options: NodeOptions, target: str, to: tuple[str, ...], remove: bool, dry_run: bool) -> None:

@@ -488,7 +488,7 @@ class Operations(Requests):
             target: what tunnels may reach through this node, by TCP and by UDP: a port of 127.0.0.1, an address such as
                 `10.0.0.7:5432`, or a network and a range of ports, `10.0.0.0/8:8000-8100`.
             to: nodes whose tunnels may reach it, instead of those before; `*` matches any text.
-            remove: withdraw it.
+            remove: withdraw it from these nodes; by default from all.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.

@@ -72,16 +72,28 @@ def allowed_addresses(
     entries = [entry for entry in settings.expose if _has_port(entry, port) and _has_node(entry, node)]
     allowed = tuple(address for address in others if any(_covers(entry, reached[address]) for entry in entries))
     if not allowed:
-        # A name is not an address: the operator there decides which of its addresses to expose.
-        known = ("localhost", addresses[0], f"[{addresses[0]}]") if addresses else ()
-        wanted = target if target.rpartition(":")[0] in known else f"ADDRESS:{port}"
         # The command replaces the nodes of an entry for exactly this service.
         others_too = [entry.nodes for entry in settings.expose if entry.address in addresses and entry.ports == ((port, port),)]
-        to = " ".join(f"--to {quote(name)}" for name in (*chain.from_iterable(others_too), node))
-        raise PermissionDenied(
-            f"node {settings.node_id!r} does not expose {target} to node {node!r}: run `majula expose {wanted} {to}` there"
-        )
+        command = _expose_command(target, (*chain.from_iterable(others_too), node))
+        raise PermissionDenied(f"node {settings.node_id!r} does not expose {target} to node {node!r}: run `{command}` there")
     return allowed
+
+
+def why_unreachable(node: str, target: str, *, own_node: str, has_path: bool) -> str:
+    """What to tell the user of a tunnel that finds no tunnel actor at `node`. A node has one if it exposes something."""
+    if not has_path:
+        return f"no path leads to a node {node!r}: `majula why {node}` says what is missing"
+    return f"node {node!r} has no tunnels and exposes nothing: run `{_expose_command(target, (own_node,))}` there"
+
+
+def _expose_command(target: str, nodes: Iterable[str]) -> str:
+    host, _, port = target.rpartition(":")
+    if host != "localhost":
+        try:
+            ip_address(host.strip("[]"))
+        except ValueError:
+            host = "ADDRESS"  # a name: the operator there decides which of its addresses to expose
+    return f"majula expose {host}:{port} " + " ".join(f"--to {quote(node)}" for node in nodes)
 
 
 def _reached(address: str) -> IPv4Address | IPv6Address:

@@ -41,7 +41,7 @@ class TunnelLine(msgspec.Struct, frozen=True):
 
     listen: where programs connect to it. node: the node that connects to the service. target: address of the service.
     connections: at present. opened: since the tunnel actor has started. sent_bytes, received_bytes: likewise, to and from the
-    service. error: the reason why the last failed connection has failed; empty: none has. protocol: `tcp`, or `udp`, where each
+    service. error: why `node` is unreachable, else why the last failed connection failed. protocol: `tcp`, or `udp`, where each
     client counts as a connection until it was silent for a minute. at: another node that listens, which also
     counts the clients of a UDP service; empty: this one. state: `listening`, or `waiting` for the node `at`; then `error` gives
     the reason.
@@ -105,7 +105,7 @@ class TunnelRemoveRequest(msgspec.Struct, frozen=True):
 class ExposeRequest(msgspec.Struct, frozen=True):
     """target: what tunnels may reach through this node, by TCP and by UDP: a port of 127.0.0.1, an address such as
     `10.0.0.7:5432`, or a network and a range of ports, `10.0.0.0/8:8000-8100`. to: nodes whose tunnels may reach it, instead of
-    those before; `*` matches any text. remove: withdraw it.
+    those before; `*` matches any text. remove: withdraw it from these nodes; by default from all.
 
     dry_run: show the result without changing anything.
     """

@@ -202,8 +202,9 @@ async def test_datagrams_to_an_unknown_node_are_reported(node: Node, client: maj
     async with asyncio.timeout(PATIENCE_S), client.tunnel("nowhere", "53", protocol="udp") as address:
         host, _, port = address.partition(":")
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as program:
-            while not (error := (await client.tunnels())[0].error):  # the actor may have just started, without any paths
-                program.sendto(b"anybody?", (host, int(port)))
+            while not (error := (await client.tunnels())[0].error):
+                pass  # the actor may have just started, without any paths
+            program.sendto(b"anybody?", (host, int(port)))
         assert error.startswith("no path leads to a node 'nowhere'")
         await node.until(lambda: any(event["reason"] == error for event in node.said("tunnel.failed")))
 
@@ -244,3 +245,11 @@ async def test_command_says_at_once_that_its_service_cannot_be_reached(node: Nod
         assert b"no path leads to a node 'nobody'" in await command.stderr.readline()
         command.terminate()
         await command.wait()
+
+
+async def test_command_that_keeps_its_port_says_it_too(node: Node, client: majula.Client) -> None:
+    command = await start_command(node, "nobody:5432", "--keep", "--name", "kept")
+    async with asyncio.timeout(PATIENCE_S):
+        _, said = await command.communicate()
+    await client.remove_tunnel("kept")
+    assert command.returncode == 0 and b"no path leads to a node 'nobody'" in said
