@@ -68,7 +68,7 @@ class World:
         for name in self.nodes:
             net.at(random.uniform(0.0, 3.0), lambda name=name: self.start(name))  # type: ignore[misc] # a default binds the loop's value
         kinds = (self.crash, self.crash_all, self.stop, self.cut, self.isolate, self.split)
-        kinds += (self.slow_disk, self.lose_disk, self.bring_old_disk, self.hand_over)
+        kinds += (self.slow_disk, self.lose_disk, self.lose_disks, self.bring_old_disk, self.hand_over)
         # Each run has a mixture of its own: some bugs show only where one fault is frequent and another one rare.
         self.delay_s = random.choice((0.001, 0.01, 0.1))
         self.late = random.choice((0.0, 0.03, 0.3))
@@ -149,7 +149,11 @@ class World:
             message = decode_message(data)
             if self.net.log is not None:
                 self.net.trace(f"        {sender.title} -> {member.title} {describe(message)}")
-            member.core.receive(sender.name, message, member.now())
+            core = member.core
+            leader = core.leader
+            core.receive(sender.name, message, member.now())
+            if leader != core.leader == sender.name and message.term < core.term:
+                self.fail(f"{member.title} is in term {core.term} and follows the leader of term {message.term}")
 
         member.at(self.net.now, receive)
 
@@ -228,6 +232,13 @@ class World:
     def lose_disk(self, name: str) -> None:
         if self.can_lose(name):
             self.replace_disk(name, self.new_disk())
+
+    def lose_disks(self, _: str) -> None:
+        """As many followers as the group can spare come back at the same moment, with new disks."""
+        for name in self.peers:
+            if name in self.members and self.members[name].core.role == "follower" and self.can_lose(name):
+                self.kill(name, 0.0)
+                self.replace_disk(name, self.new_disk())
 
     def bring_old_disk(self, _: str) -> None:
         name = self.net.random.choice([name for name in self.nodes if self.old_disks[name]] or self.nodes)

@@ -71,7 +71,6 @@ BUGS = {
         Progress.answered, "self.id, self.match, self.round = message.member, 0, 0", "self.id = message.member"
     ),
     "two members are readmitted at once": Bug(Leader._readmit, " and not member.roster.is_changing", ""),
-    "readmission outlives its entry": Bug(Member.cut, "self.roster.cut(first)", "pass"),
     # State and snapshots
     "repeated write is applied twice": Bug(State.apply, "if outcome is None:", "if True:"),
     "snapshot lacks the ids of writes": Bug(Summary.length.fget, "self.rows + self.ids", "self.rows"),

@@ -137,6 +137,9 @@ class Member:
         if leads and self.core.term != self._led_term:
             self._led_term = self.core.term
             history.elected(self.title, self.name, self._led_term, self.log)
+        lists_members = leads and ready.write is not None and any(entry.kind == MEMBERS for entry in ready.write.entries)
+        if lists_members and not world.is_quiet and world.net.random.random() < 0.2:
+            world.isolate(self.name)  # so that the next leader may replace this entry
         for node, message in ready.send:
             world.carry(self, node, message)
         for index in ready.superseded:
@@ -150,7 +153,7 @@ class Member:
             request = self._requests.pop(entry.index, None)
             if request is not None:
                 request.answer(outcome, entry.index)
-        if leads and ready.write is not None and any(entry.kind == MEMBERS for entry in ready.write.entries):
+        if lists_members:
             history.readmits(self.title, [entry for entry in self.log if entry.index > self.state.revision])
         for request in ready.readable:
             assert isinstance(request, Request)
@@ -212,7 +215,9 @@ class Member:
         """On a stream of its own: complete, or cut off."""
         world, net = self.world, self.world.net
         message, snapshot = self.core.snapshot(node), self.state.copy()
-        net.trace(f"COPY    {self.title} -> {node} {message}")
+        net.trace(f"SNAPSHOT {self.title} -> {node} {message}")
+        if (message.index, message.index_term) != (self.state.revision, self.state.term):
+            world.fail(f"{self.title} sends {message} for its state at entry {self.state.revision} of term {self.state.term}")
         receiver = world.members.get(node)
         parts: list[Part] = []
 

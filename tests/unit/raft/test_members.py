@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from majula.raft.core import Stored
+from majula.raft.member import Member
+from majula.raft.messages import MEMBERS, Entry, Members, encode_members
 from tests.unit.raft.group import Group
 
 
@@ -75,3 +77,12 @@ def test_old_disk_of_an_abandoned_founding_is_taken_over() -> None:
     group.write(b"2")
     group.run(1)
     assert [node.commands for node in group.nodes.values()] == [[b"1", b"2"]] * 3
+
+
+def test_readmission_ends_when_its_entry_is_replaced() -> None:
+    ids = {"a": 1, "b": 2, "c": 3}
+    stored = Stored(term=1, applied=2, members=Members(7, ids), before_index=2, before_term=1)
+    member = Member(me="a", id=1, peers=tuple(ids), is_learner=False, stored=stored)
+    member.append((Entry(3, 1, MEMBERS, encode_members(Members(7, ids | {"c": 4}))),))
+    member.cut(3)
+    assert member.roster.counted == ids
