@@ -42,6 +42,8 @@ _CUTS = "tests/cluster/test_mesh_cuts.py"
 _MESH = "tests/cluster/test_mesh_processes.py"
 _TUNNELS = "tests/cluster/test_tunnels.py"
 _LOST_TUNNEL = f"{_TUNNELS}::test_killed_tunnel_actor_resets_its_connections_and_takes_new_ones"
+_MEMBERS = "tests/cluster/test_raft_members.py"
+_LOST_LEADER = "tests/cluster/test_raft.py::test_writes_go_on_when_the_process_of_the_leader_fails"
 _TRANSIT = f"{_MESH}::test_traffic_through_a_node_goes_on_while_its_control_actors_are_killed"
 _LOST = f"{_CUTS}::test_reliable_messages_survive_a_lost_link_of_a_triangle_once_each_and_in_order"
 _SILENT = f"{_CUTS}::test_topics_and_calls_take_another_way_when_a_link_falls_silent"
@@ -256,6 +258,25 @@ MATRIX: dict[str, dict[str, Cell]] = {
         "other": Cell(
             "50 SSH sessions whose link is cut for 5 s lose no output",
             "tests/conformance/clients/test_tunnels.py::test_ssh_sessions_lose_no_output_while_a_link_is_cut",
+        ),
+    },
+    "raft_group": {
+        "SIGKILL": Cell("at the leader: writes go on, no acknowledged one is lost", _LOST_LEADER, ("raft_group", "SIGKILL")),
+        "SIGSTOP": Cell("as SIGKILL, after the election timeout", _LOST_LEADER, ("raft_group", "SIGSTOP")),
+        "exception": Cell(
+            "no message of another node causes one", "tests/unit/raft/test_foreign_letters.py::test_no_letter_raises"
+        ),
+        "slow consumer": Cell(
+            "a member that is too far behind gets a copy",
+            f"{_MEMBERS}::test_node_joins_as_a_learner_gets_a_copy_of_what_the_log_has_no_more_and_leaves",
+        ),
+        "disk full": Cell(
+            "writes get `disk_full` while a majority is full",
+            "tests/cluster/test_raft_faults.py::test_group_whose_disks_are_full_says_so_and_goes_on_when_there_is_room",
+        ),
+        "other": Cell(
+            "a damaged file: that member stops, and gets a copy once the file is moved away",
+            f"{_MEMBERS}::test_member_with_a_damaged_file_names_it_and_returns_once_it_is_moved_away",
         ),
     },
     "gateway": {

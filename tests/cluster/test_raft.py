@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import signal
+import time
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 import pytest_asyncio
 
 import majula
+from majula.errors import NotFound, NotNow, Unavailable
 from majula.raft import operations as raft
 from majula.testing.node import PATIENCE_S
+from majula.testing.processes import send
 from tests.cluster.mesh_rig import MeshRig
+from tests.cluster.node_rig import record_recovery
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -58,6 +64,29 @@ async def test_value_put_at_any_node_is_read_at_any_other(mesh: MeshRig) -> None
     assert revisions == sorted(set(revisions))
     for client in clients.values():
         assert [await get(client, name) for name in NAMES] == [{"from": name} for name in NAMES]
+
+
+@pytest.mark.parametrize("fault", ["SIGKILL", "SIGSTOP"])
+async def test_writes_go_on_when_the_process_of_the_leader_fails(
+    mesh: MeshRig, fault: str, request: pytest.FixtureRequest
+) -> None:
+    client = await mesh.client("a")
+    before = await put(client, "before", fault)
+    first = await leader(client)
+    pid = await mesh.nodes[first].pid("raft_group:orders")
+    began = time.monotonic()
+    send(pid, signal.Signals[fault])  # after SIGSTOP, its supervisor kills it
+    async with asyncio.timeout(PATIENCE_S):
+        after = at = 0
+        while not after:
+            with suppress(Unavailable):  # a request waits 2 s for a leader; a split vote takes longer
+                after = await put(client, "after", fault)
+        record_recovery("raft_group", fault, time.monotonic() - began, request.node.nodeid)
+        while at < after:
+            with suppress(NotNow, NotFound):  # until the member has a new process
+                at = (await client.raft("orders").status(node=first)).at
+    assert after > before
+    assert await get(client, "before") == fault
 
 
 async def test_writes_go_on_without_the_leader_and_no_acknowledged_one_is_lost(mesh: MeshRig) -> None:

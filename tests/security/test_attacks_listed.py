@@ -42,6 +42,9 @@ DUE = {
     35: "a tunnel to the node's own ports",
     36: "a tunnel of a node that may not have it",
     37: "too many connections through a tunnel, and a reader that stops",
+    55: "Raft messages of a node that is no member, and a member that keeps asking for votes",
+    56: "a flipped bit in the file of a Raft member",
+    57: "reads at a Raft leader that was replaced",
     59: "pickles, other users",
     60: "a second runner",
     61: "what YAML guesses",
@@ -54,7 +57,8 @@ DUE = {
 LATER = {
     "19 and 20": "there is no console yet",
     "25 and 26": "links are TCP yet, without datagrams of their own",
-    "38 to 58": "there are no proxies, files, signaling servers and groups yet",
+    "38 to 54": "there are no proxies, files and signaling servers yet",
+    "58": "election groups have no test under this number yet",
 }
 
 STRANGERS = "cluster/test_mesh_strangers.py"
@@ -62,6 +66,8 @@ AUTHORITY = "cluster/test_mesh_authority.py"
 FLOODS = "cluster/test_mesh_floods.py"
 FORWARDING = "unit/link/test_forwarding.py"
 EXPOSE = "unit/tunnel/test_expose.py"
+MEMBERS = "cluster/test_raft_members.py"
+HISTORY = "cluster/test_raft_faults.py::test_history_is_linearizable_when_the_leader_fails"
 ELSEWHERE = {
     23: (
         f"{AUTHORITY}::test_a_node_of_another_authority_is_refused_and_both_sides_say_so",
@@ -121,6 +127,17 @@ ELSEWHERE = {
         "cluster/test_tunnels.py::test_connections_beyond_the_limit_are_reset_and_the_others_go_on",
         "cluster/test_tunnels.py::test_client_that_reads_nothing_stops_its_service_and_no_other",
     ),
+    55: (
+        f"{MEMBERS}::test_frames_of_a_node_that_is_no_member_are_dropped_and_reported",
+        "unit/raft/test_elections.py::test_member_that_was_cut_off_does_not_disturb_the_leader_when_it_returns",
+    ),
+    56: (
+        "unit/raft/test_store.py::test_a_flipped_bit_is_found_and_the_file_named_or_it_changes_nothing",
+        "unit/raft/test_members.py::test_newcomer_does_not_count_before_the_others_have_readmitted_it",
+        f"{MEMBERS}::test_member_with_a_damaged_file_names_it_and_returns_once_it_is_moved_away",
+        HISTORY,
+    ),
+    57: ("unit/raft/test_reads.py::test_leader_that_was_replaced_answers_no_read", HISTORY),
 }
 """Attacks between nodes are tried where nodes are linked, under names that say what happens."""
 
