@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, NoReturn
@@ -24,6 +25,7 @@ from majula.raft.operations import BackupAnswer, BackupRequest, GroupsAnswer, St
 from majula.wire.backup import START, pack_part
 
 _EXPECTED = click.option("--expected", type=click.IntRange(0), help="Only if the key has this revision. 0: it must not exist.")
+_LOCAL = click.option("--local", is_flag=True, help="Answer from the nearest member, which may be behind.")
 
 
 @click.group(cls=LazyGroup, words="raft")
@@ -56,21 +58,27 @@ def _print_status(answer: StatusAnswer) -> None:
     if answer.problem:
         click.echo(printable(answer.problem))
     click.echo()
-    print_table(["node", "state", "behind"], ((one.node, one.state, one.behind) for one in answer.members))
+    lines = ((one.node, one.state, "" if one.behind is None else one.behind) for one in answer.members)
+    print_table(["node", "state", "behind"], lines)
 
 
 @raft.command("get")
 @click.argument("group")
 @click.argument("key")
-@click.option("--local", is_flag=True, help="Answer from the nearest member, which may be behind.")
+@_LOCAL
+@click.option("--raw", is_flag=True, help="Write bytes and text as they are, without a line end.")
 @node_options
-def get(options: NodeOptions, group: str, key: str, local: bool) -> None:
+def get(options: NodeOptions, group: str, key: str, *, local: bool, raw: bool) -> None:
     """Print the value of KEY. The exit code is 1 if there is none."""
+    if raw and options.as_json:
+        raise click.UsageError("give either --raw or --json")
     answer = ask(options, groups.GET, groups.GetRequest(group, key, local))
     if not answer.revision:
         raise NotFound(f"there is no key {key!r} in the group {group!r}", key=key)
     if options.as_json:
-        print_json({"key": key, "value": payload_as_json(answer.value), "revision": answer.revision})
+        print_json({"key": key, "value": payload_as_json(answer.value), "revision": answer.revision, "age_s": answer.age_s})
+    elif raw:
+        click.echo(answer.value if isinstance(answer.value, bytes) else payload_as_text(answer.value).encode(), nl=False)
     else:
         click.echo(payload_as_text(answer.value))
 
@@ -101,10 +109,11 @@ def delete(options: NodeOptions, group: str, key: str, expected: int | None) -> 
 @raft.command("scan")
 @click.argument("group")
 @click.argument("prefix", default="")
+@_LOCAL
 @node_options
-def scan(options: NodeOptions, group: str, prefix: str) -> None:
+def scan(options: NodeOptions, group: str, prefix: str, local: bool) -> None:
     """Print all keys that begin with PREFIX, with their values."""
-    asyncio.run(_print_lines(options, lambda client: client.raft(group).scan(prefix, timeout_s=options.timeout_s)))
+    asyncio.run(_print_lines(options, lambda client: client.raft(group).scan(prefix, local=local, timeout_s=options.timeout_s)))
 
 
 @raft.command("watch")
@@ -151,7 +160,7 @@ def join(options: NodeOptions, group: str, dbpath: str, dry_run: bool) -> None:
 @DRY_RUN
 @mesh_options
 def leave(options: NodeOptions, group: str, dry_run: bool) -> None:
-    """End that the node is a learner of GROUP. Its copy stays on disk."""
+    """Remove the node as a learner of GROUP. Its copy stays on disk."""
     request = groups.LeaveRequest(group, dry_run=dry_run)
     show(options, groups.LEAVE, request, partial(show_changes, about=f"group {group} "))
 
@@ -162,18 +171,22 @@ def leave(options: NodeOptions, group: str, dry_run: bool) -> None:
 @node_options
 def backup(options: NodeOptions, group: str, file: Path) -> None:
     """Write all keys of GROUP to FILE, as they are now."""
-    unfinished = file.with_name(f"{file.name}.part")
+    target = Path(os.path.realpath(file))  # a symbolic link stays one
+    unfinished = Path(f"{target}.part")
     try:
+        if str(file) == "-" or (file.exists() and not file.is_file()):  # renaming would replace a device or a pipe
+            raise InvalidRequest(f"{file} is not a regular file; give the name of one")
         with open(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
             at = asyncio.run(_write_backup(options, group, out))
             out.flush()
             os.fsync(out.fileno())
-        unfinished.replace(file)
+        unfinished.replace(target)
     except OSError as error:
         raise InvalidRequest(f"{file} cannot be written: {error.strerror}") from None
     finally:
-        unfinished.unlink(missing_ok=True)
-    written = file.stat().st_size
+        with suppress(OSError):  # it was renamed, or could not be made
+            unfinished.unlink()
+    written = target.stat().st_size
     answer = {"file": str(file), "at": at, "bytes": written}
     print_answer(options, answer, lambda _: click.echo(f"wrote {size(written)}, revision {at}"))
 
@@ -199,5 +212,9 @@ def restore(group: str, source: Path, config: Path) -> NoReturn:
 
     SOURCE is the file that `backup` wrote, or the `dbpath` of the member. CONFIG is the file of one node of the group. No node of
     the group may run, and none may have files of the group in its `dbpath`. Then start all.
+
+    Run it as the user of that node and in its working directory, where a relative `dbpath` starts.
     """
+    if source.name == "raft.sqlite3":  # the latest writes of a member are in another file beside it
+        source = source.parent
     run_runner("restore", group, str(source), str(config))

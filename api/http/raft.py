@@ -41,7 +41,7 @@ async def delete(context: GatewayContext, http: web.Request, parameters: dict[st
 async def join(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
     """`/majula/join_raft_learner`, with or without `_with_fast_sync`. A copy is always sent first."""
     group, dbpath = _given(parameters, "group"), _given(parameters, "dbpath")
-    await _changed(context, http, raft.JOIN, {"group": group, "dbpath": dbpath})
+    await _changed(context, http, raft.JOIN, raft.JoinRequest(group, dbpath))
     more = {"method": "fast_sync"} if "_with_fast_sync" in http.path else {}
     return json_answer({"status": "ok", "group": group, "dbpath": dbpath} | more)
 
@@ -49,7 +49,7 @@ async def join(context: GatewayContext, http: web.Request, parameters: dict[str,
 async def leave(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
     """`/majula/leave_raft_learner`."""
     group = _given(parameters, "group")
-    await _changed(context, http, raft.LEAVE, {"group": group})
+    await _changed(context, http, raft.LEAVE, raft.LeaveRequest(group))
     return json_answer({"status": "ok", "group": group})
 
 
@@ -69,8 +69,8 @@ async def _called(
     return json_answer({"status": "ok", "result": result, "group": group, "key": key})
 
 
-async def _changed(context: GatewayContext, http: web.Request, operation: Operation, request: dict[str, str]) -> None:
-    permit(http, operation, msgspec.convert(request, operation.request))
+async def _changed(context: GatewayContext, http: web.Request, operation: Operation, request: msgspec.Struct) -> None:
+    permit(http, operation, request)
     async with attached(context, http, label_of(http)) as asker:
         await asker.ask(Request(0, operation.name, JSON), _encode(request))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from random import Random
 from typing import Any, Protocol
 
@@ -99,7 +99,7 @@ class RaftGroup:
         self,
         put: Mapping[str, object] | None = None,
         *,
-        delete: Collection[str] = (),
+        delete: Iterable[str] = (),
         expected: Mapping[str, int] | None = None,
         timeout_s: float = ASK_S,
     ) -> WriteAnswer:
@@ -116,7 +116,7 @@ class RaftGroup:
             LimitReached, NotFound, Unavailable, DeadlineExceeded: as `put`.
         """
         put, expected = put or {}, expected or {}
-        deleted = (delete,) if isinstance(delete, str) else delete
+        deleted = (delete,) if isinstance(delete, str) else tuple(delete)
         if twice := put.keys() & set(deleted):
             raise InvalidRequest(f"{min(twice)!r} is both set and deleted")
         if others := expected.keys() - put.keys() - set(deleted):
@@ -204,7 +204,7 @@ class RaftGroup:
         await self._ask(raft.JOIN, raft.JoinRequest(self._name, dbpath), node=node, timeout_s=timeout_s)
 
     async def leave(self, *, node: str = "", timeout_s: float = ASK_S) -> None:
-        """End that a node is a learner of the group. Its copy stays on disk.
+        """Remove a node as a learner of the group. Its copy stays on disk.
 
         Args:
             node: the learner; empty: the client's node.

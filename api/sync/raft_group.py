@@ -4,7 +4,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from majula.api.sdk import raft_group as asynchronous
 from majula.api.sdk.requests import ASK_S
@@ -71,7 +71,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         self,
         put: Mapping[str, object] | None = None,
         *,
-        delete: Collection[str] = (),
+        delete: Iterable[str] = (),
         expected: Mapping[str, int] | None = None,
         timeout_s: float = ASK_S,
     ) -> WriteAnswer:
@@ -140,7 +140,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         self._thread.wait(self._async.join(dbpath=dbpath, node=node, timeout_s=timeout_s))
 
     def leave(self, *, node: str = "", timeout_s: float = ASK_S) -> None:
-        """End that a node is a learner of the group. Its copy stays on disk.
+        """Remove a node as a learner of the group. Its copy stays on disk.
 
         Args:
             node: the learner; empty: the client's node.

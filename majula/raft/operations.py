@@ -22,7 +22,7 @@ KeyText = Annotated[str, msgspec.Meta(min_length=1, extra_json_schema={"maxLengt
 """A key: 1 to 1,024 bytes of UTF-8. The group refuses a longer one as `too_large`."""
 
 Prefix = Annotated[str, msgspec.Meta(max_length=KEY_BYTES)]
-"""The begin of keys; empty: all."""
+"""The start of keys; empty: all."""
 
 Revision = Annotated[int, msgspec.Meta(ge=0, le=1 << 62)]
 """Number of a write in the order of all writes of a group; 0: before the first one."""
@@ -181,7 +181,7 @@ class GroupsAnswer(msgspec.Struct, frozen=True):
 
 
 class StatusRequest(msgspec.Struct, frozen=True):
-    """group: name of the group. Without a node, the leader answers, or any member if there is none."""
+    """group: name of the group. Without a node, the member at the client's node answers, else the leader, else any."""
 
     group: GroupName
 
@@ -389,7 +389,7 @@ JOIN = Operation(
 
 LEAVE = Operation(
     name="raft.leave",
-    summary="End that a node is a learner of a Raft group, as a change of the configuration.",
+    summary="Remove a node as a learner of a Raft group, as a change of the configuration.",
     request=LeaveRequest,
     answer=ConfigChangeAnswer,
     go_path="/leave_raft_learner",

@@ -35,8 +35,9 @@ def restore(parts: Iterable[bytes], directory: Path, *, group: str) -> Summary:
         ConfigError: there is a file already, or parts are missing or malformed. DiskFull. Nothing was changed.
     """
     path = directory / FILE
-    if path.exists():
-        raise ConfigError(f"{path} exists already: stop its node and move it away first")
+    for old in (path, directory / f"{FILE}-wal"):  # SQLite would apply an old write-ahead log to the new file
+        if old.exists():
+            raise ConfigError(f"{old} exists already: stop its node and move the whole directory away first")
     unfinished = directory / ".restore"
     shutil.rmtree(unfinished, ignore_errors=True)
     try:
@@ -77,7 +78,7 @@ def parts_of(directory: Path) -> Iterator[bytes]:
     Args:
         directory: its `dbpath`.
     Raises:
-        ConfigError: there is no such file, it is in use, or it is damaged.
+        ConfigError: there is no such file, it is in use, damaged, or has nothing of a group.
     """
     if not (directory / FILE).exists():
         raise ConfigError(f"there is no {directory / FILE}")
@@ -89,6 +90,8 @@ def parts_of(directory: Path) -> Iterator[bytes]:
     for entry in store.stored.entries:
         if entry.index > state.revision:
             state.apply(entry)
+    if not state.revision:
+        raise ConfigError(f"{store.path} is empty: use another member, or bring back the {FILE}-wal that was beside it")
     copy, position = state.copy(), 0
     while True:
         part = copy.part_at(position)

@@ -27,7 +27,10 @@ def split_parts(data: bytes | memoryview) -> Iterator[bytes]:
         InvalidRequest: it is no backup, or damaged.
     """
     if data[: len(START)] != START:
-        raise InvalidRequest("this file is no backup of a Raft group")
+        raise InvalidRequest(
+            "this file is no backup of a Raft group: give the file that `majula raft backup` wrote, uncompressed, or the "
+            "directory of a stopped member"
+        )
     at = len(START)
     while at < len(data):
         if at + _PREFIX.size > len(data):

@@ -5,6 +5,11 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
+from majula.errors import ConfigError
+from majula.raft.restore import parts_of, restore
+from majula.raft.store import FILE, Store
 from tests.cluster.mesh_rig import MeshRig
 from tests.cluster.terminal import run_majula
 from tests.cluster.test_raft import NAMES, TRIANGLE, get, group, leader, put
@@ -41,9 +46,22 @@ async def test_group_begins_anew_from_a_backup_and_from_a_stopped_member(tmp_pat
         for name in NAMES:
             await mesh.stop(name)
             shutil.rmtree(tmp_path / name / "orders")
-        await run("raft", "restore", "orders", left, mesh.nodes["a"].config)
+        await run("raft", "restore", "orders", left / FILE, mesh.nodes["a"].config)
         for name in NAMES:
             await mesh.restart(name)
         client = await mesh.client("c")
         await leader(client)
         assert await get(client, "after") == "the backup"
+
+
+def test_nothing_is_restored_beside_an_old_write_ahead_log(tmp_path: Path) -> None:
+    (tmp_path / f"{FILE}-wal").write_bytes(b"of the member that was here")
+    with pytest.raises(ConfigError, match="-wal exists already"):
+        restore([], tmp_path, group="orders")
+
+
+def test_member_that_has_nothing_founds_no_empty_group(tmp_path: Path) -> None:
+    Store(tmp_path / "old", group="orders").close()
+    with pytest.raises(ConfigError, match="is empty"):
+        restore(parts_of(tmp_path / "old"), tmp_path / "new", group="orders")
+    assert not (tmp_path / "new" / FILE).exists()

@@ -6,17 +6,23 @@ The programs are at a node without a member, so that each request crosses to the
 from __future__ import annotations
 
 import asyncio
+import json
+import os
 import threading
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from pathlib import Path
 
 import aiohttp
 import pytest
 import pytest_asyncio
+from click.testing import CliRunner, Result
 
 import majula.sync
+from majula.api.cli.main import main
 from majula.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, Unavailable
 from majula.testing.node import PATIENCE_S
+from majula.wire.backup import START
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.conformance.seed_client import SeedClient
 
@@ -97,6 +103,12 @@ async def test_several_changes_are_all_made_or_none(group: majula.RaftGroup) -> 
     assert [(line.key, line.value) async for line in group.scan("x/")] == [("x/1", 10), ("x/2", 2)]
     with pytest.raises(InvalidRequest, match="neither set nor deleted"):
         await group.write({"x/1": 1}, expected={"x/2": 1})
+
+
+async def test_keys_to_delete_may_come_from_a_generator(group: majula.RaftGroup) -> None:
+    await group.put("g/old", 1)
+    await group.write({"g/new": 1}, delete=iter(["g/old"]))
+    assert [line.key async for line in group.scan("g/")] == ["g/new"]
 
 
 async def test_watch_begins_with_the_present_values_and_goes_on_with_changes(group: majula.RaftGroup) -> None:
@@ -189,6 +201,54 @@ async def test_http_paths_of_the_go_api(web: aiohttp.ClientSession) -> None:
         assert (response.status, (await response.json())["code"]) == (400, "invalid_request")
     async with web.get("/majula/raft/get", params={"group": "order", "key": "go"}) as response:
         assert (response.status, (await response.json())["code"]) == (404, "not_found")
+
+
+@pytest.mark.parametrize("path", ["join_raft_learner", "leave_raft_learner"])
+@pytest.mark.parametrize("name", ["orders\n", "o" * 129], ids=["line end", "long"])
+async def test_invalid_group_of_a_learner_is_the_fault_of_the_client(web: aiohttp.ClientSession, path: str, name: str) -> None:
+    async with web.get(f"/majula/{path}", params={"group": name, "dbpath": "copy"}) as response:
+        assert (response.status, (await response.json())["code"]) == (400, "invalid_request")
+
+
+async def command(mesh: MeshRig, *words: str, given: bytes = b"") -> Result:
+    """`majula raft` with these words."""
+    line = ["raft", *words, "--address", mesh.nodes["d"].address()]
+    return await asyncio.to_thread(CliRunner().invoke, main, line, input=given, catch_exceptions=False)
+
+
+@pytest.mark.parametrize("data", [bytes(range(256)), b"\xef\xbb\xbfline\r\n", b""], ids=["binary", "text", "empty"])
+async def test_command_returns_the_bytes_of_a_file(mesh: MeshRig, data: bytes) -> None:
+    await command(mesh, "put", "orders", "file", "-", "--raw", given=data)
+    found = await command(mesh, "get", "orders", "file", "--raw")
+    assert (found.exit_code, found.stdout_bytes) == (0, data)
+
+
+async def test_commands_read_the_nearest_copy(mesh: MeshRig, group: majula.RaftGroup) -> None:
+    await group.put("near", 1)
+    async with asyncio.timeout(PATIENCE_S):
+        for name in VOTERS:
+            copy = (await mesh.client(name)).raft("orders")
+            while not (await copy.get("near", local=True)).revision:
+                pass  # each turn is one question and its answer
+    assert (await command(mesh, "scan", "orders", "near", "--local")).stdout == "near  1\n"
+    assert "age_s" in json.loads((await command(mesh, "get", "orders", "near", "--local", "--json")).stdout)
+
+
+async def test_status_of_a_follower_leaves_out_what_only_the_leader_knows(mesh: MeshRig, group: majula.RaftGroup) -> None:
+    follower = min(set(VOTERS) - {(await group.status()).leader})
+    found = await command(mesh, "status", "orders", "--node", follower)
+    assert [follower, "follower"] in [line.split() for line in found.stdout.splitlines()]
+
+
+async def test_backup_replaces_only_regular_files(mesh: MeshRig, tmp_path: Path) -> None:
+    pipe, link = tmp_path / "pipe", tmp_path / "latest"
+    os.mkfifo(pipe)
+    link.symlink_to("monday")
+    for file, text in (("-", "not a regular file"), (pipe, "not a regular file"), (pipe / "below", "Not a directory")):
+        assert text in (await command(mesh, "backup", "orders", str(file))).stderr
+    await command(mesh, "backup", "orders", str(link))
+    assert pipe.is_fifo() and link.is_symlink()
+    assert link.read_bytes().startswith(START)
 
 
 async def test_packages_of_the_go_api(program: SeedClient) -> None:
