@@ -264,7 +264,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         "SIGKILL": Cell("at the leader: writes go on, no acknowledged one is lost", _LOST_LEADER, ("raft_group", "SIGKILL")),
         "SIGSTOP": Cell("as SIGKILL, after the election timeout", _LOST_LEADER, ("raft_group", "SIGSTOP")),
         "exception": Cell(
-            "no message of another node causes one", "tests/unit/raft/test_foreign_letters.py::test_no_letter_raises"
+            "no message of another node causes one", "tests/unit/raft/test_foreign_messages.py::test_no_message_raises"
         ),
         "slow consumer": Cell(
             "a member that is too far behind gets a copy",
