@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from majula.api.sdk import (
         Call,
         Client,
+        Duty,
         Message,
         PrivateMessage,
         RaftGroup,
@@ -31,6 +32,7 @@ __version__ = "0.1.0"
 __all__ = [
     "Call",
     "Client",
+    "Duty",
     "MajulaError",
     "Message",
     "PrivateMessage",

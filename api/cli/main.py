@@ -16,6 +16,7 @@ _MODULES = {
     "config": "config",
     "debug": "debug",
     "demo": "demo",
+    "elect": "election",
     "events": "monitoring",
     "expose": "tunnels",
     "init": "node",

@@ -93,7 +93,7 @@ async def run_command(command: Sequence[str], given: bytes) -> bytes:
         )
         code = await process.wait()
     except BaseException:
-        await _end(await starting)
+        await end_command(await starting)
         raise
     if code:
         lines = errors.decode(errors="replace").split("\n")
@@ -121,7 +121,7 @@ async def _write(process: Process, given: bytes) -> None:
     process.stdin.close()
 
 
-async def _end(process: Process) -> None:
+async def end_command(process: Process) -> None:
     """End the command and the processes that it has started: SIGTERM, after a second SIGKILL."""
     for number in (signal.SIGTERM, signal.SIGKILL):
         try:

@@ -11,6 +11,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from majula.election.operations import OVERTIME_MS, Overtime
 from majula.errors import Conflict, LimitReached, MajulaError, NoSuchNode, NotBuilt, NotFound, Overloaded, Unavailable
 from majula.operations import NO_CONTROL, FunctionName, Operation
 from majula.raft.operations import KeyText
@@ -222,6 +223,44 @@ class LeaveAnswer(msgspec.Struct, frozen=True):
     group: str
 
 
+class ElectJoinParameters(msgspec.Struct, frozen=True):
+    """group: name of the election group. base_overtime_t: milliseconds after which an unreachable holder is replaced."""
+
+    group: FunctionName
+    base_overtime_t: Overtime = OVERTIME_MS
+
+
+class ElectJoinAnswer(msgspec.Struct, frozen=True):
+    """status is `ok`. config: `BaseOvertimeT` and `GroupName`. The node is a candidate until it leaves or stops."""
+
+    status: str
+    group: str
+    config: dict[str, Any]
+
+
+class ElectEndAnswer(msgspec.Struct, frozen=True):
+    """status is `ok`. action: `giveup` or `leave`."""
+
+    status: str
+    group: str
+    action: str
+
+
+class ElectStatusParameters(msgspec.Struct, frozen=True):
+    """group: name of the election group; empty: all that the node has joined, which needs the scope `observe:elections`."""
+
+    group: Name = ""
+
+
+class ElectStatusAnswer(msgspec.Struct, frozen=True):
+    """status is `ok`. stats: `id`, `group`, `state` (0 busy, 1 standby, 2 on duty), `is_duty`, `token`, `heartbeat_count` and
+    `state_changes`. For all groups, the first five of each under its name."""
+
+    status: str
+    group: str
+    stats: dict[str, Any]
+
+
 class ReceiveParameters(msgspec.Struct, frozen=True):
     """No parameters: the client is named in the path."""
 
@@ -257,6 +296,10 @@ GO_PATHS: dict[str, GoPath] = {
     "raft.delete": GoPath(KeyParameters, GroupAnswer, (NotFound, Unavailable)),
     "raft.join": GoPath(LearnerParameters, LearnerAnswer, (NotFound, Conflict)),
     "raft.leave": GoPath(LeaveParameters, LeaveAnswer, (NotFound, Conflict)),
+    "elections.join": GoPath(ElectJoinParameters, ElectJoinAnswer, (Conflict, LimitReached)),
+    "elections.giveup": GoPath(LeaveParameters, ElectEndAnswer, (NotFound,)),
+    "elections.leave": GoPath(LeaveParameters, ElectEndAnswer, (NotFound,)),
+    "elections.status": GoPath(ElectStatusParameters, ElectStatusAnswer, (NotFound, LimitReached)),
 }
 """By operation."""
 
@@ -273,10 +316,6 @@ def go_paths(operation: Operation) -> list[str]:
 UNBUILT_GO = (
     "/upload",
     "/download",
-    "/elect/join",
-    "/elect/giveup",
-    "/elect/leave",
-    "/elect/status",
     "/connect_to_node",
 )
 """Paths of the Go API, with or without `/{client}`."""

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from majula.api.http import calls, messages, openapi, paths, raft, rpc, sessions
+from majula.api.http import calls, election, messages, openapi, paths, raft, rpc, sessions
 from majula.api.http.documentation import POLICY, page_files
 from majula.api.http.frp import frp
 from majula.api.http.parameters import path_texts, read_parameters, read_parts, typed_request, without_node
@@ -53,6 +53,10 @@ GO_HANDLERS: Mapping[str, GoHandler] = {
     "raft.delete": raft.delete,
     "raft.join": raft.join,
     "raft.leave": raft.leave,
+    "elections.join": election.join,
+    "elections.giveup": election.give_up,
+    "elections.leave": election.leave,
+    "elections.status": election.status,
 }
 """The handlers of the Go API, by operation name."""
 

@@ -3,7 +3,7 @@
 `client` has `connect` and the class `Client`, which joins the methods of four modules:
 
 - `topics`: publish and subscribe. `rpc`: call functions and offer them. `private_messages`: messages to one client.
-- `raft_group`: keys and values of a Raft group, `client.raft(name)`.
+- `raft_group`: keys and values of a Raft group, `client.raft(name)`. `election`: the duty in an election group.
 - `requests`: operations that the node answers; `operations` has the rest of them, written by `make docs`.
 
 `client.publish` continues in `outbox` (messages become runs) and `session` (one write per turn of the event loop). `client.call`
@@ -31,6 +31,7 @@ each, so that caller, gateway and provider work at the same time.
 
 from majula.api.sdk.calls import Call, Retry
 from majula.api.sdk.client import Client, connect, run
+from majula.api.sdk.election import Duty
 from majula.api.sdk.message import Message, PrivateMessage
 from majula.api.sdk.raft_group import RaftGroup
 from majula.api.sdk.state import State, Statistics
@@ -40,6 +41,7 @@ from majula.api.sdk.trust import Trust
 __all__ = [
     "Call",
     "Client",
+    "Duty",
     "Message",
     "PrivateMessage",
     "RaftGroup",

@@ -75,6 +75,7 @@ class Candidate:
         try:
             duty = await self._stand_by()
             beating = asyncio.create_task(self._hold(duty), name="majula election")
+            beating.add_done_callback(lambda _: duty._end("the client was closed"))  # its event loop cancels the task
             try:
                 yield duty
             finally:

@@ -3,6 +3,7 @@
 It is the asyncio client of `majula.api.sdk` in a private thread, so behaviour and traffic are the same. Read in this order:
 
 - `entry`: `connect`. `session`: what the generated methods use. `subscription`: a subscription as an iterator.
+- `election`: the duty in an election group.
 - `thread`: the thread of the event loop, and the threads of callbacks.
 - `generate` writes `topics`, `rpc`, `requests`, `private_messages`, `operations` and `client` from the modules of the same names
   in `majula.api.sdk`, docstrings included. A test compares them.
@@ -13,8 +14,9 @@ from majula.api.sdk.message import Message
 from majula.api.sdk.state import State, Statistics
 from majula.api.sdk.trust import Trust
 from majula.api.sync.client import Client
+from majula.api.sync.election import Duty
 from majula.api.sync.entry import connect
 from majula.api.sync.raft_group import RaftGroup
 from majula.api.sync.subscription import Subscription
 
-__all__ = ["Client", "Message", "RaftGroup", "Retry", "State", "Statistics", "Subscription", "Trust", "connect"]
+__all__ = ["Client", "Duty", "Message", "RaftGroup", "Retry", "State", "Statistics", "Subscription", "Trust", "connect"]

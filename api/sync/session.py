@@ -9,9 +9,11 @@ from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from majula.api.sdk.client import Client as AsyncClient
 from majula.api.sdk.subscription import DRAIN_S
+from majula.api.sync.election import Duty
 from majula.api.sync.subscription import Subscription
 from majula.api.sync.thread import LoopThread
-from majula.errors import MajulaError
+from majula.election.operations import OVERTIME_MS
+from majula.errors import ConnectionLost, MajulaError
 
 F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
@@ -116,6 +118,33 @@ class Session(Wrapper[AsyncClient]):
             yield address
         finally:
             self._thread.wait(tunnel.__aexit__(None, None, None))
+
+    @contextlib.contextmanager
+    def election(
+        self, group: str, *, candidate: str = "", base_overtime_ms: int = OVERTIME_MS, backed_by: str = ""
+    ) -> Iterator[Duty]:
+        """Join an election group, and stand by until this program is on duty. The end of the block leaves the group.
+
+        The block is not interrupted when the duty is lost: use `lost` or `is_valid` of the duty. Standing by survives lost
+        connections; a duty ends with its connection.
+
+        Args:
+            group: name of the group.
+            candidate: name of this program in it; empty: the client id.
+            base_overtime_ms: silence after which a candidate is given up, 100 ms to an hour; the same for the whole group.
+            backed_by: a Raft group that decides, so that two duties never overlap. Empty: a partition can put two on duty.
+        Raises:
+            Conflict: the candidate has joined already, or the others have another `base_overtime_ms` or `backed_by`.
+            PermissionDenied: the token lacks the scope `elect:` with the name of the group, or `raft:` with `backed_by`.
+            ConnectionLost: the client is closed.
+        """
+        election = self._async.election(group, candidate=candidate, base_overtime_ms=base_overtime_ms, backed_by=backed_by)
+        duty = self._thread.wait(election.__aenter__())
+        try:
+            yield Duty(duty, self._thread)
+        finally:
+            with contextlib.suppress(ConnectionLost):  # the candidate has ended with the client
+                self._thread.wait(election.__aexit__(None, None, None))
 
     @overload
     def rpc(self, function: F, /) -> F: ...

@@ -229,7 +229,7 @@ majula_servers:
 ##       Node ids to which the rule applies; `*` matches any text, as in `garage-*`. List of node id with `*`.
 #    - nodes: ["*"]
 ##       Allowed scopes, `verb:pattern` as in tokens. List of scope. Default: all but `admin` and `tunnel`.
-#      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*"]
+#      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "elect:*"]
 ##       Denied scopes. They override `allow`. List of scope.
 #      deny: []
 ##   Default of `heartbeat_s` of channels. Duration, 0.01 to 60.

@@ -299,7 +299,7 @@ class RemoteRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     allow: Annotated[
         tuple[Annotated[str, meta("", "scope")], ...],
         meta("Allowed scopes, `verb:pattern` as in tokens.", shown="all but `admin` and `tunnel`"),
-    ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*")
+    ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "elect:*")
     deny: Annotated[tuple[Annotated[str, meta("", "scope")], ...], meta("Denied scopes. They override `allow`.")] = ()
 
 

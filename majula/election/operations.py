@@ -109,6 +109,7 @@ LIST = Operation(
     answer=ElectionsAnswer,
     method="GET",
     sdk="elections",
+    cli="elect status",
     errors=(NotFound,),
     role=ROLE,
 )
@@ -121,6 +122,9 @@ JOIN = Operation(
     scope="elect",
     scope_field="group",
     path="/elections/{group}",
+    go_path="/elect/join",
+    websocket="JOIN_ELECTION",
+    cli="elect join",
     errors=(Conflict, LimitReached),
     role=ROLE,
 )
@@ -134,6 +138,8 @@ STATUS = Operation(
     scope_field="group",
     path="/elections/{group}",
     method="GET",
+    go_path="/elect/status",
+    websocket="GET_ELECTION_STATUS",
     errors=(NotFound,),
     role=ROLE,
 )
@@ -146,6 +152,9 @@ GIVE_UP = Operation(
     scope="elect",
     scope_field="group",
     path="/elections/{group}/giveup",
+    go_path="/elect/giveup",
+    websocket="GIVEUP_ELECTION",
+    cli="elect giveup",
     errors=(NotFound,),
     role=ROLE,
 )
@@ -159,6 +168,9 @@ LEAVE = Operation(
     scope_field="group",
     path="/elections/{group}",
     method="DELETE",
+    go_path="/elect/leave",
+    websocket="LEAVE_ELECTION",
+    cli="elect leave",
     errors=(NotFound,),
     role=ROLE,
 )

@@ -16,10 +16,6 @@ NOT_BUILT = frozenset(
         "UNREGISTER_NGINX_FRP",
         "UPLOAD_FILE",
         "DOWNLOAD_FILE",
-        "JOIN_ELECTION",
-        "GIVEUP_ELECTION",
-        "LEAVE_ELECTION",
-        "GET_ELECTION_STATUS",
         "CONNECT_TO_NODE",
     }
 )

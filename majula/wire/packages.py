@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 
 from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, NotBuilt, TooLarge
-from majula.wire import frp, headers, jsontext, private, raft
+from majula.wire import election, frp, headers, jsontext, private, raft
 from majula.wire.frames import encode_frame, encode_run, split_run
 from majula.wire.headers import JSON, RETAIN, RETAINED, AnyHeader, Encoding, Fault
 from majula.wire.package import (
@@ -52,6 +52,11 @@ _INT64 = range(-(1 << 63), 1 << 64)
 
 def _as_json(text: bytes) -> tuple[Encoding, bytes]:
     return JSON, text
+
+
+def _check_invokeid(package: Package) -> None:
+    if package.invokeid is not None and package.invokeid not in _INT64:
+        raise InvalidRequest("invokeid is a whole number of 64 bits")
 
 
 class _Open(msgspec.Struct):
@@ -127,6 +132,10 @@ class Packages:
             "START_FRP_LISTENER_WITHOUT_REGISTRATION": self._forward_port,
             "START_FRP_LISTENER_WITH_LOCAL_ADDR": self._forward_port,
             **dict.fromkeys((*raft.FUNCTIONS, *raft.LEARNERS), self._group),
+            "JOIN_ELECTION": self._election,
+            "GIVEUP_ELECTION": self._election,
+            "LEAVE_ELECTION": self._election,
+            "GET_ELECTION_STATUS": self._election_status,
             "REGISTER_CLIENT": self._register_client,
             "HEARTBEAT": self._heartbeat,
             "QUIT": self._quit,
@@ -286,8 +295,7 @@ class Packages:
         taken.frames.append(encode_frame(headers.Unregister(self._ask(package), package.fun)))
 
     def _call(self, package: Package, taken: Taken) -> None:
-        if package.invokeid is not None and package.invokeid not in _INT64:
-            raise InvalidRequest("invokeid is a whole number of 64 bits")
+        _check_invokeid(package)
         # A refused call is answered by RPC_RESULT too, because programs of the Go API wait for it.
         before = self._number
         try:
@@ -366,8 +374,7 @@ class Packages:
         taken.frames.append(frame)
 
     def _group(self, package: Package, taken: Taken) -> None:
-        if package.invokeid is not None and package.invokeid not in _INT64:
-            raise InvalidRequest("invokeid is a whole number of 64 bits")
+        _check_invokeid(package)
         before = self._number
         try:
             taken.frames.append(raft.frame_of(package, self._ask(package)))
@@ -377,6 +384,20 @@ class Packages:
             self._forget_after(before)  # its program waits for the response
             fault = Fault(error.code if isinstance(error, MajulaError) else InvalidRequest.code, str(error))
             taken.answers.append(raft.response(package.method, package.invokeid, fault, b""))
+
+    def _election(self, package: Package, taken: Taken) -> None:
+        taken.frames.append(election.frame_of(package, self._ask(package)))
+
+    def _election_status(self, package: Package, taken: Taken) -> None:
+        package.invokeid = election.invokeid_of(package)
+        _check_invokeid(package)
+        before = self._number
+        try:
+            self._election(package, taken)
+        except (MajulaError, msgspec.DecodeError) as error:
+            self._forget_after(before)
+            code = error.code if isinstance(error, MajulaError) else InvalidRequest.code
+            taken.answers.append(election.status_refusal(package.invokeid, code, str(error)))
 
     def _receipt(self, package: Package, taken: Taken) -> None:
         if not self._speaks_flows:
@@ -500,6 +521,8 @@ class Packages:
         if asked is None:
             return []
         text = self._text_of(header.encoding, body) or b"null"
+        if asked.method == election.STATUS:
+            return [election.status_result(asked.invokeid, text, self._node_id)]
         if asked.method != "REQUEST":  # the Go API, whose programs expect an answer only if they ask for it
             return [private.package_of_verdict(asked.id, text)] if asked.id else []
         id = b'"id":%b,' % asked.id if asked.id else b""
@@ -509,6 +532,8 @@ class Packages:
         asked = self._open.pop(header.request, None)
         if asked is not None and asked.method == "RPC":
             return [result_package(asked.function, asked.invokeid, Fault(header.code, header.message), b"")]
+        if asked is not None and asked.method == election.STATUS:
+            return [election.status_refusal(asked.invokeid, header.code, header.message)]
         fields: dict[str, Any] = {"method": "ERROR"}
         if asked is not None and asked.id:
             fields["id"] = msgspec.Raw(asked.id)

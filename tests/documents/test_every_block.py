@@ -22,6 +22,7 @@ RUN_BY = {
     "docs/coming-from.md": ("documents/test_guides.py", "python text"),
     "docs/guides/cli.md": ("documents/test_guides.py", "console"),
     "docs/guides/configuration.md": ("documents/test_guides.py", "console yaml"),
+    "docs/guides/elections.md": ("documents/test_from_nothing.py", "console python"),
     "docs/guides/http.md": ("documents/test_guides.py", "console python text"),
     "docs/guides/identity.md": ("documents/test_from_nothing.py", "console yaml"),
     "docs/guides/insight.md": ("documents/test_guides.py", "console python"),

@@ -106,6 +106,7 @@ def test_node_is_ready_when_supervisors_control_actors_and_gateways_run() -> Non
         "router",
         "topic_manager",
         "rpc_broker",
+        "election_group",
         "gateway:18080",
     }
 

@@ -1,0 +1,53 @@
+"""`Duty` of the synchronous client."""
+
+from __future__ import annotations
+
+import asyncio
+
+from majula.api.sdk.election import Duty as AsyncDuty
+from majula.api.sync.thread import LoopThread
+from majula.errors import ConnectionLost
+
+
+class Duty:
+    """One duty of this program in an election group; made by `client.election`. Once it is lost, it does not come back."""
+
+    def __init__(self, duty: AsyncDuty, thread: LoopThread) -> None:
+        self._async = duty
+        self._thread = thread
+
+    @property
+    def token(self) -> str:
+        """The fencing token. That of a later duty sorts higher, so a resource can refuse a former holder."""
+        return self._async.token
+
+    @property
+    def valid_until(self) -> float:
+        """The `time.monotonic()` at which the duty ends. Each heartbeat moves it."""
+        return self._async.valid_until
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the program is still on duty. It reads the clock, so it is also right just after a pause of the process."""
+        return self._async.is_valid
+
+    def lost(self, timeout_s: float | None = None) -> str | None:
+        """Wait until the duty has ended, and return the reason.
+
+        Args:
+            timeout_s: seconds to wait; None: without end.
+        Returns:
+            None if the program is still on duty after that time.
+        """
+        try:
+            return self._thread.wait(self._lost(timeout_s))
+        except ConnectionLost as error:
+            return error.message
+
+    async def _lost(self, timeout_s: float | None) -> str | None:
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self._async.lost()
+        except TimeoutError:
+            # After a pause of the process, this timer may fire before that of the duty.
+            return None if self.is_valid else await self._async.lost()

@@ -1,0 +1,132 @@
+"""A candidate against a node whose answers the test gives."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from majula.api.sdk.election import Candidate
+from majula.election.operations import CandidateAnswer, ElectionJoinRequest
+from majula.errors import Conflict, ConnectionLost, DeadlineExceeded, NotFound, PermissionDenied, Unavailable
+
+JOINED = None
+
+
+def state(token="", *, valid_s=1_000.0, holder="", problem=""):
+    return CandidateAnswer("g", "n/me", "on_duty" if token else "standby", token, valid_s, holder, 100, "", 0, 0, problem)
+
+
+class FakeNode:
+    """Gives its answers in order, then none. Each takes a second on the clock `now`."""
+
+    def __init__(self):
+        self.now = 0.0
+        self.answers = asyncio.Queue(16)
+        self.is_silent = asyncio.Event()
+        self.asked = []
+        self.left_with = None
+
+    def election(self, *answers):
+        for answer in answers:
+            self.answers.put_nowait(answer)
+        return Candidate(ElectionJoinRequest("g", "me", 100), ask=self.ask, until_connected=lambda: asyncio.sleep(0)).on_duty()
+
+    async def ask(self, operation, request, *, timeout_s):
+        if operation.name == "elections.leave":
+            self.left_with = request.token
+            return None
+        self.asked.append(operation.name.removeprefix("elections."))
+        if self.answers.empty():
+            self.is_silent.set()
+        answer = await self.answers.get()
+        self.now += 1
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+
+@pytest.fixture
+def node(monkeypatch):
+    found = FakeNode()
+    monkeypatch.setattr("majula.api.sdk.election.time", SimpleNamespace(monotonic=lambda: found.now))
+    return found
+
+
+async def test_block_begins_on_duty_and_its_end_leaves_with_the_token(node):
+    async with node.election(JOINED, state(), state("t1")) as duty:
+        assert (duty.token, duty.is_valid, node.left_with) == ("t1", True, None)
+    assert (duty.is_valid, node.left_with, await duty.lost()) == (False, "t1", "the program has left the group")
+
+
+async def test_duty_counts_from_when_the_last_confirmed_heartbeat_was_sent(node):
+    async with node.election(JOINED, state("t1"), Unavailable(), state("t1")) as duty:
+        assert duty.valid_until == 1_001
+        await node.is_silent.wait()
+        assert duty.valid_until == 1_003
+
+
+async def test_duty_that_has_expired_on_its_way_is_not_taken(node):
+    async with node.election(JOINED, state("t1", valid_s=0.5), state("t2")) as duty:
+        assert duty.token == "t2"
+
+
+async def test_duty_ends_when_the_node_is_silent(node):
+    async with node.election(JOINED, state("t1", valid_s=1.01)) as duty:
+        assert "in time" in await duty.lost()
+        assert not duty.is_valid
+
+
+async def test_duty_is_over_after_a_pause_and_no_answer_revives_it(node):
+    async with node.election(JOINED, state("t1")) as duty:
+        await node.is_silent.wait()
+        node.now += 2_000
+        assert not duty.is_valid
+        node.answers.put_nowait(state("t1", valid_s=3_000))
+        assert "in time" in await duty.lost()
+
+
+@pytest.mark.parametrize(
+    ("answer", "reason"),
+    [
+        (state(holder="m/other"), "m/other is on duty"),
+        (state("t2", holder="n/me"), "the duty was given up"),
+        (state(problem="no majority"), "no majority"),
+        (ConnectionLost("broken"), "broken"),
+        (NotFound("removed"), "removed"),
+    ],
+)
+async def test_lost_gives_the_reason(node, answer, reason):
+    async with node.election(JOINED, state("t1"), answer) as duty:
+        assert (await duty.lost(), duty.is_valid) == (reason, False)
+
+
+@pytest.mark.parametrize("error", [ConnectionLost(), NotFound()])
+async def test_candidate_that_was_removed_on_standby_joins_again(node, error):
+    async with node.election(JOINED, error, JOINED, state("t1")):
+        assert node.asked == ["join", "status", "join", "status"]
+
+
+async def test_join_whose_answer_was_lost_is_no_conflict(node):
+    async with node.election(DeadlineExceeded(), Conflict(), state("t1")) as duty:
+        assert duty.token == "t1"
+
+
+@pytest.mark.parametrize("error", [Conflict, PermissionDenied, NotFound])
+async def test_refused_candidate_does_not_remove_another_of_its_name(node, error):
+    with pytest.raises(error):
+        await node.election(error()).__aenter__()
+    assert node.left_with is None
+
+
+async def test_candidate_that_is_cancelled_on_standby_leaves(node):
+    waiting = asyncio.create_task(node.election(JOINED, state()).__aenter__())
+    await node.is_silent.wait()
+    waiting.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await waiting
+    assert node.left_with == ""
+
+
+async def test_stalled_raft_group_is_logged_once(node, caplog):
+    async with node.election(JOINED, state(problem="no majority"), state(problem="no majority"), state("t1")):
+        assert caplog.messages == ["election.stalled group=g reason=no majority"]
