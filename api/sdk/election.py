@@ -147,6 +147,10 @@ class Candidate:
         """One heartbeat. Returns the state, and until when a duty lasts."""
         request = ElectionStatusRequest(self._request.group, self._request.candidate, self._token, self._wait_s)
         sent_at = time.monotonic()
-        found: CandidateAnswer = await self._ask(election.STATUS, request, timeout_s=self._wait_s + _ASK_S)
+        # Leaving does not cancel the request: the node refuses it then, and the client logs a refusal that nobody waits for.
+        asking = asyncio.create_task(self._ask(election.STATUS, request, timeout_s=self._wait_s + _ASK_S))
+        asking.add_done_callback(lambda task: task.cancelled() or task.exception())
+        await asyncio.wait([asking])
+        found: CandidateAnswer = asking.result()
         self._token = found.token
         return found, sent_at + found.valid_s

@@ -161,7 +161,8 @@ async def test_command_and_its_children_end_with_the_duty(node, join, cause, cod
     else:
         process.send_signal(signal.Signals[cause])
     _, errors = await process.communicate()  # `sleep` has the pipes too
-    assert process.returncode == code and b"Traceback" not in errors
+    assert process.returncode == code
+    assert [line.split()[0] for line in errors.splitlines()] == [b"waiting", b"on_duty"] + [b"lost"] * (cause == "giveup")
 
 
 async def test_join_without_a_command_stands_by_again_after_a_loss(node, join):

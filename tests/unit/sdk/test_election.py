@@ -34,6 +34,7 @@ class FakeNode:
     async def ask(self, operation, request, *, timeout_s):
         if operation.name == "elections.leave":
             self.left_with = request.token
+            self.answers.put_nowait(NotFound())  # for the heartbeat that waits
             return None
         self.asked.append(operation.name.removeprefix("elections."))
         if self.answers.empty():
