@@ -140,7 +140,8 @@ def test_every_module_has_a_docstring() -> None:
 
 
 def test_no_file_outgrows_its_subject() -> None:
-    lines = {str(path.relative_to(ROOT)): path.read_text().count("\n") for path in sources(*CODE)}
+    texts = {str(path.relative_to(ROOT)): path.read_text() for path in sources(*CODE)}
+    lines = {name: text.count("\n") for name, text in texts.items() if "\n# Written by `" not in text[:200]}  # not generated
     assert {name: count for name, count in lines.items() if count > LINES} == {}
 
 
