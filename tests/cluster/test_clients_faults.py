@@ -33,7 +33,7 @@ ACTORS = ("config", "telemetry", "router", "topic_manager", "rpc_broker")
 GATEWAYS = ("near gateway", "far gateway")
 SUPERVISORS = ("supervisor:control", "supervisor:data")
 TREE = ("supervisor:root", "admin")
-BELOW = {"supervisor:control": ("router", "topic_manager", "rpc_broker"), "supervisor:data": GATEWAYS}
+BELOW = {"supervisor:control": ("router", "topic_manager", "rpc_broker", "election_group"), "supervisor:data": GATEWAYS}
 """Who dies with whom. With one of `TREE` everybody does."""
 CONTROL = {*ACTORS, "supervisor:control", "logger"}
 """Whose death clients do not notice."""
