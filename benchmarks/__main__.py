@@ -12,6 +12,7 @@ import msgspec
 import benchmarks
 from benchmarks import (
     before,
+    election,
     failover,
     idle,
     idlemesh,
@@ -49,6 +50,7 @@ _QUESTIONS = {
     "tunnelpath": tunnelpath,
     "raft": raft,
     "raftfailover": raftfailover,
+    "election": election,
     "before": before,
 }
 
@@ -111,6 +113,8 @@ def render(file: Path) -> str:
             return raft.render(msgspec.json.decode(text, type=raft.RaftRun))
         case "raftfailover":
             return raftfailover.render(msgspec.json.decode(text, type=raftfailover.RaftFailoverRun))
+        case "election":
+            return election.render(msgspec.json.decode(text, type=election.ElectionRun))
         case "before":
             return before.render(msgspec.json.decode(text, type=before.BeforeRun))
         case other:

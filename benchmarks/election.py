@@ -1,0 +1,128 @@
+"""How soon is the next program on duty? `python -m benchmarks election`: three nodes, beside a lease in three members of etcd.
+
+The holder is a process of its own (`election_holder`). This process stands by at another node, and measures the time from the
+signal to its own duty. Both systems have a timeout of 3 s. A silent node has all its processes stopped, so no connection closes.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import math
+import random
+import signal
+import statistics
+import time
+
+import msgspec
+
+import majula
+from benchmarks import linked_nodes, machine, node, raft, report, targets
+from benchmarks.election_holder import TIMEOUT_S
+from benchmarks.scope import Scope, python, wait_until
+from majula.api.cli.control import ask
+from majula.testing.processes import send
+
+_NODES = 3
+_PATIENCE_S = 60.0
+PROGRAM, GATEWAY, NODE, SILENT, ETCD = "program killed", "gateway killed", "node killed", "node silent", "etcd: program killed"
+_ROUNDS_PER_FAULT = {PROGRAM: 1, GATEWAY: 5, NODE: 20, SILENT: 20, ETCD: 5}
+
+
+class ElectionRun(msgspec.Struct, kw_only=True):
+    """One run of `python -m benchmarks election`. seconds: of each takeover, by fault."""
+
+    benchmark: str = "election"
+    machine: machine.Machine
+    began: str
+    seconds: dict[str, list[float]] = {}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--rounds", type=int, default=50, help="kills of the program (default 50); the other faults are fewer")
+
+
+def run(arguments: argparse.Namespace) -> None:
+    record = ElectionRun(machine=machine.describe(), began=report.now())
+    for fault, rounds in _ROUNDS_PER_FAULT.items():
+        with Scope(pinned_cores=arguments.pin) as scope:
+            times = range(math.ceil(arguments.rounds / rounds))
+            if fault == ETCD:
+                ports = raft.SYSTEMS["etcd"](scope)
+                found = [asyncio.run(asyncio.wait_for(_etcd(scope, ports, number), _PATIENCE_S)) for number in times]
+            else:
+                nodes = linked_nodes.start(scope, _NODES, linked_nodes.ring(_NODES))
+                found = [majula.run(asyncio.wait_for(_majula(scope, nodes, fault, number), _PATIENCE_S)) for number in times]
+        record.seconds[fault] = found
+        print(f"{fault}, ms:", *(f"{seconds * 1e3:.0f}" for seconds in found), flush=True)
+    path = arguments.out or report.RESULTS / f"election-{record.began}.json"
+    report.write(record, path)
+    print(f"\n{render(record)}\nRecord: {path}")
+
+
+def render(record: ElectionRun) -> str:
+    """Times of each fault, and their targets."""
+    p99 = {fault: sorted(found)[math.ceil(0.99 * len(found)) - 1] for fault, found in record.seconds.items()}
+    median = {fault: statistics.median(found) for fault, found in record.seconds.items()}
+    rows = [[fault, str(len(found)), f"{median[fault]:.3f}", f"{p99[fault]:.3f}"] for fault, found in record.seconds.items()]
+    judged = [(fault, targets.ELECTION, p99[fault]) for fault in (PROGRAM, GATEWAY)]
+    judged += [(fault, targets.ELECTION_BESIDE_ETCD, p99[fault] / median[ETCD]) for fault in (PROGRAM, GATEWAY)]
+    judged += [(fault, targets.ELECTION_NODE_LOST, p99[fault]) for fault in (NODE, SILENT)]
+    verdicts = [msgspec.structs.replace(target, title=f"{fault}, {target.title}").row(figure) for fault, target, figure in judged]
+    times = report.table("Until the next program is on duty", ["fault", "times", "median s", "p99 s"], rows)
+    return "\n".join([times, report.table("targets", targets.HEAD, verdicts)])
+
+
+async def _majula(scope: Scope, nodes: list[node.Node], fault: str, number: int) -> float:
+    group, name, harmed = f"duty{number}", f"n{number % _NODES}", nodes[number % _NODES]
+    holder = scope.worker(python("benchmarks.election_holder", "majula", harmed.tcp, group), name="holder")
+    holder.line(_PATIENCE_S)
+    if fault == GATEWAY:
+        roles = ask(scope.directory / name / "run" / "control.sock", {"command": "status"})["status"]["roles"]
+        pids = [role["pid"] for role in roles if role["role"].startswith("gateway:") and role["pid"] > 0]
+    else:
+        pids = [holder.pid] if fault == PROGRAM else [harmed.process.pid, *machine.descendants(harmed.process.pid)]
+    async with majula.connect(nodes[(number + 1) % _NODES].tcp) as client:
+
+        async def stand_by() -> float:
+            async with client.election(group, base_overtime_ms=TIMEOUT_S * 1_000):
+                return time.perf_counter()
+
+        await _until_states(client, group, ["on_duty"])
+        successor = asyncio.create_task(stand_by())
+        await _until_states(client, group, ["on_duty", "standby"])
+        began = time.perf_counter()
+        for pid in pids:
+            send(pid, signal.SIGSTOP if fault == SILENT else signal.SIGKILL)
+        took_s = await successor - began
+    scope.end([holder.process])
+    if fault == SILENT:
+        for pid in pids:
+            send(pid, signal.SIGKILL)
+    if fault in (NODE, SILENT):
+        harmed.process.wait()
+        harmed.process = scope.spawn(harmed.process.args, name=name)  # type: ignore[arg-type]
+    wait_until(lambda: node.is_ready(harmed.port), harmed.process, scope.log(name), timeout_s=_PATIENCE_S, poll_s=0.02)
+    return took_s
+
+
+async def _until_states(client: majula.Client, group: str, states: list[str]) -> None:
+    while [line.state for line in (await client.elections()).candidates if line.group == group] != states:
+        await asyncio.sleep(0.02)
+
+
+async def _etcd(scope: Scope, ports: list[str], number: int) -> float:
+    import aetcd  # noqa: PLC0415 - only this benchmark needs it
+
+    key = f"duty{number}"
+    holder = scope.worker(python("benchmarks.election_holder", "etcd", ports[number % _NODES], key), name="holder")
+    holder.line(_PATIENCE_S)
+    async with aetcd.Client(host="127.0.0.1", port=int(ports[(number + 1) % _NODES])) as client:
+        watch = await client.watch(key.encode(), kind=aetcd.EventKind.DELETE)
+        await asyncio.sleep(random.uniform(0, TIMEOUT_S / 3))  # anywhere between two renewals
+        began = time.perf_counter()
+        holder.process.kill()
+        await anext(aiter(watch))
+        took_s = time.perf_counter() - began  # in etcd's election, the deletion of the former key gives duty
+    scope.end([holder.process])
+    return took_s
