@@ -16,8 +16,9 @@ import msgspec
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
-from majula.election import core, operations
+from majula.election import operations
 from majula.election.core import Elections, ElectionSettings
+from majula.election.effects import AskRaft, Confirm, Effect, Put, ReportEvent, Wake
 from majula.election.operations import (
     CandidateAnswer,
     ElectionEndRequest,
@@ -26,14 +27,16 @@ from majula.election.operations import (
     ElectionsRequest,
     ElectionStatusRequest,
 )
-from majula.election.rows import CANDIDATES
+from majula.election.rows import CANDIDATES, CLOCK, HANDOVER_S
 from majula.errors import Conflict, Draining, NotFound
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, NodeRequest, OperationResponse, SessionEnded
-from majula.tables import Acknowledged, Changed, Effect, TableExchange
+from majula.tables import Acknowledged, Changed, TableExchange
+from majula.tables import Effect as TableEffect
 
 _GATEWAYS = "gateway:"
 _OWN, _OTHERS = f"node.{CANDIDATES}", f"mesh.{CANDIDATES}"
+_HANDOVER = 0  # number of the last confirmation; those of the core begin at 1
 _WAITING = Bound(65_536, "too many candidates wait for their state")
 
 
@@ -46,18 +49,17 @@ class ElectionGroupActor(MajulaActor):
         now = self._started_at = self.loop.time()
         self._settings = config
         self._tables = TableExchange(role=self.role, incarnation=self.incarnation, random32=secrets.randbits(32), now=now)
-        self._published = (
-            self._tables.recover(CANDIDATES, of=_GATEWAYS),
-            self._tables.publish(_OWN, to="router", needs_holder=True, is_open=False),
-        )
+        self._backup = self._tables.recover(CANDIDATES, of=_GATEWAYS)
+        self._shared = self._tables.publish(_OWN, to="router", needs_holder=True, is_open=False)
         self._tables.hold(_OTHERS, of="router", is_relay=True)
         self._core: Elections | None = None  # until the gateways have returned the rows
         self._is_recovered = asyncio.Event()
         self._mesh_changes: dict[str, bytes | None] = {}
-        self._news: dict[tuple[str, str], asyncio.Event] = {}
+        self._waiting: dict[tuple[str, str], asyncio.Event] = {}
         self._gateways: set[Role] = set()
         self._raft_gateway: Role = ""
         self._is_draining = False
+        self._has_handed_over = asyncio.Event()
         self._step([])
 
     def on_settings(self, config: ElectionSettings) -> None:
@@ -96,10 +98,17 @@ class ElectionGroupActor(MajulaActor):
         self._step(self._tables.timer(now), now)
 
     async def on_drain(self, deadline: float) -> None:
+        """Remove all candidates. Once the other nodes know it, empty the gateways' copy: the links are not needed any more."""
         self._is_draining = True
-        if self._core is not None:
-            self._core.stop()
-            self._step([])
+        if self._core is None or self._backup.get(CLOCK) is None:
+            return
+        self._core.stop()
+        self._step([])
+        self._step(self._tables.confirm(_OWN, _HANDOVER, self.loop.time(), timeout_s=HANDOVER_S))
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._has_handed_over.wait(), HANDOVER_S)
+        self._backup.apply({CLOCK: None}, self.loop.time())
+        self._step([])
 
     def statistics(self) -> dict[str, int | float | str]:
         return {**self._tables.statistics(), **(self._core.statistics() if self._core is not None else {})}
@@ -129,7 +138,7 @@ class ElectionGroupActor(MajulaActor):
             return found
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(min(request.wait_s, found.base_overtime_ms / 3_000)):
-                await self._news.setdefault(name, asyncio.Event()).wait()
+                await self._waiting.setdefault(name, asyncio.Event()).wait()
         return elections.describe(*name, caller, asked_at)
 
     @serves(operations.GIVE_UP)
@@ -162,13 +171,15 @@ class ElectionGroupActor(MajulaActor):
         (await self._recovered()).sessions_ended(ended.gateway, ended.session)
         self._step([])
 
-    def _step(self, effects: list[Effect], now: float | None = None) -> None:
+    def _step(self, effects: list[TableEffect], now: float | None = None) -> None:
         """Carry out the effects of the tables and of the core, which are events for each other."""
         now = self.loop.time() if now is None else now
         while True:
             for news in self._tables.carry_out(effects, self.send, now):
                 if isinstance(news, Changed):
                     self._apply(news, now)
+                elif isinstance(news, Acknowledged) and news.token == _HANDOVER:
+                    self._has_handed_over.set()
                 elif isinstance(news, Acknowledged) and self._core is not None:
                     self._core.confirmed(news.token)
             if self._core is None or not (effects := self._run(self._core, now)):
@@ -177,6 +188,7 @@ class ElectionGroupActor(MajulaActor):
         self.arm(deadline if deadline < inf else None)
 
     def _apply(self, changed: Changed, now: float) -> None:
+        """Collect rows of other nodes until their table is complete, or start the core with the recovered rows."""
         if changed.table == _OTHERS:
             self._mesh_changes |= {**dict.fromkeys(changed.removed), **changed.entries}
             return
@@ -185,48 +197,48 @@ class ElectionGroupActor(MajulaActor):
             self.node_id, self._settings, wall_clock=time.time, rows=changed.entries, started_at=started_at, now=now
         )
 
-    def _run(self, elections: Elections, now: float) -> list[Effect]:
+    def _run(self, elections: Elections, now: float) -> list[TableEffect]:
         """Apply the rules. Returns what the tables have to do then."""
         completed = self._tables.take_complete()
         if completed:
             changes, self._mesh_changes = self._mesh_changes, {}
             elections.mesh_changed(changes.items(), now)
-        found: list[Effect] = []
-        orders = elections.take_effects(now)
-        for order in orders:
-            found += self._carry_out(order, now)
+        found: list[TableEffect] = []
+        effects = elections.take_effects(now)
+        for effect in effects:
+            found += self._carry_out(effect, now)
         if not self._is_recovered.is_set():
             self._is_recovered.set()
             found += self._tables.open_table(_OWN, now)
-        if any(isinstance(order, core.Put) for order in orders):
+        if any(isinstance(effect, Put) for effect in effects):
             # The gateways have a row before its candidate hears of it.
             found += self._tables.flush(CANDIDATES, now)
         for complete in completed:
             found += self._tables.acknowledge(complete)
         return found
 
-    def _carry_out(self, order: core.Effect, now: float) -> list[Effect]:
-        match order:
-            case core.Put(key=key, value=value):
-                for table in self._published:
+    def _carry_out(self, effect: Effect, now: float) -> list[TableEffect]:
+        match effect:
+            case Put(key=key, value=value):
+                for table in (self._backup, self._shared):
                     table.apply({key: value}, now)
-            case core.Confirm(number=number, within_s=within_s):
+            case Confirm(number=number, within_s=within_s):
                 return self._tables.confirm(_OWN, number, now, timeout_s=within_s)
-            case core.AskRaft():
-                self._ask_raft(order)
-            case core.Wake(group=group, name=name):
-                if news := self._news.pop((group, name), None):
-                    news.set()
-            case core.ReportEvent(name=name, fields=fields):
+            case AskRaft():
+                self._ask_raft(effect)
+            case Wake(group=group, name=name):
+                if waiting := self._waiting.pop((group, name), None):
+                    waiting.set()
+            case ReportEvent(name=name, fields=fields):
                 self.event(name, **fields)
             case _:
-                assert_never(order)
+                assert_never(effect)
         return []
 
-    def _ask_raft(self, order: core.AskRaft) -> None:
+    def _ask_raft(self, effect: AskRaft) -> None:
         """Gateways know the way to the leaders."""
         if self._raft_gateway not in self._gateways:
             self._raft_gateway = min(self._gateways, default="")
-        request = NodeRequest(order.number, self.role, "", order.operation.name, msgspec.msgpack.encode(order.request))
+        request = NodeRequest(effect.number, self.role, "", effect.operation.name, msgspec.msgpack.encode(effect.request))
         if not self.send_role(self._raft_gateway, request):
-            self.send(self.address, OperationResponse(order.number, code="unavailable", message="no gateway runs"))
+            self.send(self.address, OperationResponse(effect.number, code="unavailable", message="no gateway runs"))

@@ -7,6 +7,6 @@ Read in this order:
 
 - `operations`: what clients can ask for.
 - `rows`: what nodes know of each other's candidates, and the form of tokens.
-- `core`: who is on duty.
+- `core`: who is on duty. `effects`: what it asks its actor to do.
 - `lease`: duty as a key of a Raft group.
 """

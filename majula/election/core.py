@@ -7,7 +7,8 @@
 
 Places and the counters of tokens come from one logical clock, which is ahead of every number that the node has seen, and of the
 time in milliseconds. A candidate is on standby only when the other nodes have its row, so those who join later get a higher
-place, and it has heard of those who joined earlier. That is why two who join at the same moment do not both take duty.
+place. The rows of those who joined earlier were sent before the acknowledgements. So two who join at the same moment both take
+duty only if an acknowledgement overtakes a row; then the higher token stays.
 
 If the holder's node becomes unreachable, the others wait for the timeout, as the path may come back. With `backed_by`, the rows
 only say who tries first, and a `Lease` decides.
@@ -24,6 +25,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from sortedcontainers import SortedList
 
+from majula.election.effects import AskRaft, Confirm, Effect, Put, ReportEvent, Wake
 from majula.election.lease import DRIFT, Lease
 from majula.election.operations import (
     MOST_CANDIDATES,
@@ -34,20 +36,17 @@ from majula.election.operations import (
     ElectionJoinRequest,
     State,
 )
-from majula.election.rows import CLOCK, Row, decode_clock, decode_row, encode, full_name, token_of
+from majula.election.rows import CLOCK, LogicalClock, Row, decode_clock, decode_row, encode, full_name, token_of
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
 from majula.gateway.permissions import RemotePolicy
 from majula.gateway.settings import RemoteRule
 from majula.messages.base import DECODE_ERRORS
 from majula.messages.operations import Caller
-from majula.operations import Operation
 from majula.tables.mesh import split_mesh_key
 from majula.wire.headers import check_name
 
 # A node that has just started does not know the holders yet. Its peers dial again within 10 s.
 LINKING_S: Final = 10.0
-# Numbers of other nodes that are further ahead of the time are refused, so that none can use up the counter: 3,000 years.
-_AHEAD_MS: Final = 10**14
 
 
 class ElectionSettings(Struct, frozen=True):
@@ -56,44 +55,6 @@ class ElectionSettings(Struct, frozen=True):
     has_channels: bool = False
     remote_policy: tuple[RemoteRule, ...] = ()
 
-
-class Put(Struct, frozen=True):
-    """Set a row of this node's table; None: remove it."""
-
-    key: str
-    value: bytes | None
-
-
-class Confirm(Struct, frozen=True):
-    """Call `confirmed` if all reachable nodes have the table within this time."""
-
-    number: int
-    within_s: float
-
-
-class AskRaft(Struct, frozen=True):
-    """Send a request to a Raft group, and call `raft_answered`."""
-
-    number: int
-    operation: Operation
-    request: Struct
-
-
-class Wake(Struct, frozen=True):
-    """The answer for a candidate has changed."""
-
-    group: str
-    name: str
-
-
-class ReportEvent(Struct, frozen=True):
-    """An event for operators."""
-
-    name: str
-    fields: dict[str, str]
-
-
-Effect = Put | Confirm | AskRaft | Wake | ReportEvent
 
 _Name = tuple[str, str]
 """Node and name of a candidate."""
@@ -119,7 +80,11 @@ class _Candidate(Struct):
 
 
 class _Group:
-    """rows: of all nodes. vanished: nodes whose holder is no longer among them, and when its timeout is over."""
+    """One group, as this node sees it.
+
+    rows: of all nodes. own: the candidates of this node. vanished: nodes that have become unreachable with a holder, and until
+    when the others wait for it. holder: full name of the candidate on duty. due: when to apply the rules again.
+    """
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -132,7 +97,8 @@ class _Group:
     def in_line(self) -> list[_Name]:
         """Holders first, with the highest token in front; then the others by their places."""
         holders = [name for name, row in self.rows.items() if row.counter]
-        holders.sort(key=lambda name: token_of(self.rows[name].counter, *name), reverse=True)
+        # A merge can mix both modes. Then the holder without a lease has to yield, as the other one never does.
+        holders.sort(key=lambda name: (bool(self.rows[name].backed_by), token_of(self.rows[name].counter, *name)), reverse=True)
         return holders + [name for _, name in sorted((row.place, name) for name, row in self.rows.items() if not row.counter)]
 
 
@@ -157,7 +123,6 @@ class Elections:
     ) -> None:
         self._node_id = node_id
         self._policy = RemotePolicy(settings.remote_policy)
-        self._wall_clock = wall_clock
         self._started_at = started_at if settings.has_channels else -inf
         self._groups: dict[str, _Group] = {}
         self._joined: dict[str, _Group] = {}  # those with candidates here
@@ -165,10 +130,10 @@ class Elections:
         self._timers: SortedList[tuple[float, str]] = SortedList()
         self._awaited: dict[int, _Candidate] = {}
         self._numbers = count(1)
-        self._reachable: set[str] = set()
+        self._reachable: set[str] = set()  # nodes whose row `CLOCK` is here
         self._is_mesh_known = False
         self._effects: list[Effect] = [Put(key, value) for key, value in rows.items()]
-        self._clock: int = decode_clock(rows[CLOCK]) if CLOCK in rows else 0
+        self._clock = LogicalClock(wall_clock, decode_clock(rows[CLOCK]) if CLOCK in rows else 0)
         self._refused = 0
         for key, value in rows.items():
             if key != CLOCK:
@@ -246,11 +211,11 @@ class Elections:
 
     def lines(self, only: str = "") -> Iterator[CandidateLine]:
         """The candidates of all groups, or of one."""
-        for title in sorted(self._groups.keys() & {only} if only else self._groups):
-            group = self._groups[title]
+        for group_name in sorted(self._groups.keys() & {only} if only else self._groups):
+            group = self._groups[group_name]
             for name in group.in_line():
                 row = group.rows[name]
-                yield CandidateLine(title, *name, row.state, token_of(row.counter, *name), row.overtime_ms, row.backed_by)
+                yield CandidateLine(group_name, *name, row.state, token_of(row.counter, *name), row.overtime_ms, row.backed_by)
 
     # --- events
 
@@ -270,17 +235,12 @@ class Elections:
         if not self._is_mesh_known:
             self._is_mesh_known = True
             self._changed |= self._joined
-        for mesh_key, value in changes:
+        for mesh_key, value in sorted(changes, reverse=True):  # the clock of a node after its candidates
             node, key = split_mesh_key(mesh_key)
-            if key != CLOCK:
-                self._put_remote(node, key, value, now)
-            elif value is None:
-                self._reachable.discard(node)
+            if key == CLOCK:
+                self._put_remote_clock(node, value)
             else:
-                self._read_clock(value)
-                if node not in self._reachable:
-                    self._reachable.add(node)
-                    self._changed |= {name: group for name, group in self._groups.items() if node in group.vanished}
+                self._put_remote(node, key, value, now)
 
     def apply_settings(self, settings: ElectionSettings, mesh: Mapping[str, bytes], now: float) -> None:
         """Judge the rows of `mesh.candidates` by another policy."""
@@ -289,7 +249,7 @@ class Elections:
             self.mesh_changed(mesh.items(), now)
 
     def confirmed(self, number: int) -> None:
-        """A `Confirm` has succeeded."""
+        """A `Confirm` has succeeded. On a node that has just started, the candidate stays busy until links can be up."""
         if candidate := self._take_awaited(number):
             candidate.busy_until = min(candidate.busy_until, self._started_at + min(candidate.row.overtime_s, LINKING_S))
 
@@ -392,8 +352,8 @@ class Elections:
             raise NotFound(f"{who} has joined the election group {group!r} by another connection", group=group)
         return candidate
 
-    def _add(self, title: str, name: str, row: Row, now: float) -> None:
-        group = self._joined[title] = self._touch(title)
+    def _add(self, group_name: str, name: str, row: Row, now: float) -> None:
+        group = self._joined[group_name] = self._touch(group_name)
         candidate = group.own[name] = _Candidate(group, name, row, now, inf)
         self._publish(candidate, row)
         if row.state == "busy":
@@ -459,47 +419,50 @@ class Elections:
 
     # --- groups, and rows of other nodes
 
-    def _touch(self, title: str) -> _Group:
+    def _touch(self, group_name: str) -> _Group:
         """The group, marked for the rules."""
-        group = self._groups[title] = self._changed[title] = self._groups.get(title) or _Group(title)
+        group = self._groups[group_name] = self._changed[group_name] = self._groups.get(group_name) or _Group(group_name)
         return group
 
     def _put_remote(self, node: str, key: str, value: bytes | None, now: float) -> None:
-        title, separator, name = key.partition("\n")
-        row = self._read_row(node, title, name, value) if value is not None and separator else None
+        group_name, separator, name = key.partition("\n")
+        row = self._read_row(node, group_name, name, value) if value is not None and separator else None
         self._refused += value is not None and row is None
-        group = self._touch(title)
+        group = self._touch(group_name)
         old = group.rows.pop((node, name), None)
         if row is not None:
             group.rows[node, name] = row
         elif old is not None and old.counter:
-            group.vanished[node] = now + old.overtime_s
+            group.vanished[node] = now + old.overtime_s  # `_decide` drops this if the node is still reachable
 
-    def _read_row(self, node: str, title: str, name: str, value: bytes) -> Row | None:
+    def _read_row(self, node: str, group_name: str, name: str, value: bytes) -> Row | None:
         """None: it is malformed, or `mesh.remote_policy` refuses it."""
         try:
-            check_name(title)
+            check_name(group_name)
             check_name(name, may_be_empty=True)
             row = decode_row(value)
         except (*DECODE_ERRORS, InvalidRequest):
             return None
-        is_valid = (row.state == "on_duty") == bool(row.counter) and self._policy.rights(node).grants.allows("elect", title)
-        return row if is_valid and self._witness(max(row.place, row.counter)) else None
+        is_valid = (row.state == "on_duty") == bool(row.counter) and self._policy.rights(node).grants.allows("elect", group_name)
+        return row if is_valid and self._clock.witness(max(row.place, row.counter)) else None
 
-    def _read_clock(self, value: bytes) -> None:
-        try:
-            self._witness(decode_clock(value))
-        except DECODE_ERRORS:
-            self._refused += 1
-
-    def _witness(self, number: int) -> bool:
-        """Move the clock up to a number of another node. False: it is too far ahead."""
-        is_plausible = number <= self._wall_clock() * 1_000 + _AHEAD_MS
-        if is_plausible:
-            self._clock = max(self._clock, number)
-        return is_plausible
+    def _put_remote_clock(self, node: str, value: bytes | None) -> None:
+        if value is None:
+            self._reachable.discard(node)
+            if self._clock.has_ticked:
+                self._tick()  # if that node restarts, this row keeps it from using its counters again
+            return
+        if node not in self._reachable:
+            self._reachable.add(node)
+            self._changed |= {name: group for name, group in self._groups.items() if node in group.vanished}
+        grants = self._policy.rights(node).grants
+        if grants.allows("elect", "") or any(grants.allows("elect", group) for group in self._groups):
+            try:
+                self._refused += not self._clock.witness(decode_clock(value))
+            except DECODE_ERRORS:
+                self._refused += 1
 
     def _tick(self) -> int:
-        self._clock = max(self._clock + 1, int(self._wall_clock() * 1_000))
-        self._effects.append(Put(CLOCK, encode(self._clock)))
-        return self._clock
+        number = self._clock.tick()
+        self._effects.append(Put(CLOCK, encode(number)))
+        return number

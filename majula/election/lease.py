@@ -70,9 +70,8 @@ class Lease:
         """
         if now >= self._ends_at:
             self._lose()
-        write_at = self._sent_at + self._overtime_s / 3 if self.counter else self._free_at + (0 if is_next else self._overtime_s)
-        if self.counter and self.valid_until < self._sent_at + DRIFT * self._overtime_s:
-            write_at = now  # the last request was no renewal
+        write_at = self._write_at(is_next=is_next)
+        # A candidate that holds the key or is next reads often, as each pause risks or delays its duty.
         read_at = self._sent_at + (min(self._overtime_s / 20, 1.0) if is_next or self.counter else self._overtime_s / 3)
         if self._sent is not None:
             self._due = self._sent_at + self._overtime_s
@@ -112,6 +111,13 @@ class Lease:
     def release(self) -> RaftRequest:
         """The request that frees the key at once. If a renewal overtakes it, the key expires instead."""
         return raft.DELETE, raft.DeleteRequest(self._raft_group, self._key, max(self._revision, 0))
+
+    def _write_at(self, *, is_next: bool) -> float:
+        """When to take the key, or to renew it."""
+        if not self.counter:
+            return self._free_at + (0 if is_next else self._overtime_s)
+        was_renewed = self.valid_until >= self._sent_at + DRIFT * self._overtime_s  # by the last request
+        return self._sent_at + (self._overtime_s / 3 if was_renewed else 0)
 
     def _written(self, revision: int) -> None:
         self.counter = self.counter or revision

@@ -9,6 +9,7 @@ candidates may still work. If it stays, they have left.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Annotated, Final
 
 import msgspec
@@ -20,6 +21,12 @@ CANDIDATES: Final = "candidates"
 
 CLOCK: Final = ""
 """Key of the row with the highest counter that the node has used."""
+
+HANDOVER_S: Final = 1.0
+"""A node that stops waits so long at most until the others know that its candidates have left."""
+
+# The clock follows other nodes no further ahead of the time, so that none can use up the counter: 3,000 years.
+_AHEAD_MS: Final = 10**14
 
 Counter = Annotated[int, msgspec.Meta(ge=0, lt=10**18)]
 
@@ -60,3 +67,31 @@ def full_name(node: str, name: str) -> str:
 def token_of(counter: int, node: str, name: str) -> str:
     """The fencing token of a duty; empty for the counter 0. The counter has a fixed width, so that tokens sort as texts."""
     return f"{counter:018d}-{full_name(node, name)}" if counter else ""
+
+
+class LogicalClock:
+    """The source of places and counters: a Lamport clock that is at least the time in milliseconds.
+
+    Args:
+        wall_clock: seconds since 1970.
+        last: the row `CLOCK` from before a restart of the actor; 0: there is none.
+    """
+
+    def __init__(self, wall_clock: Callable[[], float], last: int) -> None:
+        self._wall_clock, self._highest = wall_clock, last
+        self.has_ticked = last > 0
+
+    def tick(self) -> int:
+        """A number above all that this node has seen."""
+        self._highest = max(self._highest + 1, int(self._wall_clock() * 1_000))
+        self.has_ticked = True
+        return self._highest
+
+    def witness(self, number: int) -> bool:
+        """Move up to a number of another node. False: it is refused, as it is too far ahead."""
+        limit = int(self._wall_clock() * 1_000) + _AHEAD_MS
+        # The margin is for honest nodes whose clock was pushed to the limit. Refusing their rows would put two on duty.
+        if number > limit + _AHEAD_MS:
+            return False
+        self._highest = max(self._highest, min(number, limit))
+        return True
