@@ -350,6 +350,28 @@ MATRIX: dict[str, dict[str, Cell]] = {
             _LOST_GATEWAY,
         ),
     ),
+    "election_group": {
+        "SIGKILL": Cell(
+            "the gateways return its rows; nobody loses duty",
+            "tests/cluster/test_elections.py::test_nobody_loses_duty_when_the_actor_is_killed",
+            ("election_group", "SIGKILL"),
+        ),
+        "SIGSTOP": Cell(
+            "a holder loses duty by its own clock",
+            "tests/cluster/test_elections.py::test_holder_loses_duty_by_its_own_clock_while_the_actor_is_paused",
+        ),
+        "exception": Cell(
+            "as SIGKILL",
+            "tests/actors/control/test_election_group.py::test_duty_outlasts_an_exception_in_the_actor",
+            ("election_group", "exception in handler"),
+        ),
+        "slow consumer": _NO_CONSUMER,
+        "disk full": _NO_DISK,
+        "other": Cell(
+            "partition: two holders without `backed_by`; their tokens differ",
+            "tests/netns/test_elections.py::test_partition_puts_two_on_duty_and_the_higher_token_stays",
+        ),
+    },
     "config": {
         "SIGKILL": Cell("no effect on traffic and sessions", _HARMED, ("config", "SIGKILL under load")),
         "SIGSTOP": Cell(

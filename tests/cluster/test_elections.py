@@ -1,12 +1,15 @@
 """Election groups on three linked nodes, with and without a Raft group behind them."""
 
 import asyncio
+import signal
 import sys
 
 import pytest
 import pytest_asyncio
 
+from majula.testing.processes import send
 from tests.cluster.mesh_rig import PATIENT, TRIANGLE, MeshRig
+from tests.cluster.node_rig import PATIENCE_S, record_recovery
 from tests.cluster.test_raft import NAMES, group
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -67,3 +70,54 @@ async def test_holder_that_leaves_hands_over_at_once(mesh, backed_by):
         assert duty.is_valid
     assert not duty.is_valid
     assert await second > duty.token
+
+
+@pytest.mark.parametrize("backed_by", ["", "orders"])
+async def test_nobody_loses_duty_when_the_actor_is_killed(mesh, backed_by, request):
+    name, options = f"restart{backed_by}", {"base_overtime_ms": HOUR_MS, "backed_by": backed_by}
+    one, other = await mesh.client("a"), await mesh.client("b")
+    async with one.election(name, **options) as duty:
+        second = asyncio.create_task(next_token(other, name, **options))
+        await until_states(other, name, ["on_duty", "standby"])
+        seconds = await mesh.nodes["a"].harm("election_group", signal.SIGKILL)
+        record_recovery("election_group", "SIGKILL", seconds, request.node.nodeid)
+        await next_token(one, f"after-{name}", **options)  # the new actor has reached the other nodes, and the Raft group
+        for client in (one, other):
+            assert [line.token for line in (await client.elections(group=name)).candidates] == [duty.token, ""]
+        assert duty.is_valid and not second.done()
+    assert await second > duty.token
+
+
+async def test_holder_loses_duty_by_its_own_clock_while_the_actor_is_paused(mesh):
+    node, client = mesh.nodes["b"], await mesh.client("b")
+    pid = await node.pid("election_group")
+    async with client.election("paused", base_overtime_ms=1_000) as duty:
+        send(pid, signal.SIGSTOP)
+        assert await duty.lost() == "the node has not confirmed the duty in time"
+        send(pid, signal.SIGCONT)
+    assert await next_token(client, "paused", base_overtime_ms=1_000) > duty.token
+
+
+@pytest.mark.parametrize(
+    ("fault", "overtime_ms"), [("gateway killed", HOUR_MS), ("node killed", 1_000), ("node stopped", HOUR_MS)]
+)
+async def test_duty_ends_with_the_gateway_or_the_node_and_the_next_takes_over(mesh, fault, overtime_ms):
+    name, at = fault.replace(" ", "-"), "a" if fault == "node stopped" else "c"
+    node, other = mesh.nodes[at], await mesh.client("b")
+    async with (await node.connect()).election(name, base_overtime_ms=overtime_ms) as duty:
+        second = asyncio.create_task(next_token(other, name, base_overtime_ms=overtime_ms))
+        await until_states(other, name, ["on_duty", "standby"])
+        match fault:
+            case "gateway killed":
+                send(await node.pid(f"gateway:{node.ports[0]}"), signal.SIGKILL)
+            case "node killed":
+                await node.stop()
+            case "node stopped":
+                node.process.terminate()
+                assert await node.ended() == 0
+        await duty.lost()
+        assert await asyncio.wait_for(second, PATIENCE_S) > duty.token
+    if fault != "gateway killed":
+        await mesh.stop(at)
+        await mesh.restart(at)
+    await mesh.until_linked()

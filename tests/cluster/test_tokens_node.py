@@ -11,6 +11,8 @@ import pytest
 import pytest_asyncio
 
 import majula
+from majula.auth.operations import CREATE, TokenCreateRequest
+from majula.election.operations import JOIN, ElectionJoinRequest
 from majula.errors import PermissionDenied, Unauthorized
 from majula.testing.node import Node
 
@@ -126,3 +128,13 @@ async def test_clients_with_tokens_come_and_go_while_the_owner_of_the_tokens_han
     with pytest.raises(Unauthorized):
         await node.with_token(revoked.secret)
     await node.resume("config")
+
+
+async def test_candidate_needs_the_scopes_of_its_group_and_of_the_raft_group(node: GuardedNode, admin: majula.Client) -> None:
+    made = await admin.ask(CREATE, TokenCreateRequest(scopes=("elect:jobs", "raft:orders")))
+    async with node.with_token(made.secret) as client:
+        for group, backed_by, scope in (("mail", "", "elect:mail"), ("jobs", "wages", "raft:wages")):
+            with pytest.raises(PermissionDenied, match=scope):
+                await client.ask(JOIN, ElectionJoinRequest(group, "ann", backed_by=backed_by))
+        assert (await admin.elections()).candidates == ()
+        assert (await client.ask(JOIN, ElectionJoinRequest("jobs", "ann", backed_by="orders"))).backed_by == "orders"

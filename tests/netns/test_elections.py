@@ -27,7 +27,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 async def mesh(shared_network, tmp_path_factory):
     folder = tmp_path_factory.mktemp("elections")
     places = {name: (shared_network.host(name).prefix, shared_network.host(name).address) for name in NAMES}
-    async with MeshRig(folder, TRIANGLE, places=places, more={name: group(folder / name) for name in NAMES}) as mesh:
+    groups = {name: group(folder / name) for name in NAMES}
+    async with MeshRig(folder, TRIANGLE, places=places, more=groups, is_encrypted=True) as mesh:
         yield mesh
 
 

@@ -45,6 +45,7 @@ DUE = {
     55: "Raft messages of a node that is no member, and a member that keeps asking for votes",
     56: "a flipped bit in the file of a Raft member",
     57: "reads at a Raft leader that was replaced",
+    58: "a candidate of an election group that another node has forged",
     59: "pickles, other users",
     60: "a second runner",
     61: "what YAML guesses",
@@ -58,7 +59,6 @@ LATER = {
     "19 and 20": "there is no console yet",
     "25 and 26": "links are TCP yet, without datagrams of their own",
     "38 to 54": "there are no proxies, files and signaling servers yet",
-    "58": "election groups have no test under this number yet",
 }
 
 STRANGERS = "cluster/test_mesh_strangers.py"
@@ -138,6 +138,12 @@ ELSEWHERE = {
         HISTORY,
     ),
     57: ("unit/raft/test_reads.py::test_leader_that_was_replaced_answers_no_read", HISTORY),
+    58: (
+        "unit/election/test_input.py::test_a58_node_cannot_announce_the_candidate_or_the_token_of_another",
+        "unit/election/test_input.py::test_a58_node_without_the_scope_neither_takes_duty_nor_moves_the_counter",
+        "unit/election/test_input.py::test_a58_malformed_row_is_refused_and_counted",
+        "netns/test_elections.py::test_partition_puts_two_on_duty_and_the_higher_token_stays",
+    ),
 }
 """Attacks between nodes are tried where nodes are linked, under names that say what happens."""
 

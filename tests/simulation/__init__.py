@@ -6,5 +6,6 @@
 - `claims`: gateways and a router that give out client ids.
 - `flow`: clients that send each other private messages over ways that lose, double and overtake.
 - `raft`: members of a group, and its clients; `raft_history` says what must hold, `raft_bugs` shows that the rest is noticed.
+- `election`: candidates at nodes that restart and are split, with and without a Raft group behind them.
 - `__main__`: `python -m tests.simulation tables --seed 0x5EED --until 900 --trace` replays one run.
 """

@@ -14,12 +14,19 @@ import sys
 import time
 from dataclasses import replace
 
-from tests.simulation import claims, flow, raft, raft_bugs, retained, routing, streams, tables
+from tests.simulation import claims, election, flow, raft, raft_bugs, retained, routing, streams, tables
 from tests.simulation.mesh import RoutingPlan
 from tests.simulation.network import SimulationFailure
 from tests.simulation.node import Plan
 
-SCENARIOS = {"tables": tables.run, "claims": claims.run, "flow": flow.run, "retained": retained.run, "streams": streams.run}
+SCENARIOS = {
+    "tables": tables.run,
+    "claims": claims.run,
+    "flow": flow.run,
+    "retained": retained.run,
+    "streams": streams.run,
+    "election": election.run,
+}
 
 
 def main() -> int:

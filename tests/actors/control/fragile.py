@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from majula.actors.config import ConfigActor
+from majula.actors.election_group import ElectionGroupActor
 from majula.actors.router import RouterActor
 from majula.actors.rpc_broker import RpcBrokerActor
 from majula.actors.telemetry import TelemetryActor
@@ -28,3 +29,7 @@ class FragileConfig(Fragile, ConfigActor):
 
 class FragileTelemetry(Fragile, TelemetryActor):
     """Role `telemetry`."""
+
+
+class FragileElectionGroup(Fragile, ElectionGroupActor):
+    """Role `election_group`."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from majula.auth.book import TOKENS
+from majula.election.rows import CANDIDATES
 from majula.messages.base import Role
 from majula.routing.presence import PRESENCE
 from majula.routing.readers import READERS, READING
@@ -32,7 +33,7 @@ class GatewayProbe(Probe):
         READERS: "router",
         TOKENS: "config",
     }
-    copies: ClassVar[dict[str, Role]] = {RETAINED: "topic_manager", PRESENCE: "router"}
+    copies: ClassVar[dict[str, Role]] = {RETAINED: "topic_manager", PRESENCE: "router", CANDIDATES: "election_group"}
 
 
 class RouterProbe(Probe):

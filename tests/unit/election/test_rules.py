@@ -1,0 +1,126 @@
+"""Who is on duty, on three simulated nodes. The timeout is 3 s, and a node notices a cut within 1 s."""
+
+import pytest
+
+from majula.election.operations import ElectionEndRequest
+from tests.simulation.election import GROUP, World
+
+
+def joined(*, backed_by="", **skews_s):
+    """A candidate `x` at each node, in the order c, a, b."""
+    world = World(dict.fromkeys("abc", 0.0) | skews_s, backed_by=backed_by)
+    for name in "cab":
+        world.nodes[name].join("x")
+        world.run_for(0.1)
+    return world
+
+
+def holders(world, after_s):
+    world.run_for(after_s)
+    return "".join(line.node for node in world.nodes.values() for line in node.own() if line.token)
+
+
+def give_up(world, name, token=""):
+    world.nodes[name].core.give_up(ElectionEndRequest(GROUP, "x", token))
+    world.nodes[name].step()
+
+
+def test_duty_goes_round_in_the_order_of_joining_with_growing_tokens_whatever_the_wall_clocks():
+    world = joined(c=3_600, b=-3_600)
+    for name in "cabc":
+        assert holders(world, 0.1) == name
+        give_up(world, name)
+    assert list(world.duties) == sorted(world.duties)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_only_one_of_those_who_join_at_the_same_moment_takes_duty(seed):
+    world = World(dict.fromkeys("abc", 0.0), seed=seed)
+    for node in world.nodes.values():
+        node.join("x")
+    world.run_for(5)
+    assert len(world.duties) == 1
+
+
+def test_token_of_an_earlier_duty_gives_nothing_up():
+    world = joined()
+    give_up(world, "c", "000000000000000001-c/x")
+    assert holders(world, 0.1) == "c"
+
+
+def test_holder_without_heartbeats_loses_duty_after_the_timeout():
+    world = joined()
+    world.nodes["c"].beating.clear()
+    assert (holders(world, 2.6), holders(world, 0.2)) == ("c", "a")
+
+
+def test_others_wait_for_an_unreachable_holder_and_the_higher_token_stays():
+    world = joined()
+    world.split(0, 0, 1)
+    assert (holders(world, 2.9), holders(world, 1.2)) == ("c", "ac")
+    world.split(0, 0, 0)
+    assert holders(world, 1.1) == "a"
+    assert [line.node for line in world.nodes["b"].core.lines()] == ["a", "b", "c"]
+
+
+def test_cut_that_is_shorter_than_the_timeout_changes_nothing():
+    world = joined()
+    world.split(0, 0, 1)
+    world.run_for(1.5)
+    world.split(0, 0, 0)
+    assert (holders(world, 10), len(world.duties)) == ("c", 1)
+
+
+@pytest.mark.parametrize("backed_by", ["", "orders"])
+def test_duty_outlasts_a_restart_of_all_actors(backed_by):
+    world = joined(backed_by=backed_by)
+    for node in world.nodes.values():
+        node.start_actor()
+    assert (holders(world, 10), len(world.duties)) == ("c", 1)
+
+
+def test_tokens_grow_across_a_restart_of_all_nodes():
+    world = joined()
+    for node in world.nodes.values():
+        node.restart()
+    world.nodes["a"].join("x")
+    assert (holders(world, 2.9), holders(world, 0.2)) == ("", "a")  # a new node waits for its links
+    assert list(world.duties) == sorted(world.duties)
+
+
+def test_restarted_node_repeats_no_token_that_it_took_from_a_clock_ahead():
+    world = World({"a": 0.0, "b": 3_600.0})
+    a, b = world.nodes.values()
+    b.join("x")
+    b.beating.clear()
+    for _ in range(2):
+        a.restart()
+        world.run_for(4)
+        a.join("x")
+        assert holders(world, 0.1) == "a"
+    assert list(world.duties) == sorted(world.duties)
+
+
+def test_nobody_is_on_duty_without_a_majority_of_the_raft_group():
+    world = joined(backed_by="orders")
+    world.split(0, 1, 2)
+    assert (holders(world, 3), holders(world, 30), len(world.duties)) == ("", "", 1)
+
+
+@pytest.mark.parametrize(("has_stopped", "soon"), [(True, "a"), (False, "")])
+def test_lease_is_freed_early_only_by_the_token_of_its_holder(has_stopped, soon):
+    world = joined(backed_by="orders")
+    give_up(world, "c", world.duties.popitem()[0] if has_stopped else "")
+    assert (holders(world, 0.5), holders(world, 3)) == (soon, "a")
+
+
+def test_holder_without_a_lease_yields_when_a_merge_mixes_both_modes():
+    world = World(dict.fromkeys("abc", 0.0))
+    world.split(0, 0, 1)
+    world.nodes["c"].join("x")
+    world.backed_by = "orders"
+    world.nodes["a"].join("x")
+    world.backed_by = ""
+    assert holders(world, 2) == "ac"
+    world.split(0, 0, 0)
+    assert holders(world, 2) == "a"
