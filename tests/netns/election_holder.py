@@ -1,4 +1,4 @@
-"""`python -m tests.netns.election_holder ADDRESS OVERTIME_MS RECORD`: a candidate that notes until when it relies on each duty."""
+"""`python -m tests.netns.election_holder ADDRESS OVERTIME_MS RECORD`: a candidate that records each `valid_until`."""
 
 import asyncio
 import sys
