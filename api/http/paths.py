@@ -11,7 +11,7 @@ from typing import Annotated, Any
 
 import msgspec
 
-from majula.election.operations import OVERTIME_MS, Overtime
+from majula.election.operations import OVERTIME_MS
 from majula.errors import Conflict, LimitReached, MajulaError, NoSuchNode, NotBuilt, NotFound, Overloaded, Unavailable
 from majula.operations import NO_CONTROL, FunctionName, Operation
 from majula.raft.operations import KeyText
@@ -50,6 +50,18 @@ Lifetime = Annotated[
     ),
 ]
 """The same, up to an hour."""
+
+Overtime = Annotated[
+    int | str,
+    msgspec.Meta(
+        extra_json_schema={
+            "minimum": 100,
+            "maximum": 3_600_000,
+            "pattern": r"^([1-9][0-9]{2,5}|[12][0-9]{6}|3[0-5][0-9]{5}|3600000)$",
+        }
+    ),
+]
+"""Milliseconds from 100 to an hour, or their text."""
 
 
 class PubParameters(msgspec.Struct, frozen=True):
