@@ -10,14 +10,20 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
+import socket
 import ssl
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable
+from functools import partial
 from math import inf
 from random import Random
 from typing import assert_never
 
-from majula.actors.link_sockets import LinkSocket, Listener, bind, dial
+from msgspec.structs import replace
+
+from majula.actors.link_datagrams import KcpEndpoint, KcpListener, connect_kcp
+from majula.actors.link_sockets import LinkSocket, Listener, bind, connect_tcp, dial
 from majula.actors.link_tls import Certificate, client_context
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import keep_freed_memory
@@ -86,13 +92,16 @@ class LinkActor(MajulaActor):
         self._local_frames = LocalFrames(self.role, self._forwarder)
         self._sockets: dict[Connection, LinkSocket] = {}
         self._to_flush: set[Connection] = set()
-        self._targets = Targets(config.name, connections=config.connections, random=random)
+        is_kcp = config.protocol == "kcp"
+        self._kind = socket.SOCK_DGRAM if is_kcp else socket.SOCK_STREAM
+        stale_s = 2 * config.heartbeat_s if is_kcp else 0.0
+        self._targets = Targets(config.name, connections=config.connections, random=random, stale_s=stale_s)
         self._armed_at = inf
         self._second_at = now + _SECOND_S
         self._is_flush_scheduled = False
         self._drained: asyncio.Event | None = None
-        self._counts = {"internal_errors_total": 0, "router_busy_total": 0}
-        self._listener: Listener | None = None
+        self._counts = Counter(internal_errors_total=0, router_busy_total=0)
+        self._listener: Listener | KcpListener | None = None
         self._reported: link.Channel | None = None
         self._certificate: Certificate | None = None
         self._context: ssl.SSLContext | None = client_context() if config.tls == "on" else None
@@ -114,9 +123,18 @@ class LinkActor(MajulaActor):
             )
             await self._reload_certificate(self._certificate)
         admission = ConnectionAdmission(per_s=config.max_connections_per_sec, networks=config.ip_whitelist, now=now)
-        listener = (await take_sockets(self.run_dir, [config.socket]))[config.socket] if config.socket else bind(config.address)
+        if config.socket:
+            listener = (await take_sockets(self.run_dir, [config.socket]))[config.socket]
+        else:
+            listener = bind(config.address, self._kind)
         self._connections.admission = admission
-        self._listener = Listener(self, listener, admission, self._certificate, silence_s=config.silence_s)
+        if config.protocol == "tcp":
+            self._listener = Listener(self, listener, admission, self._certificate, silence_s=config.silence_s)
+            return
+        assert self._certificate is not None
+        endpoint = KcpEndpoint(self, self._counts)
+        endpoint.accept(admission, self._certificate)
+        self._listener = KcpListener(self, listener, endpoint)
 
     def on_settings(self, config: LinkSettings) -> None:
         """Apply weight, heartbeats, limits, whitelist and certificates. A new address needs a restart of the actor."""
@@ -126,8 +144,8 @@ class LinkActor(MajulaActor):
             protocol = connection.protocol
             protocol.heartbeat.apply_settings(interval_s=config.heartbeat_s, dead_after_s=config.silence_s, now=now)
             protocol.send_queue.apply_settings(**self._queue_limits())
-        if self._listener is not None:
-            self._listener.admission.apply_settings(per_s=config.max_connections_per_sec, networks=config.ip_whitelist)
+        if admission := self._connections.admission:
+            admission.apply_settings(per_s=config.max_connections_per_sec, networks=config.ip_whitelist)
         if self._certificate is not None:
             self._certificate.set_files(config.cert_file, config.key_file)
             self.spawn(self._reload_certificate(self._certificate), name="link.certificate")
@@ -204,6 +222,9 @@ class LinkActor(MajulaActor):
         if now >= self._second_at:
             self._second_at = now + _SECOND_S
             self._forwarder.on_second()
+            for connection, sock in self._sockets.items():
+                if sock.conversation is not None:
+                    connection.loss = sock.conversation.sender.loss
             self._connections.on_second(now, wall_s)
             if self._certificate is not None and self._certificate.has_files:
                 self.spawn(self._reload_certificate(self._certificate), name="link.certificate")
@@ -212,7 +233,7 @@ class LinkActor(MajulaActor):
     async def on_drain(self, deadline: float) -> None:
         """Accept and dial nobody, write what waits, then end each connection with a reason, so that peers reconnect elsewhere."""
         if self._listener is not None:
-            self._listener.close()
+            self._listener.stop_accepting()
         self._targets.stop()
         self._connections.is_draining = True
         self._drained = asyncio.Event()
@@ -221,14 +242,14 @@ class LinkActor(MajulaActor):
         self._end_all()
 
     async def on_stop(self) -> None:
+        self._end_all()
         if self._listener is not None:
             self._listener.close()
-        self._end_all()
 
     def statistics(self) -> dict[str, int | float | str]:
         found = {**self._connections.statistics(), **self._counts, **self._local_frames.counts}
-        if self._listener is not None:
-            found |= {f"turned_away_{reason}_total": count for reason, count in self._listener.admission.refused.items()}
+        if admission := self._connections.admission:
+            found |= {f"turned_away_{reason}_total": count for reason, count in admission.refused.items()}
         return found | self._exchange.statistics()
 
     # --- SocketOwner
@@ -304,8 +325,8 @@ class LinkActor(MajulaActor):
         self._after_event(now)
 
     def turned_away(self, address: str, reason: str) -> None:
-        if self._listener is not None:
-            count = self._listener.admission.refusals_to_report(address.rpartition(":")[0], self._time())
+        if admission := self._connections.admission:
+            count = admission.refusals_to_report(address.rpartition(":")[0], self._time())
             if count:
                 self.event("link.turned_away", channel=self.settings.name, address=address, reason=reason, repeated=count - 1)
 
@@ -317,6 +338,7 @@ class LinkActor(MajulaActor):
 
     async def _dial(self, target: Target, slot: int) -> None:
         reason = "no address"
+        connect = partial(connect_kcp, self, self._counts) if self.settings.protocol == "kcp" else connect_tcp
         for address in target.addresses:
             sock = LinkSocket(
                 self,
@@ -326,7 +348,7 @@ class LinkActor(MajulaActor):
                 slot=slot,
                 expects=target.expects,
             )
-            reason = await dial(self, sock, address, context=self._context)
+            reason = await dial(self, sock, address, context=self._context, kind=self._kind, connect=connect)
             if not reason:
                 return
         now, addresses = self._time(), ", ".join(target.addresses)
@@ -411,11 +433,11 @@ class LinkActor(MajulaActor):
 
     def _report_channel(self, now: float) -> None:
         if self._listener is not None:
-            channel = link.Channel(self.settings.name, "listening", self.settings.address)
+            channel = link.Channel(self.settings.name, "listening", self.settings.address, protocol=self.settings.protocol)
             if channel != self._reported and self.send_role(ROUTER, link.ChannelState(channel)):
                 self._reported = channel
         for target, channel in self._targets.changed(now):
-            if self.send_role(ROUTER, link.ChannelState(channel)):
+            if self.send_role(ROUTER, link.ChannelState(replace(channel, protocol=self.settings.protocol))):
                 target.reported = (channel.state, channel.reason)
 
     # --- what waits to be sent
@@ -476,5 +498,5 @@ class LinkActor(MajulaActor):
 
     def _write(self, connection: Connection) -> None:
         sock = self._sockets.get(connection)
-        while sock is not None and not sock.is_paused and (frames := connection.protocol.data_to_send()):
+        while sock is not None and not sock.is_paused and (frames := connection.protocol.data_to_send(sock.room_bytes)):
             sock.write(frames)

@@ -8,14 +8,16 @@ import logging
 import os
 import socket
 import ssl
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol, cast
 
 from majula.actors.link_tls import Certificate
+from majula.kcp.conversation import Conversation
 from majula.link.admission import ConnectionAdmission
 from majula.link.connections import Connection
 from majula.link.dialing import Dialer
 from majula.link.handshake import HANDSHAKE_S
+from majula.link.send_queue import TAKE_BYTES
 
 _log = logging.getLogger(__name__)
 
@@ -34,6 +36,10 @@ _WRITE_HIGH_BYTES = 64 * 1024
 # Unsent bytes in the kernel, for the same reason: otherwise a heartbeat waits behind megabytes of bulk there.
 _NOT_SENT_BYTES = 128 * 1024
 _TCP_NOTSENT_LOWAT = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+_OTHER_PROTOCOL = {
+    socket.SOCK_STREAM: " (by TCP: a channel with protocol: kcp needs it at both ends)",
+    socket.SOCK_DGRAM: " (by UDP: the other end needs protocol: kcp too, and a firewall that lets UDP pass)",
+}
 
 
 class SocketOwner(Protocol):
@@ -43,6 +49,8 @@ class SocketOwner(Protocol):
     def loop(self) -> asyncio.AbstractEventLoop: ...
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> asyncio.Task[Any]: ...
+
+    def crash(self, error: BaseException) -> None: ...
 
     def socket_opened(self, sock: LinkSocket) -> None:
         """A connection is established: set `sock.connection`."""
@@ -61,14 +69,14 @@ class SocketOwner(Protocol):
 
 
 class LinkSocket(asyncio.Protocol):
-    """One TCP connection, with TLS or without.
+    """One connection: TCP with TLS or without, or KCP.
 
     Args:
         address: of the remote end, `host:port`.
         certificate: the listener's certificate, DER; empty: no TLS, or (when dialing) not known before the TLS handshake.
         dialer, slot: which dialer opened it, and for which of its slots; None: it was accepted.
         expects: the node that must answer; empty: any.
-        silence_s: seconds of silence after which a peer is considered dead.
+        silence_s: seconds of silence after which a peer is considered dead; for TCP.
     """
 
     def __init__(
@@ -76,7 +84,7 @@ class LinkSocket(asyncio.Protocol):
         owner: SocketOwner,
         *,
         address: str,
-        silence_s: float,
+        silence_s: float = 0.0,
         certificate: bytes = b"",
         dialer: Dialer | None = None,
         slot: int = 0,
@@ -92,6 +100,8 @@ class LinkSocket(asyncio.Protocol):
         self.is_paused = False
         self.connection: Connection | None = None
         """Set by `SocketOwner.socket_opened`."""
+        self.conversation: Conversation | None = None
+        """None: TCP."""
         self._silence_s = silence_s
         self._transport: asyncio.Transport | None = None
         self._is_closing = False
@@ -99,8 +109,10 @@ class LinkSocket(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # A cast: uvloop's transports have the methods of asyncio.Transport without being instances of it.
         self._transport = cast(asyncio.Transport, transport)
-        self._transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
-        tune(transport.get_extra_info("socket"), silence_s=self._silence_s)
+        self.conversation = transport.get_extra_info("conversation")
+        if self.conversation is None:
+            self._transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
+            tune(transport.get_extra_info("socket"), silence_s=self._silence_s)
         encryption = transport.get_extra_info("ssl_object")
         self.is_encrypted = encryption is not None
         if encryption is not None and self.dialer is not None:
@@ -126,6 +138,11 @@ class LinkSocket(asyncio.Protocol):
         self._transport = None
         self._is_closing = True
         self._owner.socket_closed(self, "reset" if isinstance(exc, ConnectionError) else "closed")
+
+    @property
+    def room_bytes(self) -> int:
+        """How much to write at once, unless it is paused."""
+        return TAKE_BYTES if self.conversation is None else max(1, min(self.conversation.room_bytes, TAKE_BYTES))
 
     def write(self, frames: list[bytes]) -> None:
         """Write frames."""
@@ -190,6 +207,8 @@ class Listener:
             self._loop.remove_reader(self._listener.fileno())
             self._listener.close()
 
+    stop_accepting = close
+
     def _accept(self) -> None:
         for _ in range(_ACCEPT_TURN):
             if not self._is_open:
@@ -203,7 +222,7 @@ class Listener:
                 self._loop.remove_reader(self._listener.fileno())
                 self._loop.call_later(_PAUSE_S, self._resume)
                 return
-            address = f"[{where[0]}]:{where[1]}" if ":" in where[0] else f"{where[0]}:{where[1]}"
+            address = joined(where)
             reason = self.admission.admit(where[0], self._loop.time())
             if reason:
                 connection.close()
@@ -242,22 +261,28 @@ class Listener:
             raise
 
 
-def bind(address: str) -> socket.socket:
+def bind(address: str, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
     """A new listening socket, for a link that gets none from the main process.
 
     Raises:
         OSError: it cannot be bound.
     """
     host, port = split(address)
-    listener = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
+    listener = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind)
     try:
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)
         listener.bind((host, port))
-        listener.listen(_BACKLOG)
+        if kind == socket.SOCK_STREAM:
+            listener.listen(_BACKLOG)
     except OSError:
         listener.close()
         raise
     return listener
+
+
+def joined(where: Any) -> str:
+    """A socket's address as `host:port` or `[v6]:port`."""
+    return f"[{where[0]}]:{where[1]}" if ":" in where[0] else f"{where[0]}:{where[1]}"
 
 
 def split(address: str) -> tuple[str, int]:
@@ -272,18 +297,41 @@ def split(address: str) -> tuple[str, int]:
     return host.strip("[]"), int(port)
 
 
-async def dial(owner: SocketOwner, sock: LinkSocket, address: str, *, context: ssl.SSLContext | None) -> str:
+Connect = Callable[[LinkSocket, socket.socket, ssl.SSLContext | None], Awaitable[None]]
+"""Gives a `LinkSocket` a transport over a connected socket, or raises OSError."""
+
+
+async def connect_tcp(sock: LinkSocket, connection: socket.socket, context: ssl.SSLContext | None) -> None:
+    """A `Connect`."""
+    await asyncio.get_running_loop().create_connection(
+        lambda: sock,
+        sock=connection,
+        ssl=context,
+        server_hostname="" if context is not None else None,
+        ssl_shutdown_timeout=_FAREWELL_S if context is not None else None,
+    )
+
+
+async def dial(
+    owner: SocketOwner,
+    sock: LinkSocket,
+    address: str,
+    *,
+    context: ssl.SSLContext | None,
+    kind: socket.SocketKind = socket.SOCK_STREAM,
+    connect: Connect = connect_tcp,
+) -> str:
     """Resolve the address and connect to the first result that answers. Returns why it failed; empty: it is connected."""
     reason = "no address"
     try:
         host, port = split(address)
         async with asyncio.timeout(DIAL_S):
-            found = await owner.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            found = await owner.loop.getaddrinfo(host, port, type=kind)
     except TimeoutError:
         return f"{host} cannot be resolved within {DIAL_S:g} s"
     except (OSError, ValueError) as error:
         return _describe(error)
-    for family, kind, protocol, _, where in found[:_MOST_ADDRESSES]:
+    for family, _, protocol, _, where in found[:_MOST_ADDRESSES]:
         try:
             connection = socket.socket(family, kind, protocol)
         except OSError as error:  # a machine without IPv6, or no descriptor is left
@@ -293,19 +341,13 @@ async def dial(owner: SocketOwner, sock: LinkSocket, address: str, *, context: s
         try:
             async with asyncio.timeout(DIAL_S):
                 await owner.loop.sock_connect(connection, where)
-                await owner.loop.create_connection(
-                    lambda: sock,
-                    sock=connection,
-                    ssl=context,
-                    server_hostname="" if context is not None else None,
-                    ssl_shutdown_timeout=_FAREWELL_S if context is not None else None,
-                )
+                await connect(sock, connection, context)
         except TimeoutError:
             connection.close()
-            reason = f"no connection within {DIAL_S:g} s"
+            reason = f"no connection within {DIAL_S:g} s" + (_OTHER_PROTOCOL[kind] if kind == socket.SOCK_DGRAM else "")
         except OSError as error:  # ssl.SSLError is one
             connection.close()
-            reason = _describe(error)
+            reason = _describe(error) + (_OTHER_PROTOCOL[kind] if isinstance(error, ConnectionRefusedError) else "")
         except BaseException:
             connection.close()
             raise

@@ -1,4 +1,4 @@
-"""UDP sockets that lose what has no room, as a network does. Part of the tunnel actor.
+"""UDP sockets that lose what has no room, as a network does. Part of the tunnel actor and of links.
 
 The transports of asyncio and uvloop queue without a limit, do not send empty datagrams, and do not tell to which address of this
 machine a datagram came. A client accepts a reply from that address only.
@@ -7,10 +7,13 @@ machine a datagram came. A client accepts a reply from that address only.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import socket
 import struct
+import sys
 from collections.abc import Callable
+from itertools import groupby, islice
 from typing import Any
 
 Ancillary = list[tuple[int, int, bytes]]
@@ -24,6 +27,10 @@ _DATAGRAM_BYTES = 65_535
 _ANCILLARY_BYTES = 128
 
 _IP_PKTINFO = 8  # of Linux; Python's `socket` does not name it
+_UDP_SEGMENT, _UDP_GRO = 103, 104  # likewise
+# For one call with segmentation: the kernel takes 64 datagrams and 64 KiB at most.
+_BATCH, _BATCH_BYTES = 64, 65_000
+_BATCH_KERNEL_BYTES = 4 << 20
 _INFO4, _INFO6 = struct.Struct("=I4s4s"), struct.Struct("=16sI")
 
 
@@ -96,8 +103,64 @@ class UdpSocket:
             self._on_refused(error)
 
 
+class BatchSocket(UdpSocket):
+    """A UDP socket that moves many datagrams with one system call, where the kernel can (segmentation and receive offload).
+
+    Args:
+        on_batch: as `on_received`, with several datagrams of one sender.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        sock: socket.socket,
+        on_batch: Callable[[list[bytes], Any, Ancillary], None],
+        on_refused: Callable[[OSError], None] = lambda error: None,
+    ) -> None:
+        super().__init__(loop, sock, self._split, on_refused)
+        self._on_batch = on_batch
+        for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
+            sock.setsockopt(socket.SOL_SOCKET, option, _BATCH_KERNEL_BYTES)
+        self.has_offload = False
+        with contextlib.suppress(OSError):  # before Linux 5.0
+            sock.setsockopt(socket.IPPROTO_UDP, _UDP_GRO, 1)
+            self.has_offload = True
+
+    def send_all(self, datagrams: list[bytes], to: Any = None, ancillary: Ancillary | None = None) -> None:
+        """Send datagrams in order. None of them is empty."""
+        for size, equal in groupby(datagrams, len):
+            most = max(1, min(_BATCH, _BATCH_BYTES // size))
+            while batch := list(islice(equal, most)):
+                if len(batch) == 1 or not (self.has_offload and self._send_batch(batch, to, ancillary or [])):
+                    for datagram in batch:
+                        self.send(datagram, to, ancillary)
+
+    def _send_batch(self, batch: list[bytes], to: Any, ancillary: Ancillary) -> bool:
+        """False: the interface or the path cannot take them at once."""
+        segment = (socket.IPPROTO_UDP, _UDP_SEGMENT, len(batch[0]).to_bytes(2, sys.byteorder))
+        try:
+            if not self._is_closed:
+                self._sock.sendmsg((b"".join(batch),), [*ancillary, segment], 0, to)
+        except OSError as error:
+            if error.errno in (errno.EIO, errno.EINVAL, errno.EMSGSIZE):
+                return False
+            if not isinstance(error, BlockingIOError):
+                self._failed(error)
+        return True
+
+    def _split(self, data: bytes, sender: Any, ancillary: Ancillary) -> None:
+        size = next((int.from_bytes(value, sys.byteorder) for level, _, value in ancillary if level == socket.IPPROTO_UDP), 0)
+        if size:
+            addresses = [one for one in ancillary if one[0] != socket.IPPROTO_UDP]
+            self._on_batch([data[at : at + size] for at in range(0, len(data), size)], sender, addresses)
+        else:
+            self._on_batch([data], sender, ancillary)
+
+
 def _reply_from(level: int, kind: int, data: bytes) -> tuple[int, int, bytes]:
     """The address to which a datagram came, as the source of the reply. The kernel chooses the interface by the route."""
+    if level == socket.IPPROTO_UDP:
+        return level, kind, data  # for `BatchSocket`
     if level == socket.IPPROTO_IP:
         _interface, address, _destination = _INFO4.unpack(data)
         return level, kind, _INFO4.pack(0, address, bytes(4))

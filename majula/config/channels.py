@@ -53,14 +53,9 @@ def channel_name(channel: Channel) -> str:
 
 
 def listens_at(channel: Channel) -> tuple[str, int] | None:
-    """Its listening TCP address; None: it does not listen, or this version does not support its protocol."""
-    is_listener = channel.type == "server" and channel.protocol == "tcp" and bool(channel.listen_addr)
+    """Its listening address; None: it does not listen."""
+    is_listener = channel.type == "server" and bool(channel.listen_addr)
     return split_address(channel.listen_addr) if is_listener else None
-
-
-def supported_channels(channels: tuple[Channel, ...]) -> tuple[Channel, ...]:
-    """The channels that this version starts."""
-    return tuple(channel for channel in channels if channel.protocol == "tcp")
 
 
 def change_of(request: ChannelChange, text: bytes) -> ConfigChangeRequest:
@@ -121,5 +116,5 @@ def _line(channel: Channel, config: NodeConfig) -> ChannelLine:
         heartbeat_s=channel.heartbeat_s or config.mesh.heartbeat_s,
         dead_after_s=channel.dead_after_s or config.mesh.dead_after_s,
         tls="made" if tls is None else "off" if tls == "off" else "own",
-        is_started=channel.protocol == "tcp",
+        is_started=True,
     )

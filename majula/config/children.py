@@ -8,7 +8,7 @@ from typing import Literal
 
 import msgspec
 
-from majula.config.channels import AUTO, listens_at, supported_channels
+from majula.config.channels import AUTO, listens_at
 from majula.config.schema import Channel, NodeConfig, RaftGroup, Tls
 from majula.config.values import split_address, split_ports
 from majula.gateway.settings import RemoteRule
@@ -64,7 +64,7 @@ def mesh_settings(config: NodeConfig, *, boot_epoch: int, version: str) -> dict[
     Args:
         boot_epoch: the number of this start of the node. version: of Majula.
     """
-    channels = supported_channels(config.channels)
+    channels = config.channels
     identity = _identity(config) if channels else None
     found: dict[Role, msgspec.Struct] = {"router": _router(config, identity, boot_epoch, version)}
     if has_tunnels(config):
@@ -151,11 +151,15 @@ def isolation_of_links(config: NodeConfig) -> str:
 def listening_of(config: NodeConfig) -> tuple[Listening, ...]:
     """The listening sockets of the channels and tunnels."""
     found = []
-    for channel in supported_channels(config.channels):
+    for channel in config.channels:
         address = listens_at(channel)
         if address is not None:
             host, port = address
-            found.append(Listening(_socket(channel), link_role(channel), host, port, has_tls=channel.tcp.tls != "off"))
+            found.append(
+                Listening(
+                    _socket(channel), link_role(channel), host, port, has_tls=channel.tcp.tls != "off", protocol=channel.transport
+                )
+            )
     for rule in _rules(config):
         if not rule.at:
             host, port = split_address(rule.listen)
@@ -226,12 +230,13 @@ def _router(config: NodeConfig, identity: IdentitySettings | None, boot_epoch: i
 
 
 def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> LinkSettings:
-    options, tls = channel.tcp, channel.tcp.tls
+    options, tls = channel.options, channel.tcp.tls
     return LinkSettings(
         node_id=config.node_id,
         boot_epoch=boot_epoch,
         name=channel.name,
         type=channel.type,
+        protocol=channel.protocol,
         identity=identity,
         socket=_socket(channel) if channel.type == "server" else "",
         address=channel.listen_addr if channel.type == "server" else channel.remote_addr,
@@ -256,7 +261,7 @@ def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot
 def _auto(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> LinkSettings:
     mesh = config.mesh
     # If all channels are without TLS (a mesh within one machine), automatic links are too.
-    is_clear = all(channel.tcp.tls == "off" for channel in supported_channels(config.channels))
+    is_clear = all(channel.tcp.tls == "off" for channel in config.channels)
     return LinkSettings(
         node_id=config.node_id,
         boot_epoch=boot_epoch,
@@ -327,4 +332,4 @@ def _message_bytes(config: NodeConfig) -> int:
 
 def _socket(channel: Channel) -> str:
     # With the address: when it changes, the new socket is bound while the channel still uses the old one.
-    return f"link-{channel.name}@{channel.listen_addr}"
+    return f"link-{channel.name}@{channel.listen_addr}" + ("/udp" if channel.protocol == "kcp" else "")

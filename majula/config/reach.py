@@ -17,7 +17,7 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
         if channel.type == "server":
             found.append(_channel(channel, config))
         else:
-            found.append(f"channel to {channel.remote_addr} ({channel.protocol}): connects out, opens no port{_dormant(channel)}")
+            found.append(f"channel to {channel.remote_addr} ({channel.protocol}): connects out, opens no port")
     for rule in config.tunnel.rules:
         if rule.at:
             found.append(f"tunnel {rule.name}: node {rule.at} listens on {rule.listen} and reaches {rule.target} here")
@@ -64,11 +64,11 @@ def _tcp(entry: Gateway, host: str) -> str:
 
 def _channel(channel: Channel, config: NodeConfig) -> str:
     host, port = split_address(channel.listen_addr)
-    options = channel.tcp if channel.protocol == "tcp" else channel.kcp
+    options = channel.options
     where = "this machine only" if _is_here(host) else _where(host)
     allowed = f", from {', '.join(options.ip_whitelist)} only" if options.ip_whitelist else ""
     tls = "not encrypted" if channel.tcp.tls == "off" else "encrypted"
-    return f"channel {channel.protocol} {shown_address(host, port)}: {where}{allowed}, {_peers(config)}, {tls}{_dormant(channel)}"
+    return f"channel {channel.protocol} {shown_address(host, port)}: {where}{allowed}, {_peers(config)}, {tls}"
 
 
 def _peers(config: NodeConfig) -> str:
@@ -83,10 +83,6 @@ def _peers(config: NodeConfig) -> str:
         case _:
             # `auto` may also find a certificate of an authority, but only at the start.
             return "nodes whose keys are listed" if any(peer.key for peer in config.mesh.peers) else "nodes with the shared token"
-
-
-def _dormant(channel: Channel) -> str:
-    return "" if channel.protocol == "tcp" else " (not started in this version)"
 
 
 def _where(host: str) -> str:

@@ -6,7 +6,7 @@ import math
 import re
 from ipaddress import ip_address
 
-from majula.config.channels import AUTO, channel_name, listens_at, supported_channels
+from majula.config.channels import AUTO, channel_name, listens_at
 from majula.config.decode import Check, Path, Places
 from majula.config.document import Mark, Problems, quote
 from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES
@@ -32,6 +32,9 @@ MIN_TOKEN_BITS = 128
 
 NODE_LIMITS = ("retained_bytes", "node_messages_per_s", "node_bytes_per_s")
 """Keys of `limits` that apply to the whole node, so that a gateway cannot have its own."""
+
+_Listeners = dict[str, dict[tuple[str, int], str]]
+"""Who listens at an address, for `tcp` and for `udp`."""
 
 
 def check_channel(channel: Channel, path: Path, places: Places, problems: Problems) -> None:
@@ -76,8 +79,9 @@ def check_node(config: NodeConfig, places: Places, problems: Problems) -> None:
                     places.mark(*here, "native", "tcp"), f"{listeners[address]} listens on {address[0]}:{address[1]} too"
                 )
             listeners.setdefault(address, f"the native port of gateway {gateway.port}")
-    _check_channels(config, listeners, places, problems)
-    _check_tunnel(config, listeners, places, problems)
+    listeners_of: _Listeners = {"tcp": listeners, "udp": {}}
+    _check_channels(config, listeners_of, places, problems)
+    _check_tunnel(config, listeners_of, places, problems)
     _check_mesh(config, places, problems)
     _check_raft(config, places, problems)
 
@@ -109,7 +113,7 @@ def _check_raft(config: NodeConfig, places: Places, problems: Problems) -> None:
             problems.add(places.mark("raft", at, key), "'election_s' is at least two heartbeats")
 
 
-def _check_channels(config: NodeConfig, listeners: dict[tuple[str, int], str], places: Places, problems: Problems) -> None:
+def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places, problems: Problems) -> None:
     """Names and addresses are unique, and a peer is lost only after two heartbeats."""
     names: dict[str, int] = {}
     for at, channel in enumerate(config.channels):
@@ -120,13 +124,13 @@ def _check_channels(config: NodeConfig, listeners: dict[tuple[str, int], str], p
             problems.add(mark, f"channels[{names[name]}] is named {quote(name)} too: set another 'name'")
         names.setdefault(name, at)
         heartbeat_s = channel.heartbeat_s or config.mesh.heartbeat_s
-        silence_s = min(channel.dead_after_s or config.mesh.dead_after_s, channel.tcp.inactive_seconds)
+        silence_s = min(channel.dead_after_s or config.mesh.dead_after_s, channel.options.inactive_seconds)
         if silence_s < 2 * heartbeat_s:
             problems.add(
                 places.mark("channels", at, "dead_after_s"),
                 f"a peer would be lost after {silence_s:g} s, less than two heartbeats of {heartbeat_s:g} s",
             )
-        address = listens_at(channel)
+        address, listeners = listens_at(channel), listeners_of[channel.transport]
         if address is not None:
             if address in listeners:
                 where = places.mark("channels", at, "listen_addr")
@@ -134,12 +138,11 @@ def _check_channels(config: NodeConfig, listeners: dict[tuple[str, int], str], p
             listeners.setdefault(address, f"the channel {quote(name)}")
 
 
-def _check_tunnel(config: NodeConfig, listeners: dict[tuple[str, int], str], places: Places, problems: Problems) -> None:
+def _check_tunnel(config: NodeConfig, listeners_of: _Listeners, places: Places, problems: Problems) -> None:
     """Names of rules are unique, and so are their addresses for each protocol. Another node listens only for services of this
     one."""
     names: dict[str, int] = {}
     elsewhere: dict[tuple[str, str], str] = {}
-    listeners_of = {"tcp": listeners, "udp": dict[tuple[str, int], str]()}
     for at, rule in enumerate(config.tunnel.rules):
         here = ("tunnel", "rules", at)
         if rule.name in names:
@@ -234,8 +237,6 @@ def _refuse_channels(config: NodeConfig, places: Places, problems: Problems) -> 
     """
     is_open = False
     for at, channel in enumerate(config.channels):
-        if channel.protocol != "tcp":
-            continue
         key = "listen_addr" if channel.type == "server" else "remote_addr"
         host = split_address(getattr(channel, key))[0]
         if _is_loopback_host(host):
@@ -312,7 +313,7 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
                 places.mark(*here, "insecure"),
                 f"the gateway on {gateway.bind}:{gateway.port} is insecure: tokens and messages are not encrypted",
             )
-    channels = supported_channels(config.channels)
+    channels = config.channels
     if channels and not config.token and node_authentication(config) == "token":
         found.add(
             places.mark("channels"),
@@ -331,9 +332,6 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
 def inactive(config: NodeConfig) -> tuple[str, ...]:
     """Parts of the file that this version checks but does not use."""
     found = []
-    dormant = len(config.channels) - len(supported_channels(config.channels))
-    if dormant:
-        found.append(f"channels with protocol: kcp ({dormant})")
     if config.signaling_server.enabled:
         found.append("signaling_server")
     return tuple(found)

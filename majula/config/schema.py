@@ -225,9 +225,7 @@ class Channel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A way to other nodes: it accepts their connections (`server`) or connects to one of them (`client`)."""
 
     type: Annotated[Literal["server", "client"], meta("`server` listens, `client` connects.")]
-    protocol: Annotated[
-        Literal["tcp", "kcp"], meta("TCP, or KCP over UDP. This version checks `kcp` channels and does not start them.")
-    ] = "tcp"
+    protocol: Annotated[Literal["tcp", "kcp"], meta("TCP, or KCP over UDP. Both ends need the same.")] = "tcp"
     name: Annotated[
         str,
         meta(
@@ -268,6 +266,16 @@ class Channel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = 0.0
     tcp: Annotated[TcpOptions, meta("Settings of `protocol: tcp`.")] = TcpOptions()
     kcp: Annotated[KcpOptions, meta("Settings of `protocol: kcp`.")] = KcpOptions()
+
+    @property
+    def options(self) -> KcpOptions:
+        """The settings of its protocol."""
+        return self.tcp if self.protocol == "tcp" else self.kcp
+
+    @property
+    def transport(self) -> Literal["tcp", "udp"]:
+        """The kind of its port."""
+        return "tcp" if self.protocol == "tcp" else "udp"
 
 
 class MeshPeer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -65,7 +65,7 @@ class Connection:
         is_encrypted: whether it uses TLS.
     """
 
-    __slots__ = ("address", "dialer", "is_encrypted", "is_half_open", "number", "peer", "protocol", "slot", "source")
+    __slots__ = ("address", "dialer", "is_encrypted", "is_half_open", "loss", "number", "peer", "protocol", "slot", "source")
 
     def __init__(
         self, protocol: LinkProtocol, *, address: str, dialer: Dialer | None = None, slot: int = 0, is_encrypted: bool = False
@@ -77,6 +77,8 @@ class Connection:
         self.is_encrypted = is_encrypted
         self.is_half_open = dialer is None
         """It was admitted, and its handshake has not ended yet."""
+        self.loss: float | None = None
+        """The share of lost packets, if the transport tells it."""
         self.peer: Peer | None = None
         self.source: Source | None = None
         self.number = 0
@@ -376,6 +378,7 @@ class Connections:
             weight=self.settings.weight,
             capabilities=protocol.handshake.capabilities,
             is_encrypted=connection.is_encrypted,
+            protocol=self.settings.protocol,
         )
 
     def _measured(self, connection: Connection, peer: Peer) -> link.Measured:
@@ -386,7 +389,7 @@ class Connections:
             peer=peer.node_id,
             connection=connection.number,
             rtt_ms=_rtt_ms(protocol),
-            loss=heartbeat.loss,
+            loss=heartbeat.loss if connection.loss is None else connection.loss,
             clock_offset_ms=heartbeat.clock_offset_ms,
             queue_bytes=sum(queue.waiting_bytes for queue in queues),
             queue_frames=sum(queue.waiting_frames for queue in queues),

@@ -68,9 +68,13 @@ class Dialer:
     Args:
         connections: how many to keep open.
         random: for the jitter of the pauses.
+        stale_s: how long the peer may take a dead connection for alive, and so refuse the next one as a duplicate. Without TCP
+            nothing tells it that a process has died.
     """
 
-    def __init__(self, *, connections: int, random: Random) -> None:
+    def __init__(self, *, connections: int, random: Random, stale_s: float = 0.0) -> None:
+        self._stale_s = stale_s
+        self._last_code = ""
         self._random = random
         self._connections = connections
         self._slots = [_Slot(random) for _ in range(connections)]
@@ -124,9 +128,11 @@ class Dialer:
         slot = self._slots[number]
         open_s = now - slot.opened_at if slot.opened_at >= 0 else 0.0
         pause_s = slot.backoff.slow() if code in SLOW else slot.backoff.failed(open_s=open_s)
+        if self._stale_s and code == "duplicate" != self._last_code:
+            pause_s = self._stale_s
         slot.is_busy, slot.opened_at, slot.try_at = False, -1.0, now + pause_s
         if number == 0:
-            self.reason, self._was_refused = reason, was_refused
+            self.reason, self._was_refused, self._last_code = reason, was_refused, code
         return pause_s
 
     def state(self) -> DialState:

@@ -15,7 +15,7 @@ from msgspec import Struct
 from majula.errors import MajulaError, ProtocolError, TooLarge
 from majula.link.handshake import Authenticator, Handshake, LocalSide, State, printable_code
 from majula.link.heartbeat import Heartbeat
-from majula.link.send_queue import SendQueue
+from majula.link.send_queue import TAKE_BYTES, SendQueue
 from majula.wire.frames import MAX_HEADER_BYTES, PREFIX_BYTES, FrameReader, Span, encode_frame
 from majula.wire.mesh import Beat, RefusedLink, Returned, Routing, Trace, decode_link_header
 
@@ -147,12 +147,12 @@ class LinkProtocol:
                 case _:
                     self.end("protocol", f"{type(header).__name__} after the handshake", now)
 
-    def data_to_send(self) -> list[bytes]:
+    def data_to_send(self, limit_bytes: int = TAKE_BYTES) -> list[bytes]:
         """The frames to write next; empty: nothing waits."""
         if self.handshake.to_send:
             frames, self.handshake.to_send = self.handshake.to_send, []
             return frames
-        return self.send_queue.take() if self.is_open and self.ended is None else []
+        return self.send_queue.take(limit_bytes) if self.is_open and self.ended is None else []
 
     @property
     def has_waiting(self) -> bool:

@@ -97,26 +97,26 @@ class SendQueue:
         self._control.append(frame)
         return True
 
-    def take(self) -> list[bytes]:
-        """Remove and return the frames to write next, highest lane first; empty: nothing waits."""
+    def take(self, limit_bytes: int = TAKE_BYTES) -> list[bytes]:
+        """Remove the frames to write next, highest lane first; empty: nothing waits. The last may exceed the limit."""
         taken: list[bytes] = []
         if not self.frames and not self._control:
             return taken
         size = 0
         control = self._control
-        while control and size < TAKE_BYTES:
+        while control and size < limit_bytes:
             frame = control.popleft()
             size += len(frame)
             taken.append(frame)
         self._control_bytes -= size
         control_size = size
         interactive = self._interactive
-        while interactive and size < TAKE_BYTES:
+        while interactive and size < limit_bytes:
             frame = interactive.popleft()
             size += len(frame)
             taken.append(frame)
         if not taken:
-            bulk, limit = self._bulk, self._bulk_bytes
+            bulk, limit = self._bulk, min(self._bulk_bytes, limit_bytes)
             while bulk and size < limit:
                 frame = bulk.popleft()
                 size += len(frame)

@@ -17,6 +17,7 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     name: of the channel; the role is `link:<name>`.
     type: `server` accepts links, `client` dials one peer, `auto` dials those that the router names.
+    protocol: `kcp` is over UDP.
     socket: name of the listening socket that the main process holds; for a server channel.
     address: `host:port` that a client channel dials; of a server channel: where it listens, for display only.
     peer_id: node that a client channel expects there; empty: any.
@@ -42,6 +43,7 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     type: Literal["server", "client", "auto"]
     identity: IdentitySettings
+    protocol: Literal["tcp", "kcp"] = "tcp"
     socket: str = ""
     address: str = ""
     peer_id: str = ""

@@ -38,9 +38,11 @@ class Targets:
         channel: its name.
         connections: how many to keep open to each peer.
         random: for the jitter of the pauses between attempts.
+        stale_s: see `Dialer`.
     """
 
-    def __init__(self, channel: str, *, connections: int, random: Random) -> None:
+    def __init__(self, channel: str, *, connections: int, random: Random, stale_s: float = 0.0) -> None:
+        self._stale_s = stale_s
         self._channel = channel
         self._connections = connections
         self._random = random
@@ -52,7 +54,11 @@ class Targets:
     def dial(self, peer: str, addresses: tuple[str, ...]) -> None:
         """Dial this peer, or use other addresses for it."""
         known = self._targets.get(peer)
-        dialer = known.dialer if known is not None else Dialer(connections=self._connections, random=self._random)
+        dialer = (
+            known.dialer
+            if known is not None
+            else Dialer(connections=self._connections, random=self._random, stale_s=self._stale_s)
+        )
         self._targets[peer] = Target(dialer, addresses, peer)
 
     def undial(self, peer: str) -> Dialer | None:

@@ -36,6 +36,7 @@ class Up(Message, frozen=True, array_like=True, tag="link.Up"):
         weight: of the channel; multiplies the cost of paths over it.
         capabilities: of both ends.
         is_encrypted: TLS is spoken.
+        protocol: of the channel.
     """
 
     peer: str
@@ -51,6 +52,7 @@ class Up(Message, frozen=True, array_like=True, tag="link.Up"):
     weight: float = 1.0
     capabilities: tuple[str, ...] = ()
     is_encrypted: bool = True
+    protocol: str = "tcp"
 
 
 class Down(Message, frozen=True, array_like=True, tag="link.Down"):
@@ -72,7 +74,7 @@ class Measured(Message, frozen=True, array_like=True, tag="link.Measured"):
     """Figures of one connection, once a second, for the router and telemetry.
 
     Args:
-        rtt_ms: smoothed. loss: share of lost heartbeats, 0 to 1.
+        rtt_ms: smoothed. loss: share of lost packets of KCP, or of lost heartbeats, 0 to 1.
         queue_bytes, queue_frames: waiting for the peer.
         sent_bytes, received_bytes, sent_frames, received_frames, dropped_frames: since the connection is open.
         is_congested: the queue has reached its limit.
@@ -162,7 +164,7 @@ class Channel(msgspec.Struct, frozen=True):
     """The state of a channel without a connection, for `links.list`.
 
     Args:
-        name: of the channel. state: `listening`, `dialing`, `waiting`, `covered`, `refused`.
+        name, protocol: of the channel. state: `listening`, `dialing`, `waiting`, `covered`, `refused`.
         address: listened on or dialed. reason: of the last failure. next_try_s: seconds until the next attempt; negative:
             none.
     """
@@ -172,6 +174,7 @@ class Channel(msgspec.Struct, frozen=True):
     address: str
     reason: str = ""
     next_try_s: float = -1.0
+    protocol: str = "tcp"
 
 
 class ChannelState(Message, frozen=True, array_like=True, tag="link.ChannelState"):

@@ -84,6 +84,7 @@ def links(core: RouterCore, *, peer: str, when: When) -> LinksAnswer:
                     address=channel.address,
                     reason=channel.reason,
                     next_try_s=channel.next_try_s,
+                    protocol=channel.protocol,
                 )
                 lines.append(line)
     return LinksAnswer(tuple(sorted(lines, key=lambda line: (line.channel, line.peer, line.since))))
@@ -128,6 +129,7 @@ def _link(connection: Connection, when: When) -> LinkLine:
         state="up",
         address=up.address,
         is_dialed=up.is_dialed,
+        protocol=connection.up.protocol,
         is_encrypted=up.is_encrypted,
         since=when(connection.since),
         rtt_ms=rtt_ms(connection),

@@ -119,7 +119,7 @@ class LinkLine(msgspec.Struct, frozen=True):
     is_slow: the queue is at its mark: publications wait, calls are refused. sent_bytes, received_bytes, sent_frames,
     received_frames, dropped_frames: since it is up. reason: of the last failure, or of the last end. next_try_s: seconds
     until the channel dials again; negative: it does not. heartbeat_s, dead_after_s: seconds between two heartbeats, and of
-    silence after which the other end is gone: what both ends go by; 0: not known yet.
+    silence after which the other end is gone: what both ends go by; 0: not known yet. protocol: `tcp` or `kcp`.
     """
 
     channel: str
@@ -148,6 +148,7 @@ class LinkLine(msgspec.Struct, frozen=True):
     next_try_s: float = -1.0
     heartbeat_s: float = 0.0
     dead_after_s: float = 0.0
+    protocol: str = "tcp"
 
 
 class LinksAnswer(msgspec.Struct, frozen=True):

@@ -60,7 +60,9 @@ def _path_words(core: RouterCore, path: tuple[str, ...]) -> list[str]:
     for near, far in pairwise(path):
         cost = core.reach.topology.edges(near).get(far, 0) / 1_000
         connection = core.neighbours.get(far) if near == core.node_id else None
-        by = f" by channel {channel_of(connection.role)}, round trip {rtt_ms(connection):g} ms" if connection is not None else ""
+        by = ""
+        if connection is not None:
+            by = f" by channel {channel_of(connection.role)} ({connection.up.protocol}), round trip {rtt_ms(connection):g} ms"
         words.append(f"{near} has a link to {far}{by}; it costs {cost:g}.")
     return words
 

@@ -18,7 +18,6 @@ if sys.platform != "linux":  # before the imports below, which fail on other sys
 
 from majula.api.listener import server_context
 from majula.config import NodeConfig, load_node_config
-from majula.config.channels import supported_channels
 from majula.datadir import find_damage
 from majula.errors import ConfigError, MajulaError
 from majula.identity.boot_epoch import count_boot
@@ -97,7 +96,7 @@ def _count_start(config: NodeConfig) -> int:
         NodeExit: a node with channels cannot store it, or has no certificate although `mesh.auth` requires one (BAD_CONFIG).
     """
     certificate = Path(config.data_dir) / NODE_CERTIFICATE
-    if config.mesh.auth == "authority" and supported_channels(config.channels) and not certificate.exists():
+    if config.mesh.auth == "authority" and config.channels and not certificate.exists():
         raise NodeExit(
             BAD_CONFIG,
             f"mesh.auth is authority, but there is no {certificate}: `majula cluster init` makes this node the authority of a"
@@ -106,7 +105,7 @@ def _count_start(config: NodeConfig) -> int:
     try:
         return count_boot(Path(config.data_dir))
     except (ConfigError, OSError) as error:
-        if supported_channels(config.channels):
+        if config.channels:
             reason = error.message if isinstance(error, ConfigError) else str(error)
             raise NodeExit(BAD_CONFIG, f"a node with channels must count its starts, and cannot: {reason}") from error
         return 0

@@ -229,6 +229,8 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "internal_errors_total": _count("Connections that ended because of an internal error."),
         "bad_batches_total": _count("Malformed batches of other actors."),
         "stray_batches_total": _count("Batches of an actor that is unknown or has ended."),
+        "cookies_total": _count("First datagrams of unknown senders, which a KCP channel has answered with a cookie."),
+        "datagrams_invalid_total": _count("Datagrams that a KCP channel has dropped as malformed or beyond the window."),
         "router_busy_total": _count(
             "Messages of peers' routers that were dropped because this node's router was busy; they are repeated."
         ),

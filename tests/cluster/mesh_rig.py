@@ -34,6 +34,7 @@ class MeshRig:
         relays: those of `dials` that go through a relay.
         more: lines of configuration, by node, or for every node under the name `*`.
         is_encrypted: TLS between nodes.
+        protocol: of all channels; relays carry only TCP.
         gateways: of each node.
         places: by node, words before its command and the IP address of its server channel: see `tests.netns.test_mesh`.
 
@@ -49,11 +50,13 @@ class MeshRig:
         relays: Collection[Dial] = (),
         more: Mapping[str, str] | None = None,
         is_encrypted: bool = False,
+        protocol: str = "tcp",
         gateways: int = 1,
         places: Mapping[str, tuple[Sequence[str], str]] | None = None,
     ) -> None:
         self._folder, self.dials, self._through = folder, tuple(dials), frozenset(relays)
         self._more, self._is_encrypted, self._gateways = dict(more or {}), is_encrypted, gateways
+        self._protocol = protocol
         self._places = dict(places or {})
         self.token = secrets.token_hex(32)
         self.nodes: dict[str, NodeRig] = {}
@@ -113,15 +116,16 @@ class MeshRig:
     def _channels(self, name: str, host: str) -> str:
         """Its token and its channels: one to listen, one for each that it dials."""
         # 1,000: tests kill connections as fast as they come; what the limit does has tests of its own.
-        options = "{max_connections_per_sec: 1000" + ("}" if self._is_encrypted else ', tls: "off"}')
+        clear = "" if self._is_encrypted or self._protocol == "kcp" else ', tls: "off"'
+        options = f"protocol: {self._protocol}, {self._protocol}: {{max_connections_per_sec: 1000{clear}}}"
         lines = [f"token: '{self.token}'", "channels:"]
-        lines.append(f"  - {{type: server, listen_addr: '{self._hosts.get(name, host)}:{self.ports[name]}', tcp: {options}}}")
+        lines.append(f"  - {{type: server, listen_addr: '{self._hosts.get(name, host)}:{self.ports[name]}', {options}}}")
         for dial in self.dials:
             if dial[0] == name:
                 relay = self.relays.get(dial)
                 far = self._dialed.get(dial[1], {}).get(name) or self._places.get(dial[1], ((), "127.0.0.1"))[1]
                 target = f"127.0.0.1:{relay.port}" if relay else f"{far}:{self.ports[dial[1]]}"
-                lines.append(f"  - {{type: client, remote_addr: '{target}', peer_id: '{dial[1]}', tcp: {options}}}")
+                lines.append(f"  - {{type: client, remote_addr: '{target}', peer_id: '{dial[1]}', {options}}}")
         return "\n".join(lines)
 
     # --- looking

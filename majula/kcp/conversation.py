@@ -1,0 +1,93 @@
+"""One KCP connection: datagrams and bytes in, datagrams and bytes out.
+
+After `write` or `receive`, and at `next_deadline`, send what `datagrams_to_send` returns. Call it in the same turn of the event
+loop, as it has the acknowledgements. Nothing that a peer sends raises.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from majula.kcp.rate import SCHEDULING_S
+from majula.kcp.receiver import Receiver
+from majula.kcp.segments import ACK, ASK_WINDOW, BODY_BYTES, DATAGRAM_BYTES, HEADER, MASK, PUSH, TELL_WINDOW
+from majula.kcp.sender import Sender, stamp_of
+
+_HEADER_BYTES: Final = HEADER.size
+_ACKS: Final = DATAGRAM_BYTES // _HEADER_BYTES
+_LEAST_UNSENT_BYTES: Final = 8 * BODY_BYTES
+_MOST_UNSENT_BYTES: Final = 1 << 20
+
+
+class Conversation:
+    """Both directions of one connection.
+
+    Args:
+        number: of the conversation, the same at both ends.
+        first: number of the first segment of both ends.
+    """
+
+    def __init__(self, number: int, now: float, *, first: int = 0) -> None:
+        self.number = number
+        self.sender = Sender(first, now)
+        self.receiver = Receiver(first)
+        self._owes_window = False
+
+    def write(self, data: bytes) -> None:
+        """Send bytes. The writer keeps to `room_bytes`."""
+        self.sender.write(data)
+
+    @property
+    def room_bytes(self) -> int:
+        """How much more can leave soon. What is written cannot be overtaken, so the writer should keep the rest."""
+        soon = min(max(_LEAST_UNSENT_BYTES, int(1.5 * SCHEDULING_S * self.sender.rate.pace)), _MOST_UNSENT_BYTES)
+        return soon - self.sender.unsent_bytes
+
+    def read(self) -> bytes:
+        """The bytes that have arrived since the last call."""
+        return self.receiver.take()
+
+    def receive(self, datagram: bytes) -> bool:
+        """Take a datagram. False: it is invalid, and was dropped from the first invalid segment on."""
+        at, end = 0, len(datagram)
+        while end - at >= _HEADER_BYTES:
+            conversation, command, _, window, stamp, number, expected, length = HEADER.unpack_from(datagram, at)
+            at += _HEADER_BYTES + length
+            if conversation != self.number or at > end or length > BODY_BYTES:
+                return False
+            if command == PUSH:
+                is_valid = self.receiver.push(number, stamp, datagram[at - length : at])
+            elif command == ACK:
+                is_valid = self.sender.acknowledge(number, stamp)
+            else:
+                is_valid = command in (ASK_WINDOW, TELL_WINDOW)
+                self._owes_window |= command == ASK_WINDOW
+            if not is_valid:
+                return False
+            if at == end:
+                return self.sender.acknowledge_before(expected, window)
+        return False
+
+    def datagrams_to_send(self, now: float) -> list[bytes]:
+        """Acknowledgements, then as many segments as pace and windows allow."""
+        pack, own, window, expected = HEADER.pack, self.number, self.receiver.window, self.receiver.expected & MASK
+        acks = [
+            pack(own, ACK, 0, window, stamp, number & MASK, expected, 0)
+            for number, stamp in self.receiver.take_acknowledgements()
+        ]
+        if self._owes_window:
+            self._owes_window = False
+            acks.append(pack(own, TELL_WINDOW, 0, window, 0, 0, expected, 0))
+        found = [b"".join(acks[at : at + _ACKS]) for at in range(0, len(acks), _ACKS)]
+        stamp = stamp_of(now)
+        pushes = [
+            pack(own, PUSH, 0, window, stamp, segment.number & MASK, expected, len(segment.body)) + segment.body
+            for segment in self.sender.take(now)
+        ]
+        if found and pushes and len(found[-1]) + len(pushes[0]) <= DATAGRAM_BYTES:
+            pushes[0] = found.pop() + pushes[0]
+        return found + pushes
+
+    def next_deadline(self) -> float:
+        """When to call `datagrams_to_send`; inf: not needed."""
+        return self.sender.next_deadline()

@@ -1,0 +1,114 @@
+"""How fast to send: by a model of the path, after BBR (Cardwell and others, 2016).
+
+The model is the highest delivery rate of the last ten round trips, and the shortest round trip of the last ten seconds. Their
+product is what the path holds. Loss is no signal, as these links are for paths that lose packets without being full.
+
+    starting    the pace more than doubles each round trip, until the delivery rate stops growing
+    draining    the queue that this has made empties
+    cruising    at the delivery rate; one round trip in eight is a quarter faster, the next a quarter slower
+    measuring   after ten seconds without a shortest round trip: half of what the path holds, so that queues empty
+
+Only this side's clock and the sizes of what it has sent go in, nothing that the peer claims.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from math import inf
+from typing import Final, Literal
+
+from majula.kcp.segments import DATAGRAM_BYTES
+
+_FIRST_BYTES: Final = 32 * DATAGRAM_BYTES
+_LEAST_BYTES: Final = 8 * DATAGRAM_BYTES
+_FIRST_RTT_S: Final = 0.1
+_START_GAIN: Final = 2.77  # 4 ln 2: the least that doubles the delivery rate in a round trip
+_CYCLE: Final = (1.25, 0.75, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0)
+_ROUNDS: Final = 10
+_SHORTEST_FOR_S: Final = 10.0
+_MEASURE_S: Final = 0.2
+
+SCHEDULING_S: Final = 0.008
+"""Both ends are processes, which wait for a processor now and then. Window and bursts allow for so much."""
+
+
+class Rate:
+    """The model of one direction.
+
+    Attributes:
+        pace: bytes a second to send. window_bytes: under way at most.
+        shortest_s, smoothed_s, variation_s: of round trips.
+    """
+
+    def __init__(self) -> None:
+        self.shortest_s = self.smoothed_s = _FIRST_RTT_S
+        self.variation_s = _FIRST_RTT_S / 2
+        self.pace = _FIRST_BYTES / _FIRST_RTT_S
+        self.window_bytes: float = _FIRST_BYTES
+        self._phase: Literal["starting", "draining", "cruising"] = "starting"
+        self._shortest_at = -inf
+        self._measure_until = -inf
+        self._measured_s = inf
+        self._rates = deque([0.0], maxlen=_ROUNDS)
+        self._round_ends = 0  # with the delivery of what was sent when so many bytes were delivered
+        self._round_at = -inf
+        self._plateau, self._flat_rounds = 0.0, 0
+        self._step, self._step_at = 0, -inf
+
+    def round_trip(self, seconds: float, now: float) -> None:
+        """One round trip was measured."""
+        if self._shortest_at == -inf:
+            self.shortest_s, self.smoothed_s, self.variation_s = seconds, seconds, seconds / 2
+        self.variation_s += (abs(self.smoothed_s - seconds) - self.variation_s) / 4  # RFC 6298, 2.3
+        self.smoothed_s += (seconds - self.smoothed_s) / 8
+        if self._measure_until > -inf:
+            self._measured_s = min(self._measured_s, seconds)
+            if now >= self._measure_until:
+                self.shortest_s, self._shortest_at, self._measure_until = self._measured_s, now, -inf
+        elif seconds <= self.shortest_s:
+            self.shortest_s, self._shortest_at = seconds, now
+        elif now - self._shortest_at > _SHORTEST_FOR_S:
+            self._measured_s, self._measure_until = seconds, now + max(_MEASURE_S, 2 * self.smoothed_s)
+
+    def delivered(self, *, before: int, total: int, seconds: float, was_idle: bool, flight_bytes: int, now: float) -> None:
+        """A segment was acknowledged.
+
+        Args:
+            before, total: delivered bytes when it was sent, and now. seconds: in which the difference was delivered.
+            was_idle: there was not enough to send, so the path may carry more.
+        """
+        is_measuring = self._measure_until > -inf
+        round_s = max(self.shortest_s, SCHEDULING_S)
+        if before >= self._round_ends and now - self._round_at >= SCHEDULING_S:
+            self._round_ends, self._round_at = total, now
+            if not was_idle and not is_measuring:
+                self._next_round()
+        sample = (total - before) / max(seconds, self.shortest_s, 1e-4)
+        self._rates[-1] = max(self._rates[-1], sample)
+        rate = max(self._rates)
+        holds = rate * self.shortest_s
+        window = max(_LEAST_BYTES, (holds / 2 if is_measuring else 2 * holds) + rate * SCHEDULING_S)
+        if self._phase == "starting":
+            self.pace = max(_START_GAIN * rate, _FIRST_BYTES / max(self.smoothed_s, 1e-3))
+            self.window_bytes = max(_FIRST_BYTES, window)
+            return
+        if self._phase == "draining" and flight_bytes <= max(rate * round_s, _LEAST_BYTES):
+            self._phase, self._step, self._step_at = "cruising", 2, now
+        # The slow step only has to empty the queue that the fast one has made.
+        if now - self._step_at > round_s or (_CYCLE[self._step] < 1 and flight_bytes <= holds):
+            self._step, self._step_at = (self._step + 1) % len(_CYCLE), now
+        gain = 0.5 if self._phase == "draining" else _CYCLE[self._step]
+        self.pace = max(gain * rate, _LEAST_BYTES / 2 / max(self.smoothed_s, round_s))
+        self.window_bytes = window
+
+    def _next_round(self) -> None:
+        rate = max(self._rates)
+        self._rates.append(0.0)
+        if self._phase != "starting":
+            return
+        if rate >= 1.25 * self._plateau:
+            self._plateau, self._flat_rounds = rate, 0
+        else:
+            self._flat_rounds += 1
+            if self._flat_rounds == 3:
+                self._phase = "draining"
