@@ -14,8 +14,8 @@ from contextlib import suppress
 from math import inf
 
 from majula.actors.raft_disk import RaftDisk
-from majula.actors.raft_letters import RaftTransport
 from majula.actors.raft_member import RaftMember
+from majula.actors.raft_transport import RaftTransport
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, Later, serves
 from majula.errors import Compacted, ConfigError, DiskFull, MajulaError, NotFound, Unavailable
@@ -230,7 +230,7 @@ class RaftGroupActor(MajulaActor):
         found: dict[str, int | float | str] = {
             **self._transport.tables.statistics(),
             "watching": len(self._watchers),
-            "letters_malformed_total": self._transport.core.malformed,
+            "messages_malformed_total": self._transport.core.malformed,
             "is_working": int(not self._describe_problem()),
         }
         return found if self._member is None else found | self._member.statistics()

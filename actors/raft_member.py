@@ -13,18 +13,18 @@ from math import inf
 from random import Random
 
 from majula.actors.raft_disk import RaftDisk, load_state
-from majula.actors.raft_letters import RaftTransport
+from majula.actors.raft_transport import RaftTransport
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import DiskFull, MajulaError
 from majula.raft import messages
 from majula.raft.commands import Command, encode_command
-from majula.raft.copying import SnapshotPart, SnapshotSender, SnapshotWanted, decode_transfer, encode_transfer
 from majula.raft.core import NotLeader, RaftCore, Timing, Write
 from majula.raft.messages import decode_message, encode_message
 from majula.raft.settings import RaftGroupSettings
+from majula.raft.snapshots import SnapshotPart, SnapshotSender, SnapshotWanted, decode_transfer, encode_transfer
 from majula.raft.state import Outcome, Snapshot, State, StateWrite
 from majula.raft.store import Store
-from majula.wire.mesh import COPYING_TYPE, LETTER_TYPE
+from majula.wire.mesh import RAFT_TYPE, SNAPSHOT_TYPE
 
 # What entries have changed in the state goes to disk together: after this time, or so many entries.
 _SAVE_S = 1.0
@@ -110,7 +110,7 @@ class RaftMember:
             "term": self.core.term,
             "is_leader": int(self.core.is_leader),
             "writes_waiting": len(self._writes),
-            "letters_ignored_total": self.core.ignored,
+            "messages_ignored_total": self.core.ignored,
         }
 
     # --- other members
@@ -122,11 +122,11 @@ class RaftMember:
             ProtocolError: it is malformed.
         """
         now = self._transport.now
-        if kind == LETTER_TYPE:
+        if kind == RAFT_TYPE:
             self.core.receive(node, decode_message(data), now)
             if node == self.core.leader:
                 self.heard_at = now
-        elif kind == COPYING_TYPE:
+        elif kind == SNAPSHOT_TYPE:
             found = decode_transfer(data)
             if isinstance(found, SnapshotWanted):
                 self._send_part(node, self._snapshots.wanted(node, found, now))
@@ -138,7 +138,7 @@ class RaftMember:
 
     def _send_part(self, node: str, part: SnapshotPart | None) -> None:
         if part is not None:
-            self._transport.send_message(node, encode_transfer(part), COPYING_TYPE)
+            self._transport.send_message(node, encode_transfer(part), SNAPSHOT_TYPE)
 
     def _receive_part(self, node: str, part: SnapshotPart) -> None:
         if self._storing_part:
@@ -162,7 +162,7 @@ class RaftMember:
     def _part_stored(self, node: str, part: SnapshotPart, position: int | Exception) -> None:
         self._storing_part = False
         if isinstance(position, int):
-            self._transport.send_message(node, encode_transfer(SnapshotWanted(part.snapshot.index, position)), COPYING_TYPE)
+            self._transport.send_message(node, encode_transfer(SnapshotWanted(part.snapshot.index, position)), SNAPSHOT_TYPE)
         elif not isinstance(position, DiskFull):  # else it is sent again
             self._actor.crash(position)
         self._transport.turn_or_crash()

@@ -15,7 +15,7 @@ in comments are those of the paper, or of Ongaro's thesis. Read in this order:
 *What follows from it.*
 
 - `commands`, `state`: writes, and the keys and values that they make. `store`: log and state on disk.
-- `copying`: the state for members that the log no longer reaches.
+- `snapshots`: the state for members that the log no longer reaches.
 - `operations`: the declared operations. `requests`, `values`: their answers. `watching`: requests that wait for changes.
 - `groups`: where the members of each group run, and which one leads. `settings`: of the actor of a group.
 

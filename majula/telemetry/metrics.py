@@ -113,8 +113,8 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "is_working": Metric("0: this member has a problem, which `raft.status` names."),
         "writes_waiting": Metric("Writes that wait for the disks of a majority."),
         "watching": Metric("Requests that wait for changes."),
-        "letters_ignored_total": _count("Letters that no member of the group sends."),
-        "letters_malformed_total": _count("Malformed letters."),
+        "messages_ignored_total": _count("Messages that no member of the group sends."),
+        "messages_malformed_total": _count("Malformed messages."),
     },
     "rpc": {
         "services_unreadable": _count("Malformed functions of gateways and other nodes."),

@@ -31,8 +31,8 @@ LINK_VERSION = 1
 FORWARD_TYPE = 32
 MARK_TYPE = 40
 ASK_TYPE = 41
-LETTER_TYPE = 52
-COPYING_TYPE = 53
+RAFT_TYPE = 52
+SNAPSHOT_TYPE = 53
 
 CONTROL, INTERACTIVE, BULK = 0, 1, 2
 """Lanes: bits 0 and 1 of `flags`."""
@@ -164,12 +164,12 @@ class Ask(Header, frozen=True, array_like=True, tag=ASK_TYPE):
     source: str = ""
 
 
-class Letter(Header, frozen=True, array_like=True, tag=LETTER_TYPE):
-    """In a FORWARD between two members of a Raft group. The body is a letter of `majula.raft.messages`."""
+class Raft(Header, frozen=True, array_like=True, tag=RAFT_TYPE):
+    """In a FORWARD between two members of a Raft group. The body is a message of `majula.raft.messages`."""
 
 
-class Copying(Header, frozen=True, array_like=True, tag=COPYING_TYPE):
-    """Likewise. The body is a message of `majula.raft.copying`."""
+class Snapshot(Header, frozen=True, array_like=True, tag=SNAPSHOT_TYPE):
+    """Likewise. The body is a message of `majula.raft.snapshots`."""
 
 
 class HelloLink(Header, frozen=True, array_like=True, tag=33):

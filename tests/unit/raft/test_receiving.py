@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from majula.actors.raft_member import RaftMember
 from majula.errors import ProtocolError
-from majula.raft.copying import decode_transfer, encode_transfer
 from majula.raft.settings import RaftGroupSettings
+from majula.raft.snapshots import decode_transfer, encode_transfer
 from majula.raft.state import State
 from majula.raft.store import Store
-from majula.wire.mesh import COPYING_TYPE
-from tests.unit.raft.test_copying import World, answer
+from majula.wire.mesh import SNAPSHOT_TYPE
+from tests.unit.raft.test_snapshots import World, answer
 
 
 class Receiver:
@@ -28,7 +28,7 @@ class Receiver:
         self.member = RaftMember(self, settings, store=store, state=State(), disk=self, transport=self, on_applied=lambda _: None)
 
     def receive(self, part):
-        self.member.receive("a", COPYING_TYPE, encode_transfer(part))
+        self.member.receive("a", SNAPSHOT_TYPE, encode_transfer(part))
         self.member.turn()
         return decode_transfer(self.sent.pop())
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from majula.raft import messages
 from majula.raft.commands import Command, Put, encode_command
-from majula.raft.copying import REPEAT_S, SnapshotPart, SnapshotSender, SnapshotWanted, decode_transfer, encode_transfer
 from majula.raft.messages import COMMAND, Entry, Members
+from majula.raft.snapshots import REPEAT_S, SnapshotPart, SnapshotSender, SnapshotWanted, decode_transfer, encode_transfer
 from majula.raft.state import Snapshot, State, decode_part
 
 

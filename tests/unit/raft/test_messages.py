@@ -9,9 +9,9 @@ from typing import get_args
 import pytest
 
 from majula.errors import ProtocolError
-from majula.raft.copying import decode_transfer
 from majula.raft.messages import AnyMessage, SnapshotHeader, decode_message
-from majula.wire.mesh import Copying, Letter
+from majula.raft.snapshots import decode_transfer
+from majula.wire.mesh import Raft, Snapshot
 
 SECTION = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text().partition("### Raft groups")[2].partition("\n### ")[0]
 
@@ -19,7 +19,7 @@ SECTION = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text().parti
 def test_frames_and_messages_have_the_documented_numbers() -> None:
     documented = {int(number): name for number, name in re.findall(r"^\| (\d+) \| (\w+) \|", SECTION, re.MULTILINE)}
     messages = {kind.__struct_config__.tag: kind.__name__ for kind in get_args(AnyMessage) if kind is not SnapshotHeader}
-    frames = {kind.__struct_config__.tag: kind.__name__.upper() for kind in (Letter, Copying)}
+    frames = {kind.__struct_config__.tag: kind.__name__.upper() for kind in (Raft, Snapshot)}
     assert documented == frames | messages
 
 

@@ -15,9 +15,9 @@ from majula.actorsystem.actor import MajulaActor
 from majula.errors import ProtocolError
 from majula.stream import Closed, Event, Opened, PeerEnded, Received, Requested, Stream, StreamLimits, Writable
 from majula.wire.frames import PREFIX_BYTES, encode_header, find_frames, pack_frame
-from majula.wire.mesh import BULK, COPYING_TYPE, INTERACTIVE, LETTER_TYPE, Copying, Letter
+from majula.wire.mesh import BULK, INTERACTIVE, RAFT_TYPE, SNAPSHOT_TYPE, Raft, Snapshot
 
-_HEADS = {LETTER_TYPE: encode_header(Letter()), COPYING_TYPE: encode_header(Copying())}
+_HEADS = {RAFT_TYPE: encode_header(Raft()), SNAPSHOT_TYPE: encode_header(Snapshot())}
 # The type is the second byte of a header, after the length of its array.
 _TYPE_AT = 1
 
@@ -51,10 +51,10 @@ class RaftTransport(LinkedStreams):
         self._incoming: dict[Stream, tuple[int, bytearray]] = {}
         self.on_other_frames = self._receive
 
-    def send_message(self, node: str, message: bytes, kind: int = LETTER_TYPE) -> None:
+    def send_message(self, node: str, message: bytes, kind: int = RAFT_TYPE) -> None:
         """Send a message at the end of this turn. It may be lost. kind: the type of its frame."""
         if len(message) <= _FRAME_BYTES:
-            self.send(node, BULK if kind == COPYING_TYPE else INTERACTIVE, pack_frame(_HEADS[kind], message))
+            self.send(node, BULK if kind == SNAPSHOT_TYPE else INTERACTIVE, pack_frame(_HEADS[kind], message))
         elif self._outgoing[node] < _LARGE_MESSAGES and self.core.count < self.core.limits.streams:
             self._outgoing[node] += 1
             stream = self.core.open(node, _HEADS[kind], self.now)
