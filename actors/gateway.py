@@ -24,7 +24,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import container_bytes, keep_freed_memory, resident_bytes
 from majula.actorsystem.sockets import take_sockets
 from majula.auth.book import TOKENS
-from majula.election.rows import CANDIDATES
+from majula.election.rows import CANDIDATES, HANDOVER_S
 from majula.errors import (
     Draining,
     InvalidRequest,
@@ -124,6 +124,7 @@ class GatewayActor(MajulaActor):
         self._is_serving = False
         self._armed_at = inf
         self._idle: asyncio.Event | None = None
+        self._has_handed_over = asyncio.Event()
         self._are_tables_here = asyncio.Event()
         self._needed = (INTEREST, SERVICES, GROUPS, FORWARDING, *(() if config.auth == "none" else (TOKENS,)))
         self._bad_batches = 0
@@ -289,6 +290,9 @@ class GatewayActor(MajulaActor):
         self.wake()
         # Each transport has work of its own under way; the switch has calls and outboxes.
         await asyncio.gather(self._idle.wait(), *(transport.drain(deadline) for transport in self._transports))
+        # The links drain next. Without the news that this node's candidates have left, the others would wait for the timeout.
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._has_handed_over.wait(), HANDOVER_S)
 
     async def on_stop(self) -> None:
         self._load_timer.cancel()
@@ -497,6 +501,8 @@ class GatewayActor(MajulaActor):
             self.wake()
         if self._idle is not None and self.switch.is_idle():
             self._idle.set()
+        if self._idle is not None and not self._exchange.held(CANDIDATES):
+            self._has_handed_over.set()
 
     def _flush_peer(self, peer: Peer, now: float) -> None:
         address = self.roles().get(peer.role)

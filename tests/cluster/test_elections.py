@@ -98,9 +98,11 @@ async def test_holder_loses_duty_by_its_own_clock_while_the_actor_is_paused(mesh
     assert await next_token(client, "paused", base_overtime_ms=1_000) > duty.token
 
 
-@pytest.mark.parametrize(("fault", "overtime_ms"), [("gateway killed", HOUR_MS), ("node killed", 1_000)])
+@pytest.mark.parametrize(
+    ("fault", "overtime_ms"), [("gateway killed", HOUR_MS), ("node killed", 1_000), ("node stopped", HOUR_MS)]
+)
 async def test_duty_ends_with_the_gateway_or_the_node_and_the_next_takes_over(mesh, fault, overtime_ms):
-    name, at = fault.replace(" ", "-"), "c"
+    name, at = fault.replace(" ", "-"), "a" if fault == "node stopped" else "c"
     node, other = mesh.nodes[at], await mesh.client("b")
     async with (await node.connect()).election(name, base_overtime_ms=overtime_ms) as duty:
         second = asyncio.create_task(next_token(other, name, base_overtime_ms=overtime_ms))
@@ -110,6 +112,9 @@ async def test_duty_ends_with_the_gateway_or_the_node_and_the_next_takes_over(me
                 send(await node.pid(f"gateway:{node.ports[0]}"), signal.SIGKILL)
             case "node killed":
                 await node.stop()
+            case "node stopped":
+                node.process.terminate()
+                assert await node.ended() == 0
         await duty.lost()
         assert await asyncio.wait_for(second, PATIENCE_S) > duty.token
     if fault != "gateway killed":
