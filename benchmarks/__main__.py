@@ -21,6 +21,7 @@ from benchmarks import (
     path,
     raft,
     raftfailover,
+    raftload,
     scope,
     slow,
     slownode,
@@ -50,6 +51,7 @@ _QUESTIONS = {
     "tunnelpath": tunnelpath,
     "raft": raft,
     "raftfailover": raftfailover,
+    "raftload": raftload,
     "election": election,
     "before": before,
 }
@@ -113,6 +115,8 @@ def render(file: Path) -> str:
             return raft.render(msgspec.json.decode(text, type=raft.RaftRun))
         case "raftfailover":
             return raftfailover.render(msgspec.json.decode(text, type=raftfailover.RaftFailoverRun))
+        case "raftload":
+            return raftload.render(msgspec.json.decode(text, type=raftload.RaftLoadRun))
         case "election":
             return election.render(msgspec.json.decode(text, type=election.ElectionRun))
         case "before":
@@ -137,7 +141,7 @@ def _parser() -> argparse.ArgumentParser:
         module.add_arguments(question)
     actors = questions.add_parser("actors", help="the actor system beside stock Thespian; options are its own", add_help=False)
     actors.add_argument("rest", nargs=argparse.REMAINDER)
-    everything = questions.add_parser("all", description="Every question with its default options; about 50 minutes.")
+    everything = questions.add_parser("all", description="Every question with its default options; about an hour.")
     everything.add_argument("--pin", dest="pin_text", default="", metavar="0,1")
     table = questions.add_parser("table", description="The tables of records that were written earlier.")
     table.add_argument("records", nargs="+", type=Path)

@@ -27,11 +27,12 @@ _PATIENCE_S = 60.0
 
 
 class Sample(msgspec.Struct, frozen=True):
-    """One system in one round."""
+    """One system in one round. busy_cores: in use before its client started."""
 
     round: int
     system: str
     figures: Figures
+    busy_cores: float = 0.0
 
 
 class RaftRun(msgspec.Struct, kw_only=True):
@@ -57,13 +58,13 @@ def run(arguments: argparse.Namespace) -> None:
         for system in random.sample(systems, len(systems)):
             with Scope(pinned_cores=arguments.pin) as scope:
                 addresses = SYSTEMS[system](scope)
-                machine.wait_until_quiet(patience_s=arguments.patience)
+                busy_cores = machine.wait_until_quiet(patience_s=arguments.patience)
                 client = scope.worker(python("benchmarks.raft_clients", system, str(arguments.secs), *addresses), name="client")
                 figures = msgspec.json.decode(client.line(arguments.secs + _PATIENCE_S), type=Figures)
-            record.samples.append(Sample(number, system, figures))
+            record.samples.append(Sample(number, system, figures, busy_cores))
             print(
-                f"{number + 1}  {system:10} {figures.puts_per_s:6.0f} puts/s  "
-                f"put {figures.put_us:5.0f} us  get {figures.get_us:5.0f} us",
+                f"{number + 1}  {system:11} {figures.puts_per_s:6.0f} puts/s  "
+                f"put {figures.put_us:5.0f} us  get {figures.get_us:5.0f} us  other load {busy_cores:.1f} cores",
                 flush=True,
             )
     path = arguments.out or report.RESULTS / f"raft-{record.began}.json"

@@ -1,7 +1,7 @@
 """The client of `benchmarks.raft`, in a process of its own: `python -m benchmarks.raft_clients SYSTEM SECONDS ADDRESS ...`.
 
 It connects to the member that leads, and prints what puts and gets have cost. A PySyncObj group has no clients: the program is a
-member, so this one joins as the last of the given addresses.
+member, so this one joins as the last of the given addresses, and is elected.
 """
 
 from __future__ import annotations
@@ -51,9 +51,9 @@ class Store(Protocol):
 
 async def measure(store: Store, seconds: float) -> Figures:
     """Half of the time for many puts at once, a quarter each for single puts and gets."""
-    await _flood(store, _WARM_UP_S)
+    await flood(store, _WARM_UP_S)
     term = await store.term()
-    puts_per_s = await _flood(store, seconds / 2)
+    puts_per_s = await flood(store, seconds / 2)
     put_us = await _one_by_one(lambda key: store.put(key, VALUE), seconds / 4)
     if await store.get("0") != VALUE:
         raise RuntimeError("the value that was read is not the one that was written")
@@ -61,7 +61,8 @@ async def measure(store: Store, seconds: float) -> Figures:
     return Figures(puts_per_s, put_us, get_us, await store.term() - term)
 
 
-async def _flood(store: Store, seconds: float) -> float:
+async def flood(store: Store, seconds: float) -> float:
+    """Puts a second, with 64 in flight."""
     began = time.perf_counter()
     done = 0
 
@@ -166,8 +167,13 @@ class _Pysyncobj:
 
 
 @asynccontextmanager
-async def _pysyncobj(addresses: list[str], *, has_batches: bool) -> AsyncIterator[Store]:
-    """Ports of the members; the last one is this process. has_batches: the default: a command waits for a tick of 50 ms."""
+async def _pysyncobj(addresses: list[str], *, has_batches: bool, leads: bool = True) -> AsyncIterator[Store]:
+    """Ports of the members; the last one is this process.
+
+    Args:
+        has_batches: the default: a command waits for the next tick.
+        leads: the other members wait so long before an election that this one wins.
+    """
     from pysyncobj import SyncObj, SyncObjConf  # noqa: PLC0415
     from pysyncobj.batteries import ReplDict  # noqa: PLC0415
 
@@ -175,15 +181,18 @@ async def _pysyncobj(addresses: list[str], *, has_batches: bool) -> AsyncIterato
     with tempfile.TemporaryDirectory() as folder:
         values = ReplDict()
         conf = SyncObjConf(journalFile=str(Path(folder) / "journal"), appendEntriesUseBatch=has_batches)
+        if not leads:
+            conf.raftMinTimeout = _PATIENCE_S
+            conf.raftMaxTimeout = conf.connectionTimeout = 2 * _PATIENCE_S
         member = SyncObj(own, others, conf=conf, consumers=[values])
         async with asyncio.timeout(_PATIENCE_S):
-            while not member.isReady():
+            while not member.isReady() or (leads and member.getStatus()["leader"] != member.selfNode):
                 await asyncio.sleep(0.05)
         yield _Pysyncobj(member, values)
         member.destroy()
 
 
-SYSTEMS: Mapping[str, Callable[[list[str]], AbstractAsyncContextManager[Store]]] = {
+SYSTEMS: Mapping[str, Callable[..., AbstractAsyncContextManager[Store]]] = {
     "majula": _majula,
     "etcd": _etcd,
     "pysyncobj": partial(_pysyncobj, has_batches=True),
@@ -192,10 +201,11 @@ SYSTEMS: Mapping[str, Callable[[list[str]], AbstractAsyncContextManager[Store]]]
 
 
 async def _main(system: str, seconds: str, *addresses: str) -> None:
-    async with SYSTEMS[system](list(addresses)) as store:
-        if float(seconds):
+    if float(seconds):
+        async with SYSTEMS[system](list(addresses)) as store:
             print(msgspec.json.encode(await measure(store, float(seconds))).decode(), flush=True)
-        else:
+    else:
+        async with SYSTEMS[system](list(addresses), leads=False):
             await asyncio.Event().wait()  # a member that only takes part
 
 

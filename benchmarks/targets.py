@@ -179,6 +179,7 @@ RAFT: tuple[RatioTarget, ...] = (
     _beside_raft("etcd", "put_us", "one put, p50", must=1.5, goal=1.0),
     _beside_raft("etcd", "get_us", "one linearizable get, p50", must=1.5, goal=1.0),
     _beside_raft("pysyncobj", "puts_per_s", "puts/s, 64 in flight", must=10.0),
+    _beside_raft("pysyncobj-1", "puts_per_s", "puts/s, 64 in flight", must=10.0),
 )
 
 START = Target(title="command to ready, median", must=1.5, is_ceiling=True, unit=" s")
