@@ -12,7 +12,7 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -51,9 +51,9 @@ class Store(Protocol):
 
 async def measure(store: Store, seconds: float) -> Figures:
     """Half of the time for many puts at once, a quarter each for single puts and gets."""
-    await flood(store, _WARM_UP_S)
+    await flood(store.put, _WARM_UP_S)
     term = await store.term()
-    puts_per_s = await flood(store, seconds / 2)
+    puts_per_s = await flood(store.put, seconds / 2)
     put_us = await _one_by_one(lambda key: store.put(key, VALUE), seconds / 4)
     if await store.get("0") != VALUE:
         raise RuntimeError("the value that was read is not the one that was written")
@@ -61,7 +61,7 @@ async def measure(store: Store, seconds: float) -> Figures:
     return Figures(puts_per_s, put_us, get_us, await store.term() - term)
 
 
-async def flood(store: Store, seconds: float) -> float:
+async def flood(put: Callable[[str, bytes], Awaitable[object]], seconds: float) -> float:
     """Puts a second, with 64 in flight."""
     began = time.perf_counter()
     done = 0
@@ -69,7 +69,7 @@ async def flood(store: Store, seconds: float) -> float:
     async def put_one_by_one(number: int) -> None:
         nonlocal done
         while time.perf_counter() - began < seconds:
-            await store.put(str(number % _KEYS), VALUE)
+            await put(str(number % _KEYS), VALUE)
             number += IN_FLIGHT
             done += 1
 

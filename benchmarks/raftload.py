@@ -8,12 +8,19 @@ from __future__ import annotations
 
 import argparse
 import statistics
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeVar
 
 import msgspec
 
 import majula
 from benchmarks import machine, raft, raft_clients, report
 from benchmarks.scope import Scope
+from majula.errors import DeadlineExceeded, Unavailable
+
+T = TypeVar("T")
 
 _SAMPLE_S = 10.0
 
@@ -33,6 +40,8 @@ class RaftLoadRun(msgspec.Struct, kw_only=True):
     machine: machine.Machine
     began: str
     samples: list[Sample] = []
+    seconds: float = 0.0
+    errors: int = 0
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -41,18 +50,34 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> None:
     record = RaftLoadRun(machine=machine.describe(), began=report.now())
+
+    async def answered(request: Callable[[], Awaitable[T]]) -> T:
+        """A group without a leader is a result, and must not end the run."""
+        while True:
+            try:
+                return await request()
+            except (DeadlineExceeded, Unavailable):
+                record.errors += 1
+
     with Scope(pinned_cores=arguments.pin) as scope:
         nodes = raft.start_nodes(scope)
 
         async def load() -> None:
             async with raft_clients.SYSTEMS["majula"]([started.tcp for started in nodes]) as store:
-                term = await store.term()
-                for number in range(1, max(1, round(arguments.minutes * 60 / _SAMPLE_S)) + 1):
-                    puts_per_s = await raft_clients.flood(store, _SAMPLE_S)
-                    before, term = term, await store.term()
+
+                async def put(key: str, value: bytes) -> None:
+                    await answered(partial(store.put, key, value))
+
+                await put("0", raft_clients.VALUE)
+                term = await answered(store.term)
+                began = time.monotonic()
+                while not record.samples or record.seconds < arguments.minutes * 60:
+                    puts_per_s = await raft_clients.flood(put, _SAMPLE_S)
+                    before, term = term, await answered(store.term)
                     pss_mb = machine.pss_mb({pid for started in nodes for pid in scope.tree(started.process.pid)})
                     record.samples.append(Sample(puts_per_s, term - before, pss_mb))
-                    print(f"{number * _SAMPLE_S:4.0f} s  {puts_per_s:6.0f} puts/s  term {term}  {pss_mb:.0f} MB", flush=True)
+                    record.seconds = time.monotonic() - began
+                    print(f"{record.seconds:4.0f} s  {puts_per_s:6.0f} puts/s  term {term}  {pss_mb:.0f} MB", flush=True)
 
         majula.run(load())
     path = arguments.out or report.RESULTS / f"raftload-{record.began}.json"
@@ -67,6 +92,7 @@ def render(record: RaftLoadRun) -> str:
     rows = [
         ["puts/s, median", f"{statistics.median(rates):.0f} ({min(rates):.0f} to {max(rates):.0f})"],
         ["memory, middle and end", f"{record.samples[len(rates) // 2].pss_mb:.0f} and {record.samples[-1].pss_mb:.0f} MB"],
+        ["errors at the client", str(record.errors)],
         ["elections, must be 0", f"{elections}: {'MISSED' if elections else 'reached'}"],
     ]
-    return report.table(f"{len(rates) * _SAMPLE_S:.0f} s of load", ["figure", "measured"], rows)
+    return report.table(f"{record.seconds:.0f} s of load", ["figure", "measured"], rows)
