@@ -56,6 +56,8 @@ class RaftLoad:
         if error is None:
             async with asyncio.timeout(PATIENCE_S):
                 await asyncio.gather(*map(self._read_all, self._names))
+            outcomes = Counter(f"{operation.kind} {operation.outcome}" for operation in self.history)
+            print(f"{len(self.history)} operations: {dict(outcomes)}; errors: {dict(self.errors)}")
             violation = check(self.history)
             assert violation is None, violation
             assert set(self.errors) <= CLEAR, self.errors

@@ -1,7 +1,7 @@
 """Members of a Raft group that die, hang, are cut off, have a full disk or a damaged file, under load: no acknowledged write is
 lost, and what all clients have seen stays linearizable.
 
-The long run: python -m pytest tests/cluster/test_raft_faults.py -m long
+The long run: python -m pytest tests/cluster/test_raft_faults.py -m long; with -rP the tests show their figures.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import combinations
@@ -19,7 +20,7 @@ import pytest
 import pytest_asyncio
 
 import majula
-from majula.errors import DiskFull, MajulaError, Unavailable
+from majula.errors import DeadlineExceeded, DiskFull, MajulaError, Unavailable
 from majula.raft.operations import StatusAnswer
 from tests import small_disk
 from tests.cluster.mesh_rig import PATIENT, MeshRig
@@ -92,6 +93,7 @@ class Group:
     @asynccontextmanager
     async def harmed(self, name: str, harm: str) -> AsyncIterator[None]:
         """Harm a member, and let it recover at the end of the block."""
+        print(f"{name}: {harm}")
         node = self.mesh.nodes[name]
         relays = [relay for dial, relay in self.mesh.relays.items() if name in dial]
         match harm:
@@ -131,6 +133,7 @@ class Group:
                     pytest.skip("needs root, to mount a small disk")
                 filler = self.disks[name] / "filler"
                 await asyncio.to_thread(small_disk.fill, filler)
+                await self._write_until_full(name)
                 yield
                 filler.unlink()
             case "byte changed":
@@ -140,11 +143,19 @@ class Group:
                 await self.mesh.restart(name)
                 found = await self.status(name, lambda status: votes(status) or "damaged" in status.problem)
                 if not votes(found):
+                    print(f"{name}: {found.problem}")
                     for file in (self.disks[name] / "db").iterdir():
                         file.unlink()
                     await self.status(name, votes)
             case _:
                 raise ValueError(harm)
+
+    async def _write_until_full(self, name: str) -> None:
+        """SQLite uses the space within its files again, so a member may not notice a full disk for thousands of small writes."""
+        async with asyncio.timeout(PATIENCE_S), majula.connect(self.mesh.nodes[name].address()) as client:
+            while "full" not in (await self.status(name)).problem:
+                with suppress(DeadlineExceeded, DiskFull, Unavailable):  # another member is harmed, too
+                    await client.raft(GROUP).put(os.urandom(8).hex(), bytes(100_000))
 
     def _change_byte(self, name: str) -> None:
         """One of all bytes in the member's files."""
@@ -229,10 +240,12 @@ async def test_learner_a_million_keys_behind_catches_up_under_load(tmp_path: Pat
                 page += 1
         async with RaftLoad(mesh, "abc") as load:
             await load.goes_on()
-            behind = (await keys.status()).at
+            before, began = await keys.status(), time.monotonic()
             async with majula.connect(mesh.nodes["d"].address()) as learner:
                 await learner.raft(GROUP).join()
-            await group.status("d", lambda status: status.at > behind, timeout_s=600)
+            await group.status("d", lambda status: status.at > before.at, timeout_s=600)
+            took_s, after = time.monotonic() - began, await keys.status()
+            print(f"caught up in {took_s:.1f} s, beside {after.at - before.at} writes and {after.term - before.term} elections")
             await load.goes_on()
         group.names = "abcd"
         await group.until_equal()
