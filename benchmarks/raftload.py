@@ -7,6 +7,7 @@ begins a new term, so the terms are counted.
 from __future__ import annotations
 
 import argparse
+import asyncio
 import statistics
 import time
 from collections.abc import Awaitable, Callable
@@ -26,7 +27,7 @@ _SAMPLE_S = 10.0
 
 
 class Sample(msgspec.Struct, frozen=True):
-    """Ten seconds of load. pss_mb: of the three nodes, at its end."""
+    """Ten seconds of load. pss_mb: of the three nodes."""
 
     puts_per_s: float
     elections: int
@@ -62,6 +63,9 @@ def run(arguments: argparse.Namespace) -> None:
     with Scope(pinned_cores=arguments.pin) as scope:
         nodes = raft.start_nodes(scope)
 
+        def memory() -> float:
+            return machine.pss_mb({pid for started in nodes for pid in scope.tree(started.process.pid)})
+
         async def load() -> None:
             async with raft_clients.SYSTEMS["majula"]([started.tcp for started in nodes]) as store:
 
@@ -72,9 +76,8 @@ def run(arguments: argparse.Namespace) -> None:
                 term = await answered(store.term)
                 began = time.monotonic()
                 while not record.samples or record.seconds < arguments.minutes * 60:
-                    puts_per_s = await raft_clients.flood(put, _SAMPLE_S)
+                    puts_per_s, pss_mb = await asyncio.gather(raft_clients.flood(put, _SAMPLE_S), asyncio.to_thread(memory))
                     before, term = term, await answered(store.term)
-                    pss_mb = machine.pss_mb({pid for started in nodes for pid in scope.tree(started.process.pid)})
                     record.samples.append(Sample(puts_per_s, term - before, pss_mb))
                     record.seconds = time.monotonic() - began
                     print(f"{record.seconds:4.0f} s  {puts_per_s:6.0f} puts/s  term {term}  {pss_mb:.0f} MB", flush=True)
