@@ -6,6 +6,7 @@ and cached by source until a path changes. A frame in transit is neither decoded
 What is enforced:
 - an actor of this node sends in its own name only, and nobody else sends in the name of this node;
 - unsealed unicast from outside comes from its origin itself, over the link on which the origin has authenticated;
+- publications, which are never sealed, reach the ingress gateway only;
 - no frame returns to the peer that sent it, and a frame from another link of this node goes out here or is dropped.
 Dropped frames are counted by reason. Nothing that a peer sends raises.
 """
@@ -389,6 +390,8 @@ class Forwarder:
         elif header.origin != self.node_id or header.sender != source.name:
             return "forged"
         if not is_topic and len(header.destinations) != 1:
+            return "malformed"
+        if is_topic and header.role:  # publications have no seal, so they must not reach a role that trusts the origin
             return "malformed"
         return ""
 

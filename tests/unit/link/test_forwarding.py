@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from majula.identity.seal import Sealer, SealError
@@ -358,6 +358,7 @@ def test_what_was_sealed_for_this_node_is_opened_and_delivered_as_it_was() -> No
 
 
 @given(st.integers(min_value=0), st.integers(min_value=1, max_value=255))
+@example(at=0, change=SEALED | TOPIC)
 def test_a_sealed_frame_that_was_changed_on_the_way_is_found_out(at: int, change: int) -> None:
     original = sealed_call()
     changed = bytearray(original)
@@ -370,6 +371,13 @@ def test_a_sealed_frame_that_was_changed_on_the_way_is_found_out(at: int, change
         node.forwarder.on_second()
     assert node.delivered.get(GATEWAY, []) == []
     assert sum(node.dropped.values()) + len(node.others) == 1
+
+
+@pytest.mark.parametrize("role", ["tunnel", "raft_group:orders"])
+def test_the_flag_of_publications_is_no_way_around_the_seal(role: str) -> None:
+    node = destination()
+    node.take("b", frame("a", "c", flags=PUBLICATION, role=role))
+    assert (node.delivered, node.forwarder.suspects) == ({}, {("b", "malformed"): 1})
 
 
 def test_a_seal_that_is_broken_names_whose_it_bears() -> None:
