@@ -68,10 +68,11 @@ class Candidate:
         self._wait_s = min(request.base_overtime_ms / 4_000, 30.0)
         self._may_have_joined = False
         self._token = ""
+        self._leaving: asyncio.Task[None] | None = None
 
     @contextlib.asynccontextmanager
     async def on_duty(self) -> AsyncIterator[Duty]:
-        """Join, wait for duty, and leave at the end."""
+        """Join, wait for duty, and leave at the end of the block or of the duty."""
         try:
             duty = await self._stand_by()
             beating = asyncio.create_task(self._hold(duty), name="majula election")
@@ -82,10 +83,13 @@ class Candidate:
                 duty._end("the program has left the group")
                 beating.cancel()
         finally:
-            if self._may_have_joined:
-                leave = ElectionEndRequest(self._request.group, self._request.candidate, self._token)
-                with contextlib.suppress(MajulaError):  # it has ended with its session, or expires
-                    await self._ask(election.LEAVE, leave, timeout_s=_LEAVE_S)
+            await (self._leaving or self._leave(self._token))
+
+    async def _leave(self, token: str) -> None:
+        if self._may_have_joined:
+            leave = ElectionEndRequest(self._request.group, self._request.candidate, token)
+            with contextlib.suppress(MajulaError):  # it has ended with its session, or expires
+                await self._ask(election.LEAVE, leave, timeout_s=_LEAVE_S)
 
     async def _stand_by(self) -> Duty:
         has_joined, problem = False, ""
@@ -142,6 +146,8 @@ class Candidate:
             if duty.is_valid:
                 duty._valid_until = max(duty.valid_until, until)
         duty._end(reason)
+        # On standby it could get a duty that the program never sees. The token would say that the work has stopped.
+        self._leaving = asyncio.create_task(self._leave(""), name="majula election")
 
     async def _beat(self) -> tuple[CandidateAnswer, float]:
         """One heartbeat. Returns the state, and until when a duty lasts."""

@@ -13,6 +13,7 @@ ROLES = (
     "router",
     "topic_manager",
     "rpc_broker",
+    "election_group",
     "gateway 0",
     "gateway 1",
     "gateway 2",
@@ -22,7 +23,7 @@ ROLES = (
     "admin",
     "logger",
 )
-WEIGHTS = (2, 2, 2, 2, 2, 4, 4, 2, 1, 1, 1, 1, 1)
+WEIGHTS = (2, 2, 2, 2, 2, 2, 4, 4, 2, 1, 1, 1, 1, 1)
 KINDS = {"kill": 6, "stop": 2, "pause": 3}
 """`stop` is a process that hangs until it is found and replaced; `pause` one that goes on after less than its patience."""
 

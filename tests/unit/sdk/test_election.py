@@ -25,6 +25,7 @@ class FakeNode:
         self.is_silent = asyncio.Event()
         self.asked = []
         self.left_with = None
+        self.has_left = asyncio.Event()
 
     def election(self, *answers):
         for answer in answers:
@@ -33,6 +34,8 @@ class FakeNode:
 
     async def ask(self, operation, request, *, timeout_s):
         if operation.name == "elections.leave":
+            assert not self.has_left.is_set(), "a second leave could remove the next candidate of this name"
+            self.has_left.set()
             self.left_with = request.token
             self.answers.put_nowait(NotFound())  # for the heartbeat that waits
             return None
@@ -131,3 +134,10 @@ async def test_candidate_that_is_cancelled_on_standby_leaves(node):
 async def test_stalled_raft_group_is_logged_once(node, caplog):
     async with node.election(JOINED, state(problem="no majority"), state(problem="no majority"), state("t1")):
         assert caplog.messages == ["election.stalled group=g reason=no majority"]
+
+
+@pytest.mark.parametrize("answers", [(state("t1"), state()), (state("t1"), state("t2")), (state("t1", valid_s=1.01),)])
+async def test_candidate_whose_duty_is_lost_leaves_at_once_without_the_token(node, answers):
+    async with node.election(JOINED, *answers) as duty:
+        await node.has_left.wait()
+        assert (node.left_with, duty.is_valid) == ("", False)
