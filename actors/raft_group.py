@@ -198,6 +198,8 @@ class RaftGroupActor(MajulaActor):
             return
         config, now = self.settings, self._transport.now
         term, is_leader, _ = self._shown = shown
+        if core is not None and core.other_leader:
+            self.event("raft.stopped", group=config.group, reason=problem)
         if is_leader and self._is_follower.is_set():
             self.event("raft.leader", group=config.group, term=term)
         elif not is_leader and not self._is_follower.is_set():
@@ -221,6 +223,11 @@ class RaftGroupActor(MajulaActor):
         member = self._member
         if member is None:
             return self._problem
+        if member.core.other_leader:
+            return (
+                f"{member.core.other_leader} leads a group that was restored or founded anew, and {self.settings.path} is of the"
+                " former one: stop this node, move that directory away, and start the node again"
+            )
         if member.disk_is_full:
             return "its disk is full"
         missing = member.core.missing
@@ -244,8 +251,8 @@ class RaftGroupActor(MajulaActor):
 
     def _local(self) -> tuple[RaftMember, float]:
         """The member for a request that any can answer, and how old its state may be."""
-        if self._member is None:
-            raise Unavailable(f"the member at {self.node_id} does not work: {self._problem}", retry_after_s=1.0)
+        if self._member is None or self._member.core.other_leader:
+            raise Unavailable(f"the member at {self.node_id} does not work: {self._describe_problem()}", retry_after_s=1.0)
         core = self._member.core
         return self._member, 0.0 if core.is_leader else min(self._transport.now - self._member.heard_at, _AGE_MOST_S)
 
@@ -361,11 +368,12 @@ class RaftGroupActor(MajulaActor):
             )
         core, state = member.core, member.state
         lines = {node: raft.MemberLine(node, role, behind) for node, (role, behind) in core.members().items()}
-        lines[self.node_id] = raft.MemberLine(self.node_id, core.role, 0 if core.is_leader else None)
+        role: raft.State = "stopped" if core.other_leader else core.role
+        lines[self.node_id] = raft.MemberLine(self.node_id, role, 0 if core.is_leader else None)
         return raft.StatusAnswer(
             group=config.group,
             node=self.node_id,
-            state=core.role,
+            state=role,
             leader=core.leader,
             term=core.term,
             at=state.revision,

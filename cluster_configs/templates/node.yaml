@@ -140,7 +140,7 @@ majula_servers:
 #channels:
 ##     `server` listens, `client` connects. `client`, `server`.
 #  - type: "server"
-##     TCP, or KCP over UDP. This version checks `kcp` channels and does not start them. `kcp`, `tcp`.
+##     TCP, or KCP over UDP. Both ends need the same. `kcp`, `tcp`.
 #    protocol: "tcp"
 ##     Name of the channel in `majula links`, logs and metrics. Unique in the node; `auto` is reserved. Name.
 ##     Default: `server-<port>` or `client-<host>-<port>`, with `kcp-` before it over UDP.
@@ -180,7 +180,7 @@ majula_servers:
 #        key_file: "node.key"
 ##     `server` listens, `client` connects. `client`, `server`.
 #  - type: "client"
-##     TCP, or KCP over UDP. This version checks `kcp` channels and does not start them. `kcp`, `tcp`.
+##     TCP, or KCP over UDP. Both ends need the same. `kcp`, `tcp`.
 #    protocol: "kcp"
 ##     Address to which a client channel connects. `host:port`. Default: required for `client`.
 #    remote_addr: "192.0.2.1:30090"
@@ -229,7 +229,7 @@ majula_servers:
 ##       Node ids to which the rule applies; `*` matches any text, as in `garage-*`. List of node id with `*`.
 #    - nodes: ["*"]
 ##       Allowed scopes, `verb:pattern` as in tokens. List of scope. Default: all but `admin` and `tunnel`.
-#      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "elect:*"]
+#      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*"]
 ##       Denied scopes. They override `allow`. List of scope.
 #      deny: []
 ##   Default of `heartbeat_s` of channels. Duration, 0.01 to 60.

@@ -307,7 +307,7 @@ class RemoteRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     allow: Annotated[
         tuple[Annotated[str, meta("", "scope")], ...],
         meta("Allowed scopes, `verb:pattern` as in tokens.", shown="all but `admin` and `tunnel`"),
-    ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "elect:*")
+    ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*")
     deny: Annotated[tuple[Annotated[str, meta("", "scope")], ...], meta("Denied scopes. They override `allow`.")] = ()
 
 

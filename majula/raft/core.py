@@ -83,6 +83,7 @@ class RaftCore:
         self._superseded = range(0)
         self._lives: dict[str, int] = {}
         self._hello_at = now
+        self._other_leader = ""
         self.ignored = 0
         """Messages that no member of this group sends."""
         self._handlers: dict[type, Callable[..., None]] = {
@@ -148,6 +149,11 @@ class RaftCore:
         """Members without which a new group cannot begin."""
         return () if self._member.is_founded or self._member.leader else self._founding.missing
 
+    @property
+    def other_leader(self) -> str:
+        """The node that leads another founding of this group, as after a restore, while that of this member has no leader."""
+        return "" if self._member.leader else self._other_leader
+
     def durable(self, index: int) -> int:
         """How many voting members have an entry on disk, as this leader knows."""
         return self._leader.durable(index) if self._leader is not None else 0
@@ -166,6 +172,8 @@ class RaftCore:
         handle = self._handlers.get(type(message))
         if handle is None or not self._is_admitted(node, message):
             self.ignored += 1
+            if isinstance(message, Append) and message.commit and node in member.peers and message.group != member.group:
+                self._other_leader = node
             return
         if message.term > member.term and not self._enter(node, message, now):
             return
@@ -210,7 +218,7 @@ class RaftCore:
         if self._leader is not None:
             self._lost += self._leader.reads.take_all()
             self._superseded = range(self._member.applied + 1, self._member.log.last_index + 1)
-            self._leader = None
+            self._leader, self._other_leader = None, ""
             self._elections.wait(now)
         self._member.leader = ""
 
@@ -335,7 +343,7 @@ class RaftCore:
             return
         if message.group != member.group:
             member.cut(member.commit + 1)
-        member.leader = node
+        member.leader, self._other_leader = node, ""
         self._elections.heard(now)
         self._follower.append(node, message)
 

@@ -29,7 +29,7 @@ def restore(parts: Iterable[bytes], directory: Path, *, group: str) -> Summary:
     """Write the file of a member that will found a group.
 
     Args:
-        parts: of a `Copy`, all of them in their order.
+        parts: of a `Snapshot`, all of them in their order.
         directory: the `dbpath` of the group at that node.
     Raises:
         ConfigError: there is a file already, or parts are missing or malformed. DiskFull. Nothing was changed.

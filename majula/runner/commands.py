@@ -116,9 +116,13 @@ def restore(arguments: list[str]) -> int:
         raise NodeExit(USAGE, f"{arguments[2]} has no Raft group {name!r}")
     if group.learner:
         raise NodeExit(USAGE, f"{config.node_id} is only a learner of {name!r}: use the file of a node that votes")
-    parts = parts_of(source) if source.is_dir() else split_parts(source.read_bytes())
-    summary = restore(parts, Path(group.dbpath), group=name)
-    print(f"restored {name!r} up to revision {summary.revision}; now start all its nodes")
+    target = Path(group.dbpath).absolute()
+    try:
+        parts = parts_of(source) if source.is_dir() else split_parts(source.read_bytes())
+        summary = restore(parts, target, group=name)
+    except ConfigError as error:  # of the source or the target, not of the configuration
+        raise NodeExit(BAD_CONFIG, error.message) from error
+    print(f"restored {name!r} to {target}: {summary.rows} keys, revision {summary.revision}; now start all its nodes")
     return OK
 
 

@@ -3,8 +3,8 @@
 Many nodes: `python -m tests.simulation routing --nodes 10 100 1000 --mesh 1 --runs 100 --changes 3 --storms 0` makes each mesh
 once and lets every seed go on from there; it can be split by `--seed`.
 
-Groups: `python -m tests.simulation raft --runs 100`. `--bug ack_before_sync` breaks the core in one place, `--bugs` in each known
-place, one after the other, and tells which seed finds it.
+Groups: `python -m tests.simulation raft --runs 100`. `--bug 'pre-vote is missing'` breaks the core in one place, `--bugs` in
+each known place, one after the other, and tells which seed finds it.
 """
 
 from __future__ import annotations

@@ -86,3 +86,15 @@ def test_readmission_ends_when_its_entry_is_replaced() -> None:
     member.append((Entry(3, 1, MEMBERS, encode_members(Members(7, ids | {"c": 4}))),))
     member.cut(3)
     assert member.roster.counted == ids
+
+
+def test_learner_of_a_former_founding_knows_that_its_state_is_outdated() -> None:
+    group = Group("a", "b", "c", learners=["d"])
+    group.write(b"old")
+    group.run_until(lambda: group["d"].commands == [b"old"])
+    assert not group["d"].core.other_leader
+    for name in group.peers:
+        group.start(name, is_new_disk=True)
+    group.write(b"new")
+    group.run_until(lambda: group["d"].core.other_leader == "a")
+    assert not any(group[name].core.other_leader for name in group.peers)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
+import shutil
 from pathlib import Path
 
 import pytest
@@ -123,3 +125,12 @@ def test_template_is_printed(folder: Path, capsys: pytest.CaptureFixture[str]) -
 @pytest.mark.parametrize("words", [("check",), ("check", "a", "b"), ("template", "other"), ("init",), ("run", "x")])
 def test_words_that_make_no_sense_are_told_how_to_be_used(folder: Path, words: tuple[str, ...]) -> None:
     assert run(*words) == USAGE
+
+
+def test_restore_names_its_target_and_does_not_blame_the_configuration(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    shutil.copytree(Path(__file__).parents[2] / "stored" / "raft1", "old")
+    (folder / "n.yaml").write_text("node_id: n\nraft: [{group: g, peers: [n], dbpath: new}]")
+    assert run("restore", "g", "old", "n.yaml") == OK
+    assert re.match(rf"restored 'g' to {folder}/new: [1-9]\d* keys", capsys.readouterr().out)
+    assert run("restore", "g", "old", "n.yaml") == BAD_CONFIG
+    assert "exists already" in capsys.readouterr().err.splitlines()[-1]
