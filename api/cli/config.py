@@ -131,13 +131,14 @@ def show_changes(answer: config_operations.ConfigChangeAnswer, *, about: str = "
     if not answer.items:
         click.echo("nothing changes")
     else:
-        rows = ((one.path, _short(one.old), _short(one.new), one.effect) for one in answer.items)
+        words = {"applied": "would be applied"} if answer.dry_run else {}
+        rows = ((one.path, _short(one.old), _short(one.new), words.get(one.effect, one.effect)) for one in answer.items)
         print_table(("key", "old", "new", "effect"), rows)
     for line in answer.reachable:
         if about in line:
             click.echo(f"reachable: {printable(line)}")
     _print_warnings(answer.warnings)
-    click.echo(f"revision {answer.revision}")
+    click.echo(f"revision {answer.revision}" + (" stays: nothing was changed" if answer.dry_run else ""))
 
 
 def _short(value: object) -> str:

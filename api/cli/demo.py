@@ -60,7 +60,7 @@ def run_demo(*, echo: Echo, keep: bool = False) -> None:
         try:
             with held_interrupts():
                 process = subprocess.Popen(  # noqa: S603  # our own interpreter and a path of our own
-                    [sys.executable, "-m", "majula.runner", str(folder / "node.yaml")],
+                    [sys.executable, "-P", "-m", "majula.runner", str(folder / "node.yaml")],
                     stdout=subprocess.DEVNULL,
                 )
             _wait_until_ready(process, folder / "run" / CONTROL)

@@ -27,7 +27,7 @@ RUN_DIR = click.option(
 
 def run_runner(*words: str) -> NoReturn:
     """Replace this process by `python -m majula.runner WORDS`."""
-    arguments = [sys.executable, "-m", "majula.runner", *words]
+    arguments = [sys.executable, "-P", "-m", "majula.runner", *words]  # -P: a folder `majula` here is not the package
     sys.stdout.flush()
     with held_interrupts():
         os.execv(arguments[0], arguments)  # noqa: S606  # no shell, and our own interpreter

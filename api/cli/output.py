@@ -127,12 +127,20 @@ def payload_as_text(value: Any) -> str:
             value = value.decode()
         except UnicodeDecodeError:
             return f"({len(value)} bytes) {value[:64].hex()}"
-    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, default=str)
+    return value if isinstance(value, str) else json.dumps(_with_json_keys(value), ensure_ascii=False, default=str)
 
 
 def payload_as_json(value: Any) -> Any:
     """A payload for programs: bytes become `{"base64": ...}`, as in the HTTP and WebSocket API."""
-    return {"base64": b64encode(value).decode()} if isinstance(value, bytes) else value
+    return {"base64": b64encode(value).decode()} if isinstance(value, bytes) else _with_json_keys(value)
+
+
+def _with_json_keys(value: Any) -> Any:
+    """MessagePack has keys that JSON lacks, such as arrays and bytes. They become text."""
+    if isinstance(value, dict):
+        keys = (key if isinstance(key, str | int | float | None) else payload_as_text(key) for key in value)
+        return dict(zip(keys, map(_with_json_keys, value.values()), strict=True))
+    return list(map(_with_json_keys, value)) if isinstance(value, list) else value
 
 
 def named_values(fields: Mapping[str, object]) -> str:

@@ -396,7 +396,7 @@ class LiveConfiguration:
         finally:
             if wanted != held and self._newest is not loaded:
                 self._prepare(held)
-        answer = ConfigChangeAnswer(revision=self.revision, items=items, warnings=warnings, reachable=reachable(loaded.config))
+        answer = ConfigChangeAnswer(self.revision, items, warnings, reachable(loaded.config), dry_run=is_dry)
         return Outcome(answer, is_new, {} if is_dry else self._activate())
 
     def _store_text(self, text: bytes, *, source: Source, who: str, at: float) -> None:

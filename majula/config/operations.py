@@ -64,12 +64,14 @@ class ConfigChangeAnswer(msgspec.Struct, frozen=True):
 
     warnings: those that come with the change; `config.show` has all.
     reachable: the listeners after the change: address, who can reach it, and its protection.
+    dry_run: nothing was changed.
     """
 
     revision: int
     items: tuple[ConfigItem, ...]
     warnings: tuple[str, ...] = ()
     reachable: tuple[str, ...] = ()
+    dry_run: bool = False
 
 
 class RollbackRequest(msgspec.Struct, frozen=True):

@@ -93,7 +93,7 @@ def path(value: object) -> str:
 
 def address(value: object) -> str:
     """``host:port``, the host an IP address (IPv6 in brackets) or a name."""
-    text = _text(value, "an address such as 127.0.0.1:29090")
+    text = str(value) if type(value) is int else _text(value, "an address such as 127.0.0.1:29090")
     split_address(text)
     return text
 
@@ -110,6 +110,8 @@ def split_address(text: str) -> tuple[str, int]:
         reason = ""
         if colon and host in ("", "*"):
             reason = ": the host is missing; 0.0.0.0 stands for all addresses of this machine"
+        elif re.fullmatch(r"[0-9]{1,5}", text):
+            reason = f": the host is missing; 127.0.0.1:{text} is this machine only"
         elif ":" in host and _is_ip(host):
             reason = ": an IPv6 address needs brackets, as in [::1]:29090"
         raise ValueError(f"expected an address such as 127.0.0.1:29090, got {quote(text)}{reason}")

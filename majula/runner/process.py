@@ -31,7 +31,8 @@ if os.getppid() == int(sys.argv[1]):
 
 def child_command(module: str, arguments: Sequence[str]) -> list[str]:
     """The command for `python -m MODULE ARGUMENTS` as a process that gets SIGTERM when this process ends."""
-    return [sys.executable, "-I", "-S", "-c", _CHILD, str(os.getpid()), sys.executable, "-m", module, *arguments]
+    safe = ["-P"] if module.startswith("majula.") else []  # a folder `majula` in the working directory is not the package
+    return [sys.executable, "-I", "-S", "-c", _CHILD, str(os.getpid()), sys.executable, *safe, "-m", module, *arguments]
 
 
 def forget_variables(names: Iterable[str]) -> None:

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from majula.runner.process import child_command
+
 START = ("-m", "majula.api.cli.start")
 
 # Sends SIGINT when the module is imported.
@@ -70,3 +72,10 @@ def test_full_pipe_that_another_program_made_non_blocking_is_waited_for() -> Non
             assert b"Commands:" in source.read()[free:]
         assert process.stderr is not None
         assert (process.wait(), process.stderr.read()) == (0, "")
+
+
+def test_folder_majula_in_the_working_directory_is_not_taken_for_the_package(tmp_path: Path) -> None:
+    (tmp_path / "majula").mkdir()
+    (tmp_path / "majula" / "__init__.py").touch()
+    for command in ([sys.executable, "-P", *START, "config", "template"], child_command("majula.runner", ["template"])):
+        assert b"node_id" in subprocess.check_output(command, cwd=tmp_path)

@@ -676,3 +676,9 @@ def test_file_without_a_public_key_is_refused_at_its_place(files: Files, text: s
         (files.directory / "a.pub").write_text(text)
     (problem,) = files.problems("node_id: n\nmesh: {peers: [{id: a, key: 'file:a.pub'}]}")
     assert problem.startswith("2:29: ")
+
+
+@pytest.mark.parametrize("port", ["8080", "'8080'"])
+def test_address_that_is_only_a_port_lacks_its_host(files: Files, port: str) -> None:
+    (problem,) = files.problems(f"node_id: n\nchannels: [{{type: server, listen_addr: {port}}}]")
+    assert "the host is missing; 127.0.0.1:8080" in problem
