@@ -123,6 +123,10 @@ class _Document:
         for inner in GO_PATHS.values():
             types += [inner.parameters, *([inner.answer] if inner.answer is not None else [])]
         refs, self._schemas = msgspec.json.schema_components(types, ref_template=_REF)
+        for name, schema in self._schemas.items():
+            if "." in name:  # two features have a type of this name, and generators name their classes by the title
+                *_, feature, _, title = name.split(".")
+                schema["title"] = feature.title() + title
         self._refs = dict(zip(types, refs, strict=True))
         self._paths: dict[str, dict[str, Any]] = {}
         self._refusals: dict[str, tuple[int, frozenset[str]]] = {}

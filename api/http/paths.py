@@ -210,7 +210,7 @@ class LearnerParameters(msgspec.Struct, frozen=True):
     """group: name of the group. dbpath: directory for the copy, below the node's `data_dir`."""
 
     group: FunctionName
-    dbpath: str
+    dbpath: Annotated[str, msgspec.Meta(min_length=1, max_length=1_024)]
 
 
 class LearnerAnswer(msgspec.Struct, frozen=True):

@@ -117,6 +117,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "messages_malformed_total": _count("Malformed messages."),
     },
     "rpc": {
+        "groups_unreadable": _count("Malformed rows about members of Raft groups."),
         "services_unreadable": _count("Malformed functions of gateways and other nodes."),
     },
     "supervision": {},
@@ -197,6 +198,10 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "bad_batches_total": _count("Malformed batches of other gateways."),
         "stray_batches_total": _count("Batches of a gateway or link that is unknown or has ended."),
         "reachable_nodes": Metric("Other nodes that are reachable."),
+        "group_requests": Metric("Requests to Raft groups that are under way."),
+        "group_requests_waiting": Metric("Requests to Raft groups that wait for a leader."),
+        "group_requests_total": _count("Requests to Raft groups."),
+        "group_requests_repeated_total": _count("Requests to Raft groups that were sent again."),
         "far_gateways": Metric("Reachable gateways of other nodes."),
         "mesh_ways": Metric("Sets of destination nodes of publications."),
         "mesh_waiting_bytes": Metric("Bytes of publications that wait for links."),

@@ -67,8 +67,10 @@ class Terminal:
                 await self._end_of_output()
             elif line == "…" and (at == len(lines) - 1 or lines[at + 1].startswith("$ ")):
                 self._says_more = True  # how it goes on is another matter
-            else:
+            elif line != "…":
                 said = await self._line(expected=line)
+                while at and lines[at - 1] == "…" and not agrees(said, replaced(line, self._replace)):  # any lines, or none
+                    said = await self._line(expected=line)
                 assert agrees(said, replaced(line, self._replace)), f"the document says {line!r}, the command {said!r}"
 
     async def close(self) -> None:

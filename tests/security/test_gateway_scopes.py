@@ -52,7 +52,14 @@ async def guarded(tmp_path: Path) -> AsyncIterator[Guarded]:
         yield found
 
 
-SHORTEST: dict[str, Any] = {"scopes": ["publish:a"], "level": "info", "type": "client", "change": {}}
+SHORTEST: dict[str, Any] = {
+    "scopes": ["publish:a"],
+    "level": "info",
+    "type": "client",
+    "change": {},
+    "changes": [{"key": "a"}],
+    "after": 0,
+}
 """Of what is no name."""
 
 

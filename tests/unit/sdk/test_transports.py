@@ -201,7 +201,7 @@ async def test_nobody_at_the_address_is_told_at_once_to_a_program_that_does_not_
 )
 async def test_address_with_the_scheme_of_another_port_is_told(served: Served, scheme: str, cause: str) -> None:
     with pytest.raises(ConnectionLost, match=f"{cause}$"):
-        await connect(f"{scheme}://127.0.0.1:{served.port}", timeout_s=0.5)
+        await connect(f"{scheme}://127.0.0.1:{served.port}", wait=False)
 
 
 async def test_a_refusal_names_its_cause(served: Served, way: Way) -> None:
