@@ -40,6 +40,8 @@ _FULL = f"{_RUNNER}::test_node_on_a_full_disk_serves_and_refuses_only_what_needs
 _TELEMETRY = "tests/actors/control/test_telemetry.py"
 _CUTS = "tests/cluster/test_mesh_cuts.py"
 _MESH = "tests/cluster/test_mesh_processes.py"
+_KCP = "tests/cluster/test_kcp.py"
+_LOST_KCP = "tests/actors/link/test_channels.py::test_kcp_link_that_hangs_or_raises_is_gone_at_the_other_side_and_dialed_again"
 _TUNNELS = "tests/cluster/test_tunnels.py"
 _LOST_TUNNEL = f"{_TUNNELS}::test_killed_tunnel_actor_resets_its_connections_and_takes_new_ones"
 _MEMBERS = "tests/cluster/test_raft_members.py"
@@ -217,6 +219,25 @@ MATRIX: dict[str, dict[str, Cell]] = {
         ),
         "disk full": _NO_DISK,
         "other": Cell("half-open: detected in 1 s", _LOST, ("link", "half-open default")),
+    },
+    "link by KCP": {
+        "SIGKILL": Cell(
+            "at either end: linked again within 2 s, no private message is lost",
+            f"{_KCP}::test_killed_link_is_linked_again_and_loses_no_private_message",
+            ("kcp client", "SIGKILL"),
+        ),
+        "SIGSTOP": Cell("its peers detect it in 1 s", _LOST_KCP),
+        "exception": Cell("as SIGKILL", _LOST_KCP, ("kcp client", "exception in handler")),
+        "slow consumer": Cell(
+            "gateways are told and stop sending",
+            "tests/actors/link/test_channels.py::test_peer_that_does_not_read_is_named_and_gateways_are_told_to_stop",
+        ),
+        "disk full": _NO_DISK,
+        "other": Cell(
+            "the address of the peer changes: dialed again",
+            f"{_KCP}::test_node_whose_address_changes_dials_again",
+            ("kcp client", "new address"),
+        ),
     },
     "tunnel": {
         "SIGKILL": Cell(

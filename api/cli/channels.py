@@ -37,7 +37,7 @@ def _print_channels(answer: config.ChannelsAnswer) -> None:
             (
                 line.name,
                 line.type,
-                line.protocol if line.is_started else f"{line.protocol} (not started)",
+                line.protocol,
                 line.address,
                 line.peer_id or "any",
                 f"{line.weight:g}",
@@ -54,6 +54,11 @@ def _print_channels(answer: config.ChannelsAnswer) -> None:
 @click.argument("type", type=click.Choice(["server", "client"]))
 @click.argument("where", metavar="ADDRESS")
 @click.option("--name", default="", help="Name of the channel. Default: made from its address.")
+@click.option(
+    "--protocol",
+    type=click.Choice(["tcp", "kcp"], case_sensitive=False),
+    help="kcp is over UDP, for paths that lose packets. Both ends need the same. Default: tcp.",
+)
 @click.option("--peer", "peer_id", default="", help="The only node accepted there. Default: any.")
 @click.option("--weight", type=click.FloatRange(0.01, 1_000), default=1.0, help="Factor for the cost of paths over this channel.")
 @click.option(
@@ -66,10 +71,19 @@ def _print_channels(answer: config.ChannelsAnswer) -> None:
 @DRY_RUN
 @node_options
 def add_channel(
-    options: NodeOptions, *, type: Literal["server", "client"], where: str, keys: tuple[str, ...], **more: Any
+    options: NodeOptions,
+    *,
+    type: Literal["server", "client"],
+    where: str,
+    protocol: str | None,
+    keys: tuple[str, ...],
+    **more: Any,
 ) -> None:
     """Listen for other nodes (server), or dial one (client). ADDRESS is HOST:PORT. The node's file is changed, too."""
-    request = config.ChannelAddRequest(type=type, address=where, options=read_change(keys) or None, **more)
+    entry = read_change(keys)
+    if protocol and entry.setdefault("protocol", protocol) != protocol:
+        raise click.UsageError("--protocol and --set name different protocols: give one of them")
+    request = config.ChannelAddRequest(type=type, address=where, options=entry or None, **more)
     show(options, config.ADD_CHANNEL, request, show_changes)
 
 
@@ -87,7 +101,7 @@ def add_channel(
 @DRY_RUN
 @node_options
 def change_channel(options: NodeOptions, name: str, keys: tuple[str, ...], dry_run: bool) -> None:
-    """Change the channel NAME. Its links are made anew where the address changes."""
+    """Change the channel NAME. Its links are made anew where the address or the protocol changes."""
     show(options, config.CHANGE_CHANNEL, config.ChannelChangeRequest(name, read_change(keys), dry_run), show_changes)
 
 

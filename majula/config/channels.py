@@ -116,5 +116,4 @@ def _line(channel: Channel, config: NodeConfig) -> ChannelLine:
         heartbeat_s=channel.heartbeat_s or config.mesh.heartbeat_s,
         dead_after_s=channel.dead_after_s or config.mesh.dead_after_s,
         tls="made" if tls is None else "off" if tls == "off" else "own",
-        is_started=True,
     )

@@ -31,6 +31,8 @@ DUE = {
     22: "generated requests",
     23: "TLS and proofs between nodes",
     24: "a handshake that was recorded",
+    25: "KCP packets that are replayed, reordered or altered",
+    26: "first KCP packets from invented addresses",
     27: "lengths and frames that are none",
     28: "bombs in what nodes send",
     29: "a node that speaks for another",
@@ -57,7 +59,6 @@ DUE = {
 
 LATER = {
     "19 and 20": "there is no console yet",
-    "25 and 26": "links are TCP yet, without datagrams of their own",
     "38 to 54": "there are no proxies, files and signaling servers yet",
 }
 
@@ -84,6 +85,11 @@ ELSEWHERE = {
         f"{STRANGERS}::test_a_recorded_handshake_proves_nothing_later",
         "unit/link/test_handshake.py::test_a_recording_of_a_handshake_opens_nothing",
     ),
+    25: (
+        "cluster/test_kcp.py::test_repeated_reordered_and_replayed_packets_change_nothing",
+        "cluster/test_kcp.py::test_altered_packet_ends_the_connection_and_nothing_altered_arrives",
+    ),
+    26: ("netns/test_first_packets.py::test_first_packets_of_invented_addresses_leave_no_state_and_a_node_links_meanwhile",),
     27: (
         f"{STRANGERS}::test_garbage_before_the_handshake_closes_that_connection_alone",
         f"{STRANGERS}::test_garbage_of_a_linked_node_closes_its_connection_alone",

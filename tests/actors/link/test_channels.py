@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import time
 from pathlib import Path
 
 import msgspec
+import pytest
 import trustme
 
 from majula.link.send_queue import OTHER_MARKS
 from majula.messages import link
 from majula.wire.frames import FrameReader, encode_frame
 from majula.wire.mesh import INTERACTIVE, RefusedLink, decode_link_header
+from tests.actors.supervision.rig import record_recovery
 from tests.unit.link.pair import hello
 
 from .rig import GATEWAY, LinkRig, TwoNodes, frame, free_port, settings
@@ -90,9 +93,29 @@ async def test_a_peer_that_the_router_names_is_dialed_found_by_its_silence_and_l
         assert (await a.hears("router", link.Down)).reason == "removed"
 
 
-async def test_peer_that_does_not_read_is_named_and_gateways_are_told_to_stop(tmp_path: Path) -> None:
+async def test_kcp_link_that_hangs_or_raises_is_gone_at_the_other_side_and_dialed_again(
+    tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    async with TwoNodes(tmp_path, protocol="kcp", tls="on") as nodes:
+        await nodes.up()
+        stopped = nodes.b.kill("link:server", signal.SIGSTOP)
+        await nodes.a.hears("router", link.Down, lambda down: down.reason == "silent")
+        nodes.b.resume(stopped)
+        await nodes.up()
+        began, former = time.monotonic(), nodes.a.harm("link:client", "exception in handler")
+        await nodes.b.hears("router", link.Down, lambda down: down.connection == nodes.ups[1].connection)
+        await nodes.a.recovered("link:client", former)
+        await nodes.up()
+        record_recovery("kcp client", "exception in handler", time.monotonic() - began, request.node.nodeid)
+        assert [up.protocol for up in nodes.ups] == ["kcp", "kcp"]
+
+
+@pytest.mark.parametrize(("protocol", "tls"), [("tcp", "off"), ("kcp", "on")])
+async def test_peer_that_does_not_read_is_named_and_gateways_are_told_to_stop(tmp_path: Path, protocol: str, tls: str) -> None:
     # The stopped link is not taken for dead here: what is looked at comes before that.
-    async with TwoNodes(tmp_path, dead_after_s=60.0, inactive_seconds=60.0, queue_bytes=1 << 20) as nodes:
+    async with TwoNodes(
+        tmp_path, protocol=protocol, tls=tls, dead_after_s=60.0, inactive_seconds=60.0, queue_bytes=1 << 20
+    ) as nodes:
         await nodes.up()
         stopped = nodes.b.kill("link:server", signal.SIGSTOP)
         batch = b"".join(frame("a", "b", b"x" * 60_000, sequence=number, flags=INTERACTIVE) for number in range(16))

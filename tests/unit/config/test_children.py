@@ -50,8 +50,10 @@ def test_every_channel_has_a_link_and_the_node_an_identity() -> None:
     assert children(LINKED).keys() == {"identity", "link:east", "link:west"}
 
 
-def test_channel_over_udp_has_none() -> None:
-    assert children(replace(ALONE, channels=(replace(EAST, protocol="kcp"),))) == {}
+def test_channel_over_udp_has_a_link_and_a_socket_of_its_own() -> None:
+    config = replace(ALONE, channels=(replace(EAST, protocol="kcp"),))
+    assert [listening.protocol for listening in listening_of(config)] == ["udp"]
+    assert children(config)["link:east"].sockets != children(LINKED)["link:east"].sockets
 
 
 def test_nodes_that_are_learned_are_dialed_by_a_link_of_its_own() -> None:

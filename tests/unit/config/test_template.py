@@ -157,7 +157,7 @@ channels:
         " pages of https://a.example may use it",
         "native port /run/n/native-3.sock: the node's own user only, with all permissions",
         "channel tcp 0.0.0.0:9: every machine that reaches this one, nodes with the shared token, encrypted",
-        "channel to peer.example:9 (kcp): connects out, opens no port (not started in this version)",
+        "channel to peer.example:9 (kcp): connects out, opens no port",
     )
 
 

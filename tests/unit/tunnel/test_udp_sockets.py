@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
+from contextlib import closing
 
 import pytest
 import uvloop
 
-from majula.actors.udp_sockets import UdpSocket
+from majula.actors.udp_sockets import BatchSocket, UdpSocket, tell_destinations
 
 
 @pytest.mark.parametrize("make_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
@@ -49,3 +50,31 @@ async def test_datagram_that_is_too_large_is_lost_but_its_service_has_refused_no
         assert [sock.send(bytes(size)) for size in (65_508, 65_507)] == [False, True]
         sock.close()
     assert refused == []
+
+
+@pytest.mark.parametrize("offload", ["on", "off", "refused"])
+async def test_batches_keep_their_datagrams_and_are_answered_from_the_address_that_got_them(offload: str) -> None:
+    loop, received, batches = asyncio.get_running_loop(), asyncio.Queue(), []
+    bound, connected = (socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(2))
+    bound.bind(("0.0.0.0", 0))
+    tell_destinations(bound)
+    connected.connect(("127.0.0.2", bound.getsockname()[1]))
+    if offload == "refused":
+        connected.setsockopt(socket.SOL_SOCKET, 11, 1)  # SO_NO_CHECK: without checksums the kernel does not segment
+
+    def echo(datagrams, sender, ancillary):
+        batches.append(len(datagrams))
+        server.send_all(datagrams, sender, ancillary)
+
+    with (
+        closing(BatchSocket(loop, bound, echo)) as server,
+        closing(BatchSocket(loop, connected, lambda datagrams, *_: received.put_nowait(datagrams))) as client,
+    ):
+        client.has_offload &= offload != "off"
+        sent = [bytes([at]) * size for at, size in enumerate([24] * 70 + [1_232] * 60 + [1, 500])]
+        client.send_all(sent)
+        echoed = []
+        while len(echoed) < len(sent):
+            echoed += await received.get()
+    assert echoed == sent
+    assert (max(batches) > 1) == (offload == "on" and client.has_offload)

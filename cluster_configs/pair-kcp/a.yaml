@@ -1,0 +1,14 @@
+# Takes links on a UDP port; the other node of the pair dials it.
+node_id: a
+token: file:mesh.token  # made at the first start by `majula cluster up`
+
+majula_servers:
+  - port: 18191
+    auth: none
+
+log: {format: console}
+
+channels:
+  - type: server
+    protocol: kcp
+    listen_addr: 127.0.0.1:29191

@@ -1,0 +1,15 @@
+# Dials the other node of the pair over UDP.
+node_id: b
+token: file:mesh.token  # made at the first start by `majula cluster up`
+
+majula_servers:
+  - port: 18192
+    auth: none
+
+log: {format: console}
+
+channels:
+  - type: client
+    protocol: kcp
+    remote_addr: 127.0.0.1:29191
+    peer_id: a
