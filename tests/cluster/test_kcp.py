@@ -174,14 +174,16 @@ async def test_links_show_lost_packets(mesh):
         await until_link(await mesh.client("b"), lambda link: link.loss > 0.05)
 
 
-@pytest.mark.parametrize(("listens", "dials", "words"), [("tcp", "kcp", "by UDP"), ("kcp", "tcp", "by TCP")])
-async def test_dialer_with_the_other_protocol_is_told_so(mesh, listens, dials, words):
+@pytest.mark.parametrize(
+    ("listens", "dials", "words"), [("tcp", "kcp", "by UDP"), ("kcp", "tcp", "by TCP"), ("kcp", "kcp", "admits no connection")]
+)
+async def test_dialer_with_the_other_protocol_or_an_unlisted_address_is_told_so(mesh, listens, dials, words):
     a, b = await mesh.client("a"), await mesh.client("b")
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    await a.add_channel("server", address, name="other", options={"protocol": listens})
+    await a.add_channel("server", address, name="other", options={"protocol": listens, listens: {"ip_whitelist": ["127.0.0.9"]}})
     await b.add_channel("client", address, name="other", options={"protocol": dials})
     link = await until_link(b, lambda link: link.channel == "other" and link.reason)
-    assert link.protocol == dials and words in link.reason and "protocol: kcp" in link.reason
+    assert link.protocol == dials and words in link.reason
     await asyncio.gather(a.remove_channel("other"), b.remove_channel("other"))
 
 
