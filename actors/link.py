@@ -105,29 +105,31 @@ class LinkActor(MajulaActor):
         self._reported: link.Channel | None = None
         self._certificate: Certificate | None = None
         self._context: ssl.SSLContext | None = client_context() if config.tls == "on" else None
-        match config.type:
-            case "server":
-                await self._listen(config, now)
-            case "client":
-                self._targets.dial(config.peer_id, (config.address,))
-            case "auto":
-                pass  # the router names the peers
-            case _:
-                assert_never(config.type)
+        await self._open_channel(config, now)
         self._after_event(now)
 
-    async def _listen(self, config: LinkSettings, now: float) -> None:
+    async def _open_channel(self, config: LinkSettings, now: float) -> None:
+        """For the channel `auto`, the router names the peers."""
+        if config.type == "server":
+            await self._listen(config, await self._prepare_accepting(config, now))
+        elif config.type == "client":
+            self._targets.dial(config.peer_id, (config.address,))
+
+    async def _prepare_accepting(self, config: LinkSettings, now: float) -> ConnectionAdmission:
         if config.tls == "on":
             self._certificate = Certificate(
                 config.cert_file, config.key_file, to_pem(self_signed(self._keys)) + self._keys.to_pem()
             )
             await self._reload_certificate(self._certificate)
         admission = ConnectionAdmission(per_s=config.max_connections_per_sec, networks=config.ip_whitelist, now=now)
+        self._connections.admission = admission
+        return admission
+
+    async def _listen(self, config: LinkSettings, admission: ConnectionAdmission) -> None:
         if config.socket:
             listener = (await take_sockets(self.run_dir, [config.socket]))[config.socket]
         else:
             listener = bind(config.address, self._kind)
-        self._connections.admission = admission
         if config.protocol == "tcp":
             self._listener = Listener(self, listener, admission, self._certificate, silence_s=config.silence_s)
             return
@@ -188,9 +190,9 @@ class LinkActor(MajulaActor):
                     self._connections.end(connection, reason, f"{self.node_id} has ended it", now)
             case link.Covered(peer=peer, is_covered=is_covered):
                 self._targets.cover(peer, is_covered)
-            case link.Dial(peer=peer, addresses=addresses) if self.settings.type == "auto" and addresses:
+            case link.Dial(peer=peer, addresses=addresses) if self.settings.type in ("auto", "signaling") and addresses:
                 self._targets.dial(peer, addresses)
-            case link.Undial(peer=peer) if self.settings.type == "auto":
+            case link.Undial(peer=peer) if self.settings.type in ("auto", "signaling"):
                 self._undial(peer, now)
             case _:
                 _log.warning("link.unknown_message", extra={"kind": type(message).__name__, "sender": sender})
@@ -338,7 +340,6 @@ class LinkActor(MajulaActor):
 
     async def _dial(self, target: Target, slot: int) -> None:
         reason = "no address"
-        connect = partial(connect_kcp, self, self._counts) if self.settings.protocol == "kcp" else connect_tcp
         for address in target.addresses:
             sock = LinkSocket(
                 self,
@@ -348,7 +349,7 @@ class LinkActor(MajulaActor):
                 slot=slot,
                 expects=target.expects,
             )
-            reason = await dial(self, sock, address, context=self._context, kind=self._kind, connect=connect)
+            reason = await self._connect(sock)
             if not reason:
                 return
         now, addresses = self._time(), ", ".join(target.addresses)
@@ -356,6 +357,11 @@ class LinkActor(MajulaActor):
         if slot == 0 and self._connections.throttle.occurred((addresses, "unreachable"), now):
             self.event("link.unreachable", peer=target.expects, channel=self.settings.name, address=addresses, reason=reason)
         self._after_event(now)
+
+    async def _connect(self, sock: LinkSocket) -> str:
+        """Returns why it has failed; empty: it is connected."""
+        connect = partial(connect_kcp, self, self._counts) if self.settings.protocol == "kcp" else connect_tcp
+        return await dial(self, sock, sock.address, context=self._context, kind=self._kind, connect=connect)
 
     def _undial(self, peer: str, now: float) -> None:
         dialer = self._targets.undial(peer)
@@ -425,7 +431,9 @@ class LinkActor(MajulaActor):
         self._schedule_flush()
         self._report_channel(now)
         deadline = min(self._exchange.next_deadline(), self._second_at, self._targets.next_deadline())
-        deadline = min([deadline, *(connection.protocol.next_deadline() for connection in self._connections.all)])
+        self._arm_at(min([deadline, *(connection.protocol.next_deadline() for connection in self._connections.all)]))
+
+    def _arm_at(self, deadline: float) -> None:
         # A timer that fires too early does no harm, so it stays armed when its deadline has gone.
         if deadline < self._armed_at:
             self._armed_at = deadline

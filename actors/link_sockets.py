@@ -330,12 +330,12 @@ async def dial(
     except TimeoutError:
         return f"{host} cannot be resolved within {DIAL_S:g} s"
     except (OSError, ValueError) as error:
-        return _describe(error)
+        return describe(error)
     for family, _, protocol, _, where in found[:_MOST_ADDRESSES]:
         try:
             connection = socket.socket(family, kind, protocol)
         except OSError as error:  # a machine without IPv6, or no descriptor is left
-            reason = _describe(error)
+            reason = describe(error)
             continue
         connection.setblocking(False)
         try:
@@ -347,7 +347,7 @@ async def dial(
             reason = f"no connection within {DIAL_S:g} s" + (_OTHER_PROTOCOL[kind] if kind == socket.SOCK_DGRAM else "")
         except OSError as error:  # ssl.SSLError is one
             connection.close()
-            reason = _describe(error) + (_OTHER_PROTOCOL[kind] if isinstance(error, ConnectionRefusedError) else "")
+            reason = describe(error) + (_OTHER_PROTOCOL[kind] if isinstance(error, ConnectionRefusedError) else "")
         except BaseException:
             connection.close()
             raise
@@ -356,7 +356,8 @@ async def dial(
     return reason
 
 
-def _describe(error: Exception) -> str:
+def describe(error: Exception) -> str:
+    """Why a connection has failed, in words."""
     if isinstance(error, ssl.SSLError):  # its number is not an errno
         cause = (error.reason or "the connection was closed").lower().replace("_", " ")
         return f"no TLS there ({cause}): check that it is a node, and that `tls` is the same on both sides"

@@ -24,12 +24,12 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.serving import serves
-from majula.errors import MajulaError, NotFound, Unavailable
+from majula.actorsystem.serving import Bound, serves
+from majula.errors import InvalidRequest, MajulaError, NoRoute, NotFound, Unavailable
 from majula.identity.verdicts import Introduction, Rejected
 from majula.messages.auth import Audit
 from majula.messages.base import Address, Message, Role
-from majula.messages.link import ChannelState, Down, Forgotten, Up
+from majula.messages.link import ChannelState, DialFailed, Down, Forgotten, Listed, Up, WayChanged
 from majula.messages.operations import Caller
 from majula.messages.routing import Busy, Claim, Release
 from majula.routing import effects as mesh
@@ -49,6 +49,7 @@ from majula.routing.operations import (
     UNLINK,
     WHY,
     DisconnectRequest,
+    LinkLine,
     LinksAnswer,
     LinksRequest,
     NodesAnswer,
@@ -70,6 +71,7 @@ from majula.routing.router_messages import read_batch
 from majula.routing.sessions import CLIENTS, SESSIONS
 from majula.routing.settings import RouterSettings
 from majula.routing.why import why
+from majula.signaling.operations import CONNECT, ConnectNodeRequest
 from majula.tables import Acknowledged, Changed, Changes, Effect, TableExchange, Unacknowledged
 from majula.tables.publisher import TablePublisher
 from majula.wire.mesh import Trace, life
@@ -84,6 +86,8 @@ KNOWN = "known.router"
 
 # Links that send messages before the registry has named them, and messages of each: more than a node has of both.
 EARLY = 256
+# Within the 10 s that a gateway waits.
+CONNECT_S = 8.0
 
 
 class RouterActor(MajulaActor):
@@ -128,6 +132,7 @@ class RouterActor(MajulaActor):
         self._recovered: dict[str, bytes] | None = None
         self._is_telling = False
         self._strays = 0
+        self._connecting: dict[str, asyncio.Future[str]] = {}  # node -> why it has failed
         self._core = self._make_core(now, is_restarted=is_restarted)
         self._arm()
 
@@ -187,6 +192,8 @@ class RouterActor(MajulaActor):
         link = self._links.get(sender)
         if link is not None:
             self._core.link_message(link, message, now)
+            if isinstance(message, Up | DialFailed) and (result := self._connecting.pop(message.peer, None)):
+                result.set_result(message.reason if isinstance(message, DialFailed) else "")
             self._step([])
             return
         match message:
@@ -201,7 +208,7 @@ class RouterActor(MajulaActor):
                 self._core.forget(node, now)
                 self._step([])
                 return
-            case Up() | Down() | ChannelState():
+            case Up() | Down() | ChannelState() | WayChanged() | Listed():
                 # From a link that the registry has not named yet: each actor gets the registry at a time of its own.
                 if sender not in self._early and len(self._early) >= EARLY:
                     del self._early[next(iter(self._early))]  # the oldest has most likely died before it was named
@@ -360,10 +367,34 @@ class RouterActor(MajulaActor):
     @serves(UNLINK)
     def unlink(self, request: UnlinkRequest, caller: Caller) -> None:
         peer = request.peer
-        if not self._core.disconnect(peer):
+        was_wanted, was_linked = peer in self._core.neighbours.requested, self._core.disconnect(peer)
+        self._core.want_link(peer, self.loop.time(), is_wanted=False)
+        if not (was_linked or was_wanted):
             raise NotFound(f"no link leads to {peer[:128]!r} from here: `majula links` lists them", peer=peer[:128])
         self.send_role("config", Audit(caller.who, UNLINK.name, {"peer": peer, "by": caller.client_id}))
         self._step_after_the_answer()
+
+    @serves(CONNECT, bound=Bound(256, "too many nodes are being dialed"))
+    async def connect(self, request: ConnectNodeRequest, caller: Caller) -> LinkLine:
+        peer, reason = request.target, "this node has no signaling_server in its configuration"
+        if peer == self.node_id:
+            raise InvalidRequest(f"{peer} is this node")
+        was_wanted = peer in self._core.neighbours.requested
+        if self._core.neighbours.get(peer) is None and self._settings.has_signaling:
+            self.send_role("config", Audit(caller.who, CONNECT.name, {"peer": peer, "by": caller.client_id}))
+            result = self._connecting.setdefault(peer, self.loop.create_future())
+            self._core.want_link(peer, self.loop.time())
+            self._step([])
+            await asyncio.wait([result], timeout=CONNECT_S)
+            if not result.done():
+                self._connecting.pop(peer).set_result(f"no link within {CONNECT_S:g} s")
+            reason = result.result() or "the link has ended at once"
+        if lines := listing.links(self._core, peer=peer, when=self._when).links:
+            return lines[0]
+        if not was_wanted:
+            self._core.want_link(peer, self.loop.time(), is_wanted=False)
+            self._step([])
+        raise NoRoute(f"cannot link to {peer}: {reason}", node=peer)
 
     def _step_after_the_answer(self) -> None:
         """Let the answer go first: the caller may end his own session, or the link that he uses."""

@@ -62,6 +62,7 @@ PACKAGES = (
     "flow",
     "gateway",
     "routing",
+    "signaling",
     "auth",
     "identity",
     "config",

@@ -58,6 +58,11 @@ def listens_at(channel: Channel) -> tuple[str, int] | None:
     return split_address(channel.listen_addr) if is_listener else None
 
 
+def has_links(config: NodeConfig) -> bool:
+    """Whether the node can link to others."""
+    return bool(config.channels) or config.signaling_server.enabled
+
+
 def change_of(request: ChannelChange, text: bytes) -> ConfigChangeRequest:
     """The change of a configuration with this text.
 

@@ -8,28 +8,33 @@ from typing import Literal
 
 import msgspec
 
-from majula.config.channels import AUTO, listens_at
+from majula.config.channels import AUTO, has_links, listens_at
+from majula.config.rules import is_loopback_host, signaling_host
 from majula.config.schema import Channel, NodeConfig, RaftGroup, Tls
+from majula.config.signaling_server import ServerNode, server_settings
 from majula.config.values import split_address, split_ports
 from majula.gateway.settings import RemoteRule
 from majula.identity.settings import IdentitySettings
-from majula.link.settings import LinkSettings
+from majula.link.settings import SIGNALING, LinkSettings, SignalingClientSettings
 from majula.messages.base import Role
 from majula.messages.config import Listening
 from majula.messages.supervision import Children, ChildSpec
 from majula.raft.settings import RaftGroupSettings
 from majula.routing.forwarding import GROUPS
 from majula.routing.settings import KnownPeer, RouterSettings
+from majula.signaling.settings import SignalingSettings
 from majula.tunnel.settings import Exposed, Rule, TunnelSettings
 
 LINK = "majula.actors.link.LinkActor"
+SIGNALING_LINK = "majula.actors.link_signaling.SignalingLinkActor"
+SIGNALING_SERVER = "majula.actors.signaling.SignalingActor"
 IDENTITY = "majula.actors.identity.IdentityActor"
 TUNNEL = "majula.actors.tunnel.TunnelActor"
 RAFT_GROUP = "majula.actors.raft_group.RaftGroupActor"
 
 VARYING: Mapping[Role, tuple[str, ...]] = {
     "supervisor:control": ("identity",),
-    "supervisor:data": ("link", "tunnel", "raft_group"),
+    "supervisor:data": ("signaling", "link", "tunnel", "raft_group"),
 }
 """Kinds of children that start and stop with the configuration, by supervisor. The kind of `link:east` is `link`."""
 
@@ -64,18 +69,21 @@ def mesh_settings(config: NodeConfig, *, boot_epoch: int, version: str) -> dict[
     Args:
         boot_epoch: the number of this start of the node. version: of Majula.
     """
-    channels = config.channels
-    identity = _identity(config) if channels else None
+    identity = _identity(config) if has_links(config) else None
     found: dict[Role, msgspec.Struct] = {"router": _router(config, identity, boot_epoch, version)}
     if has_tunnels(config):
         found["tunnel"] = _tunnel(config, boot_epoch)
     for group in config.raft:
         found[GROUPS + group.group] = _raft_group(group, config, boot_epoch)
+    if isinstance(config, ServerNode):
+        found[SIGNALING] = server_settings(config.signaling, _identity(config))
     if identity is None:
         return found
     found["identity"] = identity
-    for channel in channels:
+    for channel in config.channels:
         found[link_role(channel)] = _link(channel, config, identity, boot_epoch)
+    if config.signaling_server.enabled:
+        found[f"link:{SIGNALING}"] = _signaling_link(config, identity, boot_epoch)
     if config.mesh.auto_connect != "none":
         found[f"link:{AUTO}"] = _auto(config, identity, boot_epoch)
     return found
@@ -94,7 +102,7 @@ def children_of(settings: Mapping[Role, msgspec.Struct], *, links: str = "proces
             specs["supervisor:data"].append(
                 ChildSpec(
                     role=role,
-                    actor=LINK,
+                    actor=LINK if found.signaling is None else SIGNALING_LINK,
                     isolation=links,
                     config=msgspec.msgpack.encode(found),
                     shutdown_s=_SHUTDOWN_S,
@@ -125,6 +133,13 @@ def children_of(settings: Mapping[Role, msgspec.Struct], *, links: str = "proces
                     version=_version(
                         msgspec.structs.replace(found, limit_bytes=0, remote_policy=())
                     ),  # a running member changes these
+                )
+            )
+        elif isinstance(found, SignalingSettings):
+            encoded = msgspec.msgpack.encode(found)
+            specs["supervisor:data"].append(
+                ChildSpec(
+                    role=role, actor=SIGNALING_SERVER, config=encoded, sockets=tuple(found.sockets), version=_version(found)
                 )
             )
         elif isinstance(found, IdentitySettings):
@@ -160,6 +175,10 @@ def listening_of(config: NodeConfig) -> tuple[Listening, ...]:
                     _socket(channel), link_role(channel), host, port, has_tls=channel.tcp.tls != "off", protocol=channel.transport
                 )
             )
+    if isinstance(config, ServerNode):
+        for at, (name, port) in enumerate(server_settings(config.signaling, _identity(config)).sockets.items()):
+            host = config.signaling.network.host
+            found.append(Listening(name, SIGNALING, host, port, has_tls=False, protocol="udp" if at else "tcp"))
     for rule in _rules(config):
         if not rule.at:
             host, port = split_address(rule.listen)
@@ -223,6 +242,7 @@ def _router(config: NodeConfig, identity: IdentitySettings | None, boot_epoch: i
         identity=identity,
         auto_connect=mesh.auto_connect,
         peers=tuple(KnownPeer(peer.id, peer.addresses) for peer in mesh.peers),
+        has_signaling=config.signaling_server.enabled,
         max_links=mesh.max_links,
         advertise=mesh.advertise,
         max_nodes=mesh.max_nodes,
@@ -261,7 +281,7 @@ def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot
 def _auto(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> LinkSettings:
     mesh = config.mesh
     # If all channels are without TLS (a mesh within one machine), automatic links are too.
-    is_clear = all(channel.tcp.tls == "off" for channel in config.channels)
+    is_clear = bool(config.channels) and all(channel.tcp.tls == "off" for channel in config.channels)
     return LinkSettings(
         node_id=config.node_id,
         boot_epoch=boot_epoch,
@@ -274,6 +294,22 @@ def _auto(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> Li
         advertise=mesh.advertise,
         message_bytes=_message_bytes(config),
     )
+
+
+def _signaling_link(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> LinkSettings:
+    given = config.signaling_server
+    client = SignalingClientSettings(
+        url=given.url,
+        udp_port=given.udp_port,
+        local_port=given.local_port,
+        reconnect_s=given.reconnect_interval_s,
+        heartbeat_s=given.heartbeat_interval_s,
+        is_loopback=is_loopback_host(signaling_host(config)),
+        wants_all=config.mesh.auto_connect == "all",
+    )
+    # 50 a second: when the server is back, all relayed peers dial at once.
+    own = {"name": SIGNALING, "type": "signaling", "protocol": "kcp", "tls": "on", "max_connections_per_sec": 50}
+    return msgspec.structs.replace(_auto(config, identity, boot_epoch), signaling=client, **own)
 
 
 def _tunnel(config: NodeConfig, boot_epoch: int) -> TunnelSettings:

@@ -6,8 +6,10 @@ from __future__ import annotations
 
 import msgspec
 
+from majula.config.channels import has_links
 from majula.config.children import children_of, has_tunnels, isolation_of_links, mesh_settings, remote_policy
 from majula.config.schema import Gateway, NodeConfig
+from majula.config.signaling_server import ServerNode
 from majula.election.core import ElectionSettings
 from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.messages.base import Role
@@ -30,7 +32,7 @@ def settings_of(
             version=version, data_dir=config.data_dir, level=config.log.level, levels=config.log.levels
         ),
         "topic_manager": RetainedSettings(limit_bytes=config.limits.retained_bytes),
-        "election_group": ElectionSettings(has_channels=bool(config.channels), remote_policy=remote_policy(config)),
+        "election_group": ElectionSettings(has_channels=has_links(config), remote_policy=remote_policy(config)),
     }
     for entry in config.majula_servers:
         found[gateway_role(entry)] = _gateway(entry, config, transports, version, boot_epoch)
@@ -63,8 +65,17 @@ def _gateway(entry: Gateway, config: NodeConfig, transports: tuple[str, ...], ve
         ip_allow=entry.ip_allow,
         boot_epoch=boot_epoch,
         remote_policy=remote_policy(config),
-        unused_roles=() if has_tunnels(config) else ("tunnel",),
+        unused_roles=_unused_roles(config),
     )
+
+
+def _unused_roles(config: NodeConfig) -> tuple[Role, ...]:
+    used = {
+        "tunnel": has_tunnels(config),
+        "link:signaling": config.signaling_server.enabled,
+        "signaling": isinstance(config, ServerNode),
+    }
+    return tuple(role for role, is_used in used.items() if not is_used)
 
 
 def _limits(entry: Gateway, gateways: int) -> GatewayLimits:

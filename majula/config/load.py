@@ -13,10 +13,11 @@ from msgspec.structs import replace
 
 from majula.config import files, rules, rundir
 from majula.config.channels import channel_name
-from majula.config.decode import Places, decode_node
+from majula.config.decode import Places, decode, decode_node
 from majula.config.document import Located, Mark, Problems, quote, read_document
 from majula.config.plain import plain_values
 from majula.config.schema import Channel, Gateway, MeshOptions, NodeConfig, Tls
+from majula.config.signaling_server import SignalingServerConfig, check_server, is_server_file, node_of
 from majula.config.values import public_key
 from majula.errors import ConfigError
 
@@ -142,9 +143,13 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     if tree is None and not problems.found:
         tree = Located(None, Mark(1, 1))
     given = (plain_values(tree) or {}) if tree is not None else {}
-    config = (
-        None if tree is None else decode_node(tree, problems, places, rules.STRUCT_CHECKS, lambda text: str(around.path(text)))
-    )
+    config: NodeConfig | None = None
+    if tree is not None and isinstance(given, dict) and is_server_file(given):
+        if server := decode(SignalingServerConfig, tree, problems, places, {}, locate=lambda text: str(around.path(text))):
+            check_server(server, places, problems)
+            config = node_of(server)
+    elif tree is not None:
+        config = decode_node(tree, problems, places, rules.STRUCT_CHECKS, lambda text: str(around.path(text)))
     variables: tuple[str, ...] = ()
     if config is not None:
         if not config.node_id and not problems.found:
@@ -164,7 +169,7 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     return LoadedConfig(
         config=config,
         warnings=warned.render(name),
-        inactive=rules.inactive(config),
+        inactive=(),
         source=name,
         refusals=refused.render(name),
         text=data,

@@ -5,13 +5,16 @@ from __future__ import annotations
 import math
 import re
 from ipaddress import ip_address
+from urllib.parse import urlsplit
 
-from majula.config.channels import AUTO, channel_name, listens_at
+from majula.config.channels import AUTO, channel_name, has_links, listens_at
 from majula.config.decode import Check, Path, Places
 from majula.config.document import Mark, Problems, quote
 from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES
 from majula.config.schema import Channel, Gateway, NodeConfig
+from majula.config.signaling_server import ServerNode
 from majula.config.values import is_loopback, split_address
+from majula.link.settings import SIGNALING
 from majula.raft.settings import MOST_GROUPS
 
 DEFAULT_TOKENS = frozenset({"default_token", "changeme", "token", "secret", "password"})
@@ -120,6 +123,8 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
         name, mark = channel_name(channel), places.mark("channels", at, "name")
         if name == AUTO:
             problems.add(mark, f"the name {quote(AUTO)} is reserved for links by mesh.auto_connect")
+        if name == SIGNALING and config.signaling_server.enabled:
+            problems.add(mark, f"the name {quote(name)} is reserved while signaling_server is enabled")
         if name in names:
             problems.add(mark, f"channels[{names[name]}] is named {quote(name)} too: set another 'name'")
         names.setdefault(name, at)
@@ -225,6 +230,7 @@ def refuse_start(config: NodeConfig, places: Places, problems: Problems) -> None
                     " set tls, or insecure: true if a proxy encrypts",
                 )
     is_open = _refuse_channels(config, places, problems) or is_open
+    is_open = _refuse_signaling(config, places, problems) or is_open
     weakness = token_weakness(config.token) if is_open and config.token else ""
     if weakness:
         problems.add(places.mark("token"), f"{weakness}, and other machines can reach this node")
@@ -239,7 +245,7 @@ def _refuse_channels(config: NodeConfig, places: Places, problems: Problems) -> 
     for at, channel in enumerate(config.channels):
         key = "listen_addr" if channel.type == "server" else "remote_addr"
         host = split_address(getattr(channel, key))[0]
-        if _is_loopback_host(host):
+        if is_loopback_host(host):
             continue
         mark = places.mark("channels", at, key)
         if channel.tcp.tls == "off":
@@ -250,12 +256,34 @@ def _refuse_channels(config: NodeConfig, places: Places, problems: Problems) -> 
         if node_authentication(config) == "token":
             is_open = True
             if not config.token:
-                problems.add(
-                    mark,
-                    f"{quote(host)} connects other machines, so nodes must authenticate: set a token, keys under mesh.peers,"
-                    " or mesh.auth: authority; or use 127.0.0.1",
-                )
+                problems.add(mark, _unauthenticated(host))
     return is_open
+
+
+def _refuse_signaling(config: NodeConfig, places: Places, problems: Problems) -> bool:
+    """As `_refuse_channels`, for a signaling server and for a node that uses one."""
+    if isinstance(config, ServerNode):
+        host, mark = config.signaling.network.host, places.mark("network", "host")
+    elif config.signaling_server.enabled:
+        host, mark = signaling_host(config), places.mark("signaling_server", "url")
+    else:
+        return False
+    is_open = not is_loopback_host(host) and node_authentication(config) == "token"
+    if is_open and not config.token:
+        problems.add(mark, _unauthenticated(host))
+    return is_open
+
+
+def _unauthenticated(host: str) -> str:
+    return (
+        f"{quote(host)} connects other machines, so nodes must authenticate: set a token, keys under mesh.peers,"
+        " or mesh.auth: authority; or use 127.0.0.1"
+    )
+
+
+def signaling_host(config: NodeConfig) -> str:
+    """The host of the node's signaling server."""
+    return urlsplit(config.signaling_server.url).hostname or ""
 
 
 def node_authentication(config: NodeConfig) -> str:
@@ -272,7 +300,7 @@ def exposed_hosts(gateway: Gateway, path: Path, places: Places) -> list[tuple[st
     if not is_loopback(gateway.bind):
         found.append((gateway.bind, places.mark(*path, "bind")))
     address = gateway.native.tcp_address
-    if address is not None and not _is_loopback_host(address[0]):
+    if address is not None and not is_loopback_host(address[0]):
         found.append((address[0], places.mark(*path, "native", "tcp")))
     return found
 
@@ -313,8 +341,7 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
                 places.mark(*here, "insecure"),
                 f"the gateway on {gateway.bind}:{gateway.port} is insecure: tokens and messages are not encrypted",
             )
-    channels = config.channels
-    if channels and not config.token and node_authentication(config) == "token":
+    if has_links(config) and not config.token and node_authentication(config) == "token":
         found.add(
             places.mark("channels"),
             "there is no token: every program on this machine can link. If this node has a certificate by `node join`,"
@@ -327,14 +354,6 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
         found.add(places.mark("token"), f"{weakness}: replace it before you link other machines")
     elif weakness:
         found.add(places.mark("token"), f"{weakness}: use 22 or more random letters and digits")
-
-
-def inactive(config: NodeConfig) -> tuple[str, ...]:
-    """Parts of the file that this version checks but does not use."""
-    found = []
-    if config.signaling_server.enabled:
-        found.append("signaling_server")
-    return tuple(found)
 
 
 def token_bits(token: str) -> int:
@@ -354,7 +373,7 @@ def _bytes(path: str) -> int:
     return len(path.encode("utf-8", "surrogateescape"))
 
 
-def _is_loopback_host(host: str) -> bool:
+def is_loopback_host(host: str) -> bool:
     try:
         return is_loopback(host)
     except ValueError:

@@ -325,7 +325,9 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     peers: Annotated[tuple[MeshPeer, ...], meta("Other nodes, with their keys or addresses.")] = ()
     auto_connect: Annotated[
         Literal["none", "listed", "all"],
-        meta("Links beside those of client channels: none, to the `peers` with addresses, or to every node of the mesh."),
+        meta(
+            "Links beside those of client channels: none, to the `peers`, or to all nodes of the mesh and the signaling server."
+        ),
     ] = "none"
     max_links: Annotated[int, meta("Most links by `auto_connect`.", ge=0, le=1_000)] = 16
     advertise: Annotated[
@@ -388,7 +390,18 @@ class SignalingClient(
     enabled: Annotated[bool, meta("Whether this node registers at the server.")] = False
     url: Annotated[str, meta("WebSocket address of the server.", "websocket_url")] = "ws://localhost:8080/ws"
     udp_port: Annotated[int, meta("UDP port of the server.", ge=1, le=65535)] = 8081
-    reconnect_interval_s: Annotated[float, meta("Time between attempts to connect.", "duration", ge=0.1, le=3600)] = 30.0
+    local_port: Annotated[
+        int,
+        meta(
+            "UDP port of this node for direct links. Set it to forward it on a router.",
+            ge=0,
+            le=65535,
+            shown="made from the node id",
+        ),
+    ] = 0
+    reconnect_interval_s: Annotated[
+        float, meta("Longest pause between attempts to connect. More than 5 s counts as 5 s.", "duration", ge=0.1, le=3600)
+    ] = 30.0
     heartbeat_interval_s: Annotated[float, meta("Time between heartbeats.", "duration", ge=0.1, le=3600)] = 30.0
 
 
@@ -451,9 +464,7 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Tunnel()
     )
     raft: Annotated[tuple[RaftGroup, ...], meta("Raft groups of which this node is a member.")] = ()
-    signaling_server: Annotated[SignalingClient, meta("Server that helps nodes behind NATs to connect.", inactive=True)] = (
-        SignalingClient()
-    )
+    signaling_server: Annotated[SignalingClient, meta("Server that helps nodes behind NATs to connect.")] = SignalingClient()
 
     def __repr__(self) -> str:
         """Without the token: a traceback or a log may show this text."""

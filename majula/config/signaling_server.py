@@ -1,17 +1,22 @@
 """The schema of a signaling server's file, with the keys and defaults of Majula for Go.
 
-This version checks such a file and generates its template, but has no signaling server yet.
+The server is a node without channels and with one more role. `node_of` derives its configuration.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Annotated, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from majula.config.decode import Places
 from majula.config.document import Problems
+from majula.config.schema import Gateway, Log, MeshOptions, MeshPeer, NodeConfig
 from majula.config.values import MIB, is_loopback, meta
+from majula.identity.settings import IdentitySettings
+from majula.signaling.settings import SignalingSettings
 
 
 class Server(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -50,6 +55,7 @@ class WebSocket(
     ping_interval_s: Annotated[float, meta("Time between pings.", "duration", ge=1, le=3600)] = 30.0
     pong_wait_s: Annotated[float, meta("Time in which a node must answer a ping.", "duration", ge=1, le=3600)] = 60.0
     max_message_bytes: Annotated[int, meta("Largest message from a node.", "size", ge=512, le=1 * MIB)] = 4096
+    relay_bytes_per_s: Annotated[int, meta("Bytes a second that one node may send.", "size", ge=16_384, le=1 << 40)] = 2_000_000
 
 
 class NodeManagement(
@@ -102,9 +108,21 @@ class Advanced(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     profile_port: Annotated[int, meta("TCP port of the profiles.", ge=1, le=65535)] = 6060
 
 
+class Admitted(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Which nodes may register."""
+
+    auth: Annotated[Literal["auto", "token", "pinned", "authority"], meta("As in the files of the nodes.")] = "auto"
+    peers: Annotated[tuple[MeshPeer, ...], meta("The nodes with their keys, for `pinned`.")] = ()
+
+
 class SignalingServerConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One signaling server. All keys are optional."""
 
+    node_id: Annotated[str, meta("Name of the server; no node may have it.", "name")] = "signaling"
+    data_dir: Annotated[str, meta("Directory of its key.", "path", shown="`majula-data/<node_id>`")] = ""
+    run_dir: Annotated[str, meta("Directory of its sockets.", "path", shown="as for a node")] = ""
+    token: Annotated[str, meta("The token of the nodes, `file:PATH` or `env:NAME`.", "secret", shown="none")] = ""
+    mesh: Annotated[Admitted, meta("Which nodes may register.")] = Admitted()
     server: Annotated[Server, meta("How the server describes itself.")] = Server()
     network: Annotated[Network, meta("Listening address and ports.")] = Network()
     websocket: Annotated[WebSocket, meta("Connections of nodes.")] = WebSocket()
@@ -113,6 +131,52 @@ class SignalingServerConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fi
     security: Annotated[Security, meta("Access from browsers, and rate limits.")] = Security()
     monitoring: Annotated[Monitoring, meta("Metrics and health checks.")] = Monitoring()
     advanced: Annotated[Advanced, meta("For developers of the server.")] = Advanced()
+
+
+class ServerNode(NodeConfig, frozen=True, kw_only=True):
+    """The configuration of the node that is a signaling server."""
+
+    signaling: SignalingServerConfig
+
+
+def node_of(server: SignalingServerConfig) -> ServerNode:
+    """Its gateway is on loopback."""
+    return ServerNode(
+        node_id=server.node_id,
+        data_dir=server.data_dir,
+        run_dir=server.run_dir,
+        token=server.token,
+        mesh=MeshOptions(auth=server.mesh.auth, peers=server.mesh.peers),
+        majula_servers=(Gateway(port=server.monitoring.metrics_port, auth="none"),),
+        log=Log(level=server.logging.level),
+        signaling=replace(server, token="", mesh=Admitted()),
+    )
+
+
+def server_settings(server: SignalingServerConfig, identity: IdentitySettings) -> SignalingSettings:
+    """The settings of its actor."""
+    websocket, nodes = server.websocket, server.node_management
+    return SignalingSettings(
+        identity=identity,
+        http_port=server.network.http_port,
+        udp_port=server.network.udp_port,
+        read_timeout_s=websocket.read_timeout_s,
+        write_timeout_s=websocket.write_timeout_s,
+        ping_interval_s=websocket.ping_interval_s,
+        pong_wait_s=websocket.pong_wait_s,
+        message_bytes=websocket.max_message_bytes,
+        relay_bytes_per_s=websocket.relay_bytes_per_s,
+        cleanup_interval_s=nodes.cleanup_interval_s,
+        offline_timeout_s=nodes.offline_timeout_s,
+        max_nodes=nodes.max_nodes,
+        attempts_per_minute=server.security.max_requests_per_minute if server.security.enable_rate_limit else 0,
+    )
+
+
+def is_server_file(keys: Collection[str]) -> bool:
+    """Whether more of a file's keys are of a signaling server than of a node."""
+    server, node = (len(set(kind.__struct_encode_fields__).intersection(keys)) for kind in (SignalingServerConfig, NodeConfig))
+    return server > node
 
 
 def check_server(config: SignalingServerConfig, places: Places, problems: Problems) -> None:

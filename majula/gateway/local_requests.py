@@ -79,7 +79,11 @@ class _Asked(msgspec.Struct):
     again: OperationRequest | None = None
 
 
-_ONLY_SOME = {"identity": "; only a node with channels has it"}
+_ONLY_SOME = {
+    "identity": "; only a node with channels has it",
+    "link:signaling": "; signaling_server.enabled starts it",
+    "signaling": "; ask the gateway of a signaling server, at its monitoring.metrics_port",
+}
 """A hint for roles that not every node has."""
 
 
@@ -155,7 +159,7 @@ class LocalRequests:
             return
         if role in self.unused_roles:
             if operation.idle is None:
-                raise NotFound(f"this node has no {role}", role=role)
+                raise NotFound(f"this node has no {role}{_ONLY_SOME.get(role, '')}", role=role)
             self._answer(session, header.request, encoding, operation.idle, now)
             return
         if len(self._pending) >= _OPEN:

@@ -61,7 +61,7 @@ class ConnectionAdmission:
         self._filled_at = now
         if self._networks and not self._is_listed(address):
             return self._refuse("not_listed")
-        network = _network(address)
+        network = counted_as(address)
         reserved = max(1.0, self._per_s / 4) if self._is_frequent(network, now) else 0.0
         self._note_attempt(network, now)
         if self._tokens < 1.0 + reserved:
@@ -75,7 +75,7 @@ class ConnectionAdmission:
 
     def handshake_ended(self, address: str) -> None:
         """An admitted connection has finished its handshake, successfully or not."""
-        network = _network(address)
+        network = counted_as(address)
         self._half_open_total -= 1
         left = self._half_open.pop(network, 1) - 1
         if left > 0:
@@ -88,7 +88,7 @@ class ConnectionAdmission:
 
     def refusals_to_report(self, address: str, now: float) -> int:
         """Count a refusal of this address. Returns how many to report now; 0: not yet."""
-        return self._throttle.occurred(_network(address), now)
+        return self._throttle.occurred(counted_as(address), now)
 
     def _refuse(self, reason: str) -> str:
         self.refused[reason] = self.refused.get(reason, 0) + 1
@@ -118,7 +118,7 @@ class ConnectionAdmission:
         return any((mapped or found) in network for network in self._networks)
 
 
-def _network(address: str) -> str:
+def counted_as(address: str) -> str:
     """The address or network under which an address is counted."""
     if ":" not in address:
         return address

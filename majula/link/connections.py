@@ -263,6 +263,11 @@ class Connections:
             existing = ExistingConnection(peer.boot_epoch, peer.link, old.protocol.silent_s(now))
             heartbeat_s = old.protocol.heartbeat.statistics().interval_s
         resolution = resolve(hello, existing, heartbeat_s=heartbeat_s)
+        if resolution == "duplicate" and old is not None and self.settings.type == "signaling":
+            # The peer has only this one channel, and both may dial at once. Then the smaller id wins, else the newer connection.
+            is_dialed = connection.dialer is not None
+            if is_dialed in (old.dialer is not None, self.settings.node_id < hello.node_id):
+                resolution = "replaces"
         if resolution in ("duplicate", "stray"):
             protocol.end(resolution, f"{self.settings.node_id} has another connection to {hello.node_id}", now)
             return
@@ -379,6 +384,7 @@ class Connections:
             capabilities=protocol.handshake.capabilities,
             is_encrypted=connection.is_encrypted,
             protocol=self.settings.protocol,
+            way="relayed" if self.settings.type == "signaling" else "direct",
         )
 
     def _measured(self, connection: Connection, peer: Peer) -> link.Measured:

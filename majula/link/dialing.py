@@ -31,10 +31,10 @@ class Backoff:
         random: for the jitter.
     """
 
-    __slots__ = ("_failures", "_random")
+    __slots__ = ("_failures", "_most_s", "_random")
 
-    def __init__(self, random: Random) -> None:
-        self._random = random
+    def __init__(self, random: Random, *, most_s: float = MOST_S) -> None:
+        self._random, self._most_s = random, most_s
         self._failures = 0
 
     def failed(self, *, open_s: float = 0.0) -> float:
@@ -43,7 +43,7 @@ class Backoff:
             self._failures = 0
         elif open_s > 0.0:
             self._failures = min(self._failures, UNSTABLE_FAILURES)
-        pause_s: float = min(MOST_S, FIRST_S * 2.0 ** min(self._failures, 16))
+        pause_s: float = min(self._most_s, FIRST_S * 2.0 ** min(self._failures, 16))
         self._failures += 1
         return pause_s * self._random.uniform(0.5, 1.0)
 
@@ -95,6 +95,10 @@ class Dialer:
         if self._is_covered and not is_covered:
             self._slots[0].try_at = 0.0
         self._is_covered = is_covered
+
+    def hurry(self) -> None:
+        """End the pause: the peer may be there now."""
+        self._slots[0].try_at = 0.0
 
     def router_restarted(self, now: float) -> None:
         """Forget `cover`, which the former router has said; the new one gets the time to say it again."""

@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import struct
+from collections import deque
 from collections.abc import Callable, Mapping
 from math import inf
 
@@ -17,7 +18,7 @@ from majula.link.handshake import Authenticator, Handshake, LocalSide, State, pr
 from majula.link.heartbeat import Heartbeat
 from majula.link.send_queue import TAKE_BYTES, SendQueue
 from majula.wire.frames import MAX_HEADER_BYTES, PREFIX_BYTES, FrameReader, Span, encode_frame
-from majula.wire.mesh import Beat, RefusedLink, Returned, Routing, Trace, decode_link_header
+from majula.wire.mesh import Addresses, Beat, RefusedLink, Returned, Routing, Trace, decode_link_header
 
 _PREFIX = struct.Struct("<IH")
 # A peer may send three frames before its own handshake has ended. One that sends more does not wait for it.
@@ -96,6 +97,8 @@ class LinkProtocol:
         self.heartbeat = Heartbeat(interval_s=heartbeat_s, dead_after_s=silence_s, now=now)
         self.events: list[ProtocolEvent] = []
         """New events; the caller removes them."""
+        self.addresses: deque[Addresses] = deque(maxlen=4)
+        """The peer's newest; a link through a signaling server removes them."""
         self.received_bytes = self.received_frames = 0
         self.is_open = False
         self.ended: Ended | None = None
@@ -138,6 +141,8 @@ class LinkProtocol:
                     self.heartbeat.receive(header, now, round(now_wall_s * 1e3))
                 case Routing():
                     self.events.append(RouterFrame(chunk[body:end]))
+                case Addresses():
+                    self.addresses.append(header)
                 case Trace():
                     self.events.append(TraceFrame(header))
                 case Returned():

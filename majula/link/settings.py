@@ -11,12 +11,28 @@ from majula.identity.settings import IdentitySettings
 AUTO = "auto"
 """Name of the channel that dials nodes learned from other nodes; its role is `link:auto`."""
 
+SIGNALING = "signaling"
+"""Name of the channel through the signaling server."""
+
+
+class SignalingClientSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """`signaling_server` of the node's file. is_loopback: the server is on this machine. wants_all: `auto_connect` is `all`."""
+
+    url: str
+    udp_port: int
+    local_port: int = 0
+    reconnect_s: float = 30.0
+    heartbeat_s: float = 30.0
+    is_loopback: bool = False
+    wants_all: bool = False
+
 
 class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     """One channel.
 
     name: of the channel; the role is `link:<name>`.
-    type: `server` accepts links, `client` dials one peer, `auto` dials those that the router names.
+    type: `server` accepts links, `client` dials one peer, `auto` dials those that the router names. `signaling` does
+        the first and the last, through the server in `signaling`.
     protocol: `kcp` is over UDP.
     socket: name of the listening socket that the main process holds; for a server channel.
     address: `host:port` that a client channel dials; of a server channel: where it listens, for display only.
@@ -41,7 +57,7 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     node_id: str
     boot_epoch: int
     name: str
-    type: Literal["server", "client", "auto"]
+    type: Literal["server", "client", "auto", "signaling"]
     identity: IdentitySettings
     protocol: Literal["tcp", "kcp"] = "tcp"
     socket: str = ""
@@ -62,6 +78,7 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     key_file: str = ""
     advertise: tuple[str, ...] = ()
     message_bytes: int = 1 << 20
+    signaling: SignalingClientSettings | None = None
 
     @property
     def silence_s(self) -> float:

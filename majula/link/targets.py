@@ -7,7 +7,7 @@ configured name goes by the node that answered last.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from random import Random
 
 from majula.link.dialing import Dialer
@@ -60,6 +60,14 @@ class Targets:
             else Dialer(connections=self._connections, random=self._random, stale_s=self._stale_s)
         )
         self._targets[peer] = Target(dialer, addresses, peer)
+        dialer.cover(peer in self._covered)
+        dialer.hurry()
+
+    def hurry(self, peers: Collection[str] | None = None) -> None:
+        """Dial these peers now, if they are waited for; None: all."""
+        for peer, target in self._targets.items():
+            if peers is None or peer in peers:
+                target.dialer.hurry()
 
     def undial(self, peer: str) -> Dialer | None:
         """Stop dialing this peer. Returns its dialer, whose connections the caller ends; None: it was not dialed."""

@@ -1,6 +1,7 @@
 """Messages between links, the router, gateways and the identity actor, beside the tables `forwarding` and `known`.
 
     link -> router               Up, Down (a connection to a peer is open, has ended), Measured, Received (from the peer's router)
+    link:signaling -> router     WayChanged, Listed, DialFailed
     router -> link               Transmit (to the peer's router), Close, Covered, Dial, Undial
     link -> gateways, tunnel     Congested; also to members of Raft groups
     link, router -> identity     Seen (the key of a node that is in no table yet)
@@ -36,7 +37,7 @@ class Up(Message, frozen=True, array_like=True, tag="link.Up"):
         weight: of the channel; multiplies the cost of paths over it.
         capabilities: of both ends.
         is_encrypted: TLS is spoken.
-        protocol: of the channel.
+        protocol: of the channel. way: `direct`, or `relayed` by the signaling server.
     """
 
     peer: str
@@ -53,6 +54,7 @@ class Up(Message, frozen=True, array_like=True, tag="link.Up"):
     capabilities: tuple[str, ...] = ()
     is_encrypted: bool = True
     protocol: str = "tcp"
+    way: str = "direct"
 
 
 class Down(Message, frozen=True, array_like=True, tag="link.Down"):
@@ -139,7 +141,7 @@ class Covered(Message, frozen=True, array_like=True, tag="link.Covered"):
 
 
 class Dial(Message, frozen=True, array_like=True, tag="link.Dial"):
-    """To `link:auto`: keep a link to this peer, at one of these addresses. key: its ed25519 public key."""
+    """To `link:auto` or `link:signaling`: keep a link to this peer, at one of these addresses. key: its ed25519 public key."""
 
     peer: str
     addresses: tuple[str, ...]
@@ -147,9 +149,33 @@ class Dial(Message, frozen=True, array_like=True, tag="link.Dial"):
 
 
 class Undial(Message, frozen=True, array_like=True, tag="link.Undial"):
-    """To `link:auto`: end the link to this peer, and do not dial it again."""
+    """To `link:auto` or `link:signaling`: end the link to this peer, and do not dial it again."""
 
     peer: str
+
+
+class WayChanged(Message, frozen=True, array_like=True, tag="link.WayChanged"):
+    """A connection takes another way. The fields replace those of its `Up`. reason: why it is relayed."""
+
+    peer: str
+    connection: int
+    way: str
+    address: str
+    reason: str
+
+
+class Listed(Message, frozen=True, array_like=True, tag="link.Listed"):
+    """These nodes are connected to the signaling server now, or are not."""
+
+    nodes: tuple[str, ...]
+    are_online: bool
+
+
+class DialFailed(Message, frozen=True, array_like=True, tag="link.DialFailed"):
+    """An attempt to reach a peer through the signaling server has failed."""
+
+    peer: str
+    reason: str
 
 
 class Congested(Message, frozen=True, array_like=True, tag="link.Congested"):

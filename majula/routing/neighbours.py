@@ -7,7 +7,8 @@ closed, and client channels are told that the node is covered, so that they do n
 
 *Dialing.* With `auto_connect` the node dials others over the channel `link:auto`. If two nodes may both dial, the one with
 the smaller id does so within 5 seconds, and the other one waits for 20. Each dials at a random moment, so that a new node
-is not dialed by all at once.
+is not dialed by all at once. Nodes without an address are dialed over `link:signaling`, ten times sooner, as there may be
+no other path to them.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from collections.abc import Callable, Iterable, Mapping
 from math import inf
 from zlib import crc32
 
+from msgspec.structs import replace
+
 from majula.messages import link
 from majula.messages.base import Role
 from majula.routing.effects import SendToRole
@@ -23,6 +26,9 @@ from majula.routing.link_state import Adjacency, is_significant, link_cost
 from majula.routing.settings import AutoConnect
 
 AUTO: Role = "link:auto"
+SIGNALING: Role = "link:signaling"
+BY_SERVER = ("the signaling server",)
+"""Stands for the addresses of a node that has none."""
 LINKS = "link:"
 # The node with the smaller id dials within the first time, the other one after the second.
 DIAL_FIRST_S, DIAL_THEN_S = 5.0, 20.0
@@ -35,11 +41,24 @@ FIRST_RTT_MS = 2.0
 class Connection:
     """A connection to a neighbour, with its latest figures."""
 
-    __slots__ = ("announced_cost", "before", "cost", "mark", "measured", "measured_at", "number", "role", "since", "up")
+    __slots__ = (
+        "announced_cost",
+        "before",
+        "cost",
+        "mark",
+        "measured",
+        "measured_at",
+        "number",
+        "role",
+        "since",
+        "up",
+        "why_relayed",
+    )
 
     def __init__(self, role: Role, up: link.Up, *, number: int, incarnation: int, now: float) -> None:
         self.role = role
         self.up = up
+        self.why_relayed = ""
         self.number = number
         """Counts all connections since the router started."""
         # Survives a restart of the router as long as the connection is open.
@@ -89,6 +108,10 @@ class Neighbours:
         """Former neighbour -> why its last connection ended, and when."""
         self._dial_at: dict[str, float] = {}
         self._dialed: dict[str, tuple[str, ...]] = {}
+        self.has_signaling = False
+        self.at_server: set[str] = set()
+        self.requested: set[str] = set()
+        """Nodes to which an operator has asked for a link."""
 
     @property
     def has_links(self) -> bool:
@@ -135,7 +158,9 @@ class Neighbours:
                 tells += gone
                 if is_moved:
                     moved.add(peer)
-        self._dialed = {} if role == AUTO else self._dialed
+        self._dialed = {peer: addresses for peer, addresses in self._dialed.items() if _dialer(addresses) != role}
+        if role == SIGNALING:
+            self.at_server.clear()
         if not is_here:
             self._roles.pop(role, None)
             self.channels.pop(role, None)
@@ -149,7 +174,8 @@ class Neighbours:
         connections = self._connections.setdefault(up.peer, {})
         key = (role, up.connection)
         if key in connections:
-            connections[key].up = up  # reported again, perhaps with another weight, which counts from the next figures on
+            # Reported again, perhaps with another weight, which counts from the next figures on.
+            connections[key].up = replace(connections[key].up, weight=up.weight)
             return [], False
         self._count += 1
         connections[key] = Connection(role, up, number=self._count, incarnation=self._roles.get(role, 0), now=now)
@@ -166,7 +192,7 @@ class Neighbours:
         self._chosen[up.peer] = best
         self.ends.pop(up.peer, None)
         self._dial_at.pop(up.peer, None)
-        tells += [SendToRole(other, link.Covered(up.peer, other != best.role)) for other in sorted(self._roles)]
+        tells += [SendToRole(other, link.Covered(up.peer, self._covers(other, best))) for other in sorted(self._roles)]
         return tells, True
 
     def down(self, role: Role, peer: str, number: int, reason: str, now: float) -> tuple[list[SendToRole], bool]:
@@ -177,7 +203,7 @@ class Neighbours:
             return [], False
         if connections:
             best = self._chosen[peer] = min(connections.values(), key=lambda at: at.number)
-            return [SendToRole(other, link.Covered(peer, other != best.role)) for other in sorted(self._roles)], True
+            return [SendToRole(other, link.Covered(peer, self._covers(other, best))) for other in sorted(self._roles)], True
         del self._connections[peer], self._chosen[peer]
         self.ends[peer] = (reason, now)
         while len(self.ends) > CHANNELS:
@@ -195,6 +221,17 @@ class Neighbours:
         connection.cost = link_cost(rtt_ms=measured.rtt_ms, loss=measured.loss, weight=connection.up.weight)
         return self._chosen.get(measured.peer) is connection and is_significant(connection.announced_cost, connection.cost)
 
+    def way_changed(self, role: Role, changed: link.WayChanged) -> None:
+        """A connection is direct now, or relayed."""
+        connection = self._connections.get(changed.peer, {}).get((role, changed.connection))
+        if connection is not None:
+            connection.up = replace(connection.up, way=changed.way, address=changed.address)
+            connection.why_relayed = changed.reason
+
+    def _covers(self, role: Role, used: Connection) -> bool:
+        """`link:signaling` accepts and dials, so a connection that it has accepted covers its own dialer."""
+        return role != used.role or (role == SIGNALING and self.has_signaling and not used.up.is_dialed)
+
     def channel(self, role: Role, channel: link.Channel) -> None:
         """The state of a channel."""
         if role in self.channels or len(self.channels) < CHANNELS:
@@ -210,36 +247,51 @@ class Neighbours:
 
     def dial(self, known: Mapping[str, tuple[str, ...]], now: float) -> list[SendToRole]:
         """The messages that start and stop dialing. known: nodes of the mesh, with the addresses at which they take links."""
-        if AUTO not in self._roles:
-            return []
         wanted = self._wanted(known)
-        tells = [SendToRole(AUTO, link.Undial(peer)) for peer in self._dialed if peer not in wanted]
-        self._dialed = {peer: addresses for peer, addresses in self._dialed.items() if peer in wanted}
+        stale = [peer for peer, old in self._dialed.items() if peer not in wanted or _dialer(wanted[peer]) != _dialer(old)]
+        tells = [SendToRole(_dialer(self._dialed.pop(peer)), link.Undial(peer)) for peer in stale]
         for peer in [peer for peer in self._dial_at if peer not in wanted]:
             del self._dial_at[peer]
         for peer, addresses in wanted.items():
             if peer in self._dialed:
                 if self._dialed[peer] != addresses:
                     self._dialed[peer] = addresses
-                    tells.append(SendToRole(AUTO, link.Dial(peer, addresses)))
+                    tells.append(SendToRole(_dialer(addresses), link.Dial(peer, addresses)))
                 continue
-            if peer in self._chosen or len(self._dialed) >= self._max_links:
+            if peer in self._chosen or (len(self._dialed) >= self._max_links and peer not in self.requested):
+                self._dial_at.pop(peer, None)
                 continue
             begin = 0.0 if self._node_id < peer or peer in self._listed else DIAL_THEN_S
-            at = self._dial_at.setdefault(peer, now + begin + DIAL_FIRST_S * self._draw())
-            if now >= at:
+            at = self._dial_at.setdefault(
+                peer, now + (begin + DIAL_FIRST_S * self._draw()) / (10 if addresses == BY_SERVER else 1)
+            )
+            if now >= at or peer in self.requested:
                 del self._dial_at[peer]
                 self._dialed[peer] = addresses
-                tells.append(SendToRole(AUTO, link.Dial(peer, addresses)))
+                tells.append(SendToRole(_dialer(addresses), link.Dial(peer, addresses)))
         return tells
+
+    def request(self, peer: str) -> None:
+        """Let `dial` dial this node through the signaling server at once, also if it is waiting for another attempt."""
+        self.requested.add(peer)
+        if self._dialed.get(peer) == BY_SERVER:
+            del self._dialed[peer]
 
     def dial_at(self) -> float:
         return min(self._dial_at.values(), default=inf)
 
     def _wanted(self, known: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
-        if self._auto_connect == "none":
-            return {}
-        wanted = {peer: addresses or known.get(peer, ()) for peer, addresses in self._listed.items()}
+        listed = self._listed if self._auto_connect != "none" else {}
+        wanted = {peer: addresses or known.get(peer) or BY_SERVER for peer, addresses in listed.items()}
         if self._auto_connect == "all":
-            wanted |= {peer: addresses for peer, addresses in known.items() if peer not in wanted}
-        return {peer: addresses for peer, addresses in sorted(wanted.items()) if addresses and peer != self._node_id}
+            wanted |= {peer: addresses for peer, addresses in known.items() if addresses and peer not in wanted}
+            wanted |= dict.fromkeys(self.at_server - wanted.keys(), BY_SERVER)
+        # A link through the server stays when the server has lost the node, and when the node turns out to have addresses.
+        linked = {peer for peer, addresses in self._dialed.items() if addresses == BY_SERVER and peer in self._chosen}
+        wanted |= dict.fromkeys(self.requested | (linked if self._auto_connect == "all" else linked & wanted.keys()), BY_SERVER)
+        roles = self._roles.keys() - (() if self.has_signaling else (SIGNALING,))
+        return {peer: found for peer, found in sorted(wanted.items()) if _dialer(found) in roles and peer != self._node_id}
+
+
+def _dialer(addresses: tuple[str, ...]) -> Role:
+    return SIGNALING if addresses == BY_SERVER else AUTO

@@ -25,7 +25,7 @@ from majula.routing.flooding import Flooding
 from majula.routing.forwarding import FORWARDING, GROUPS, TUNNEL
 from majula.routing.link_state import Load
 from majula.routing.mesh_tables import MeshTables
-from majula.routing.neighbours import Neighbours
+from majula.routing.neighbours import SIGNALING, Neighbours
 from majula.routing.origins import NO_STARTS, Accepted, NotAccepted, Origins, Recognise, Verify
 from majula.routing.probes import Probes
 from majula.routing.reach import AWAY_S, Reach
@@ -97,6 +97,7 @@ class RouterCore:
             listed={peer.id: peer.addresses for peer in settings.peers},
             draw=random.random,
         )
+        self.neighbours.has_signaling = settings.has_signaling
         self.announcer = Announcer(
             settings,
             epoch=epoch,
@@ -137,6 +138,8 @@ class RouterCore:
             self._effects += tells
             for peer in sorted(changes):
                 self._connection_changed(peer, now)
+            if role == SIGNALING:
+                self._dial(now)
 
     def link_message(self, role: Role, message: Message, now: float) -> None:
         """A message from a link (`majula.messages.link`)."""
@@ -154,6 +157,11 @@ class RouterCore:
             case link.Measured():
                 if self.neighbours.measured(role, message, now):
                     self.announcer.costs_changed(now)
+            case link.WayChanged():
+                self.neighbours.way_changed(role, message)
+            case link.Listed(nodes=nodes, are_online=are_online):
+                (self.neighbours.at_server.update if are_online else self.neighbours.at_server.difference_update)(nodes)
+                self._dial(now)
             case link.Received(peer=peer, body=body):
                 self._received(peer, body, now)
             case link.ChannelState(channel=channel):
@@ -242,6 +250,11 @@ class RouterCore:
             self._effects.append(found)
         else:
             self._effects.append(SendFrames(self.reach.rows[target].link, encode_frame(found)))
+
+    def want_link(self, peer: str, now: float, *, is_wanted: bool = True) -> None:
+        """Keep a link to this node through the signaling server, or stop that."""
+        (self.neighbours.request if is_wanted else self.neighbours.requested.discard)(peer)
+        self._dial(now)
 
     def disconnect(self, peer: str, reason: str = "disconnected") -> bool:
         """End the links to a neighbour. False: there are none."""
@@ -460,7 +473,7 @@ class RouterCore:
         self._dial(now)
 
     def _dial(self, now: float) -> None:
-        if self.settings.auto_connect == "none":
+        if self.settings.auto_connect == "none" and not self.settings.has_signaling:
             return
         known = {node: origin.links.addresses for node, origin in self.origins.items() if origin.links is not None}
         self._effects += self.neighbours.dial(known, now)

@@ -120,6 +120,7 @@ class LinkLine(msgspec.Struct, frozen=True):
     received_frames, dropped_frames: since it is up. reason: of the last failure, or of the last end. next_try_s: seconds
     until the channel dials again; negative: it does not. heartbeat_s, dead_after_s: seconds between two heartbeats, and of
     silence after which the other end is gone: what both ends go by; 0: not known yet. protocol: `tcp` or `kcp`.
+    way: `direct`, or `relayed` by the signaling server; then `reason` says why.
     """
 
     channel: str
@@ -149,6 +150,7 @@ class LinkLine(msgspec.Struct, frozen=True):
     heartbeat_s: float = 0.0
     dead_after_s: float = 0.0
     protocol: str = "tcp"
+    way: str = ""
 
 
 class LinksAnswer(msgspec.Struct, frozen=True):

@@ -40,6 +40,7 @@ class RouterSettings(msgspec.Struct, frozen=True, kw_only=True):
     identity: IdentitySettings | None = None
     auto_connect: AutoConnect = "none"
     peers: tuple[KnownPeer, ...] = ()
+    has_signaling: bool = False
     max_links: int = 64
     advertise: tuple[str, ...] = ()
     max_nodes: int = 10_000

@@ -64,6 +64,8 @@ def _path_words(core: RouterCore, path: tuple[str, ...]) -> list[str]:
         if connection is not None:
             by = f" by channel {channel_of(connection.role)} ({connection.up.protocol}), round trip {rtt_ms(connection):g} ms"
         words.append(f"{near} has a link to {far}{by}; it costs {cost:g}.")
+        if connection is not None and connection.why_relayed:
+            words.append(f"That link is relayed by the signaling server: {connection.why_relayed}.")
     return words
 
 

@@ -18,6 +18,7 @@ if sys.platform != "linux":  # before the imports below, which fail on other sys
 
 from majula.api.listener import server_context
 from majula.config import NodeConfig, load_node_config
+from majula.config.channels import has_links
 from majula.datadir import find_damage
 from majula.errors import ConfigError, MajulaError
 from majula.identity.boot_epoch import count_boot
@@ -49,6 +50,7 @@ def main(arguments: list[str] | None = None) -> None:
     if any(argument in ("-h", "--help") for argument in given):
         print(_USAGE, end="")
         sys.exit(0)
+    given = given[1:] if given[:1] == ["signaling"] else given
     is_command = bool(given) and given[0] in _COMMANDS
     if not is_command and (len(given) > 1 or any(argument.startswith("-") for argument in given)):
         print(_USAGE, end="", file=sys.stderr)
@@ -96,7 +98,7 @@ def _count_start(config: NodeConfig) -> int:
         NodeExit: a node with channels cannot store it, or has no certificate although `mesh.auth` requires one (BAD_CONFIG).
     """
     certificate = Path(config.data_dir) / NODE_CERTIFICATE
-    if config.mesh.auth == "authority" and config.channels and not certificate.exists():
+    if config.mesh.auth == "authority" and has_links(config) and not certificate.exists():
         raise NodeExit(
             BAD_CONFIG,
             f"mesh.auth is authority, but there is no {certificate}: `majula cluster init` makes this node the authority of a"
@@ -105,7 +107,7 @@ def _count_start(config: NodeConfig) -> int:
     try:
         return count_boot(Path(config.data_dir))
     except (ConfigError, OSError) as error:
-        if config.channels:
+        if has_links(config):
             reason = error.message if isinstance(error, ConfigError) else str(error)
             raise NodeExit(BAD_CONFIG, f"a node with channels must count its starts, and cannot: {reason}") from error
         return 0

@@ -222,6 +222,11 @@ EVENTS: Final[Mapping[str, EventType]] = {
     "link.up": EventType(
         "info", "A link to a node is open.", {"peer": "the node", "channel": "the channel", "address": "of the node"}
     ),
+    "link.way_changed": EventType(
+        "info",
+        "A link through the signaling server takes another way.",
+        {"peer": "the other node", "way": "`direct` or `relayed`", "address": "of the other node, or of the server"},
+    ),
     "log.level_changed": EventType(
         "info",
         "The log level of a role was changed.",
@@ -333,6 +338,33 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "warning",
         "Frames for a Raft group of a node were dropped: it is no member, and `mesh.remote_policy` allows it no copy.",
         {"group": "name of the group", "id": "the other node", "repeated": "further ones since the last report"},
+    ),
+    "signaling.offline": EventType(
+        "info", "A node has lost its connection to this signaling server.", {"id": "the node", "reason": "the reason, as text"}
+    ),
+    "signaling.online": EventType(
+        "info", "A node has registered at this signaling server.", {"id": "the node", "address": "of its WebSocket"}
+    ),
+    "signaling.port_refused": EventType(
+        "warning",
+        "`signaling_server.local_port` cannot be used, so the node uses a free port.",
+        {"port": "the configured one", "reason": "the reason, as text"},
+    ),
+    "signaling.refused": EventType(
+        "warning",
+        "This signaling server has refused a node, or ended its connection.",
+        {"address": "of the node", "reason": "the reason, as text", "repeated": "further ones since the last report"},
+    ),
+    "signaling.registered": EventType("info", "This node is registered at its signaling server.", {"url": "of the server"}),
+    "signaling.unreachable": EventType(
+        "warning",
+        "This node cannot use its signaling server. Direct links stay.",
+        {"url": "of the server", "reason": "the reason, as text"},
+    ),
+    "signaling.wrong_node": EventType(
+        "warning",
+        "The signaling server has connected another node than it named. The link was refused.",
+        {"url": "of the server", "reason": "the reason, as text"},
     ),
     "token.created": EventType("info", "A token was created.", {"token": "its id", "who": "who created it"}),
     "token.revoked": EventType("info", "A token was revoked.", {"token": "its id", "who": "who revoked it"}),

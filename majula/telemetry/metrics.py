@@ -23,6 +23,7 @@ GROUPS: Final[Mapping[str, str]] = {
     "router": "routing",
     "election_group": "election",
     "rpc_broker": "rpc",
+    "signaling": "signaling",
     "supervisor": "supervision",
     "telemetry": "telemetry",
     "topic_manager": "topics",
@@ -103,6 +104,15 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "groups": Metric("Election groups in which this node has candidates."),
         "candidates": Metric("Candidates of this node."),
         "rows_refused_total": _count("Candidates of other nodes that were malformed, or that `mesh.remote_policy` refused."),
+    },
+    "signaling": {
+        "online": Metric("Nodes that are connected to this signaling server."),
+        "offline": Metric("Nodes that were connected lately."),
+        "relayed_bytes_total": _count("Bytes of relayed packets."),
+        "dropped_total": _count("Messages that were dropped because the queue of their receiver was full."),
+        "no_receiver_total": _count("Messages for a node that is not connected."),
+        "refused_total": _count("Nodes that were refused, or sent something invalid."),
+        "turned_away_total": _count("Connections that were closed at once, as there were too many handshakes."),
     },
     "raft": {
         "keys": Metric("Keys of the group."),
@@ -236,6 +246,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "stray_batches_total": _count("Batches of an actor that is unknown or has ended."),
         "cookies_total": _count("First datagrams of unknown senders, which a KCP channel has answered with a cookie."),
         "datagrams_invalid_total": _count("Datagrams that a KCP channel has dropped as malformed or beyond the window."),
+        "relayed_peers": Metric("Peers whose link passes the signaling server."),
         "router_busy_total": _count(
             "Messages of peers' routers that were dropped because this node's router was busy; they are repeated."
         ),

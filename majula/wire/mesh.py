@@ -18,6 +18,7 @@ authenticated with it.
 from __future__ import annotations
 
 import struct
+from typing import Annotated
 
 import msgspec
 
@@ -270,7 +271,19 @@ class Returned(Header, frozen=True, array_like=True, tag=42):
     origin: str
 
 
-AnyLinkHeader = HelloLink | Proof | Ready | RefusedLink | Beat | Routing | Trace | Returned
+class Addresses(Header, frozen=True, array_like=True, tag=54):
+    """Where the sender may be reached by UDP; only in links through a signaling server.
+
+    key: for the hash of probes to the sender. nat: as in `majula netcheck`. is_answer: False: the receiver sends its own.
+    """
+
+    key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
+    candidates: tuple[tuple[str, int], ...]
+    nat: str
+    is_answer: bool
+
+
+AnyLinkHeader = HelloLink | Proof | Ready | RefusedLink | Beat | Routing | Trace | Returned | Addresses
 _link_decoder: msgspec.msgpack.Decoder[AnyLinkHeader] = msgspec.msgpack.Decoder(AnyLinkHeader)
 _link_header = _link_decoder.decode
 _mark = msgspec.msgpack.Decoder(Mark).decode

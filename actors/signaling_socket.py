@@ -1,0 +1,104 @@
+"""The WebSocket between a node and the signaling server, at either end. Part of both actors."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections import deque
+from collections.abc import Awaitable
+from math import inf
+
+from aiohttp import ClientWebSocketResponse, WSMsgType, web
+
+from majula.errors import ProtocolError
+from majula.identity.trust import Trust
+from majula.link.handshake import NONCE_BYTES, State
+from majula.signaling.protocol import begin_handshake, continue_handshake
+from majula.wire.mesh import HelloLink
+
+_QUEUE_BYTES = 256 * 1024  # an eighth of a second at the default rate of the relay
+
+
+class SignalingSocket:
+    """Binary messages with a bounded queue, and pings. The WebSocket must not answer pings itself.
+
+    Its methods raise OSError when the connection ends, with the reason, and ProtocolError.
+    """
+
+    def __init__(self, websocket: web.WebSocketResponse | ClientWebSocketResponse) -> None:
+        self._websocket = websocket
+        self._queue: deque[bytes] = deque()
+        self._queue_bytes = 0
+        self._has_waiting = asyncio.Event()
+        self._pinged_at = inf  # of the ping without an answer
+        self.rtt_s = 0.0
+
+    async def handshake(self, trust: Trust, *, is_node: bool) -> HelloLink:
+        """Returns the other end's HELLO. The caller limits the time."""
+        handshake = begin_handshake(trust, secrets.token_bytes(NONCE_BYTES), time.monotonic(), is_node=is_node)
+        while True:
+            while handshake.to_send:
+                await self._websocket.send_bytes(handshake.to_send.pop(0))
+            if handshake.refusal is not None:
+                raise ConnectionRefusedError(f"{handshake.refusal.code}: {handshake.refusal.message}")
+            if handshake.state == State.OPEN:
+                assert handshake.peer is not None
+                self.rtt_s = handshake.rtt_s
+                return handshake.peer
+            continue_handshake(handshake, await self.receive(), time.monotonic(), time.time())
+
+    async def receive(self) -> bytes:
+        """The next message."""
+        while True:
+            message = await self._websocket.receive()
+            match message.type:
+                case WSMsgType.BINARY:
+                    return bytes(message.data)
+                case WSMsgType.PING:
+                    await self._websocket.pong(message.data)
+                case WSMsgType.PONG:
+                    if self._pinged_at < inf:
+                        self.rtt_s, self._pinged_at = time.monotonic() - self._pinged_at, inf
+                case WSMsgType.TEXT:
+                    raise ProtocolError("a text message: the signaling of Majula for Go is another protocol")
+                case _:
+                    raise ConnectionResetError("the connection was closed")
+
+    def send(self, message: bytes) -> bool:
+        """Queue a message. False: the queue is full."""
+        if self._queue_bytes >= _QUEUE_BYTES:
+            return False
+        self._queue.append(message)
+        self._queue_bytes += len(message)
+        self._has_waiting.set()
+        return True
+
+    async def run(self, *works: Awaitable[None], ping_s: float, pong_s: float, write_s: float) -> None:
+        """Write and ping, until that or one of the works ends. pong_s, write_s: timeouts."""
+        tasks = [asyncio.ensure_future(work) for work in (*works, self._write(write_s), self._ping(ping_s, pong_s, write_s))]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+        min(done, key=tasks.index).result()
+
+    async def _write(self, write_s: float) -> None:
+        while await self._has_waiting.wait():
+            self._has_waiting.clear()
+            async with asyncio.timeout(write_s):
+                for _ in range(len(self._queue)):
+                    message = self._queue.popleft()
+                    self._queue_bytes -= len(message)
+                    await self._websocket.send_bytes(message)
+
+    async def _ping(self, ping_s: float, pong_s: float, write_s: float) -> None:
+        while True:
+            await asyncio.sleep(min(ping_s, self._pinged_at + pong_s - time.monotonic()))
+            if self._pinged_at == inf:
+                self._pinged_at = time.monotonic()
+                await asyncio.wait_for(self._websocket.ping(), write_s)
+            elif time.monotonic() >= self._pinged_at + pong_s:
+                raise TimeoutError("a ping was not answered")

@@ -1,0 +1,228 @@
+"""Which way the datagrams of one link take: through the signaling server, or directly.
+
+Inside the link, each end sends the other its candidates and a random key (`Addresses`). That begins a *search* at both ends at
+once: each probes the other's candidates, which opens its own NAT for the other's probes. The source of a valid probe becomes a
+candidate too. A candidate counts only when it has answered a probe of this end; the shortest round trip wins.
+
+    relayed  -> direct    a candidate answers
+    direct   -> both      it has not answered for a third of the time after which the link would be given up
+    both     -> direct    it answers again, or another one does
+    both     -> relayed   it stays silent
+
+While a link is relayed, a search begins after 5 s, then after twice as long each time, up to 5 minutes.
+"""
+
+from __future__ import annotations
+
+import hmac
+import struct
+from collections import OrderedDict
+from hashlib import blake2s
+from ipaddress import ip_address
+from math import inf
+from typing import Final, Literal
+
+from majula.nat.netcheck import Endpoint, Reachability
+from majula.wire.mesh import Addresses
+
+Way = Literal["relayed", "direct", "both"]
+
+PROBE: Final = 100
+PROBE_ANSWER: Final = 101
+KEY_BYTES: Final = 32
+CANDIDATES: Final = 16
+"""Of one node. As many more may be learned from its probes."""
+
+_PROBE: Final = struct.Struct("<IBQ")  # conversation, command, number; then the hash, with the receiver's key
+_HASH_BYTES: Final = 16
+_SEARCH_S: Final = (0.0, 0.1, 0.3, 0.7, 1.5)  # when each candidate is probed
+_FIRST_PAUSE_S, _LONGEST_PAUSE_S = 5.0, 300.0
+# A peer may name anybody's address, and begin any number of searches. So probes to candidates have a budget.
+_BUDGET, _BUDGET_PER_S = 160.0, 1.0
+_REMEMBERED: Final = 256  # numbers of probes, sent and received
+_ANSWER_S: Final = 3.0
+_KEEP_OPEN_S: Final = 10.0  # NATs forget a mapping after 30 s and more
+
+
+class Ways:
+    """The ways of one link. After each event send what `take_frame` and `take_probes` return.
+
+    Args:
+        conversation: number of its KCP connection. key: random.
+        silence_s: after which the link is given up.
+        allows_loopback: the signaling server is on this machine, and so are the peers.
+
+    Attributes:
+        direct: the candidate in use; None: the way is `relayed`.
+    """
+
+    def __init__(
+        self, conversation: int, key: bytes, own: Reachability, *, silence_s: float, allows_loopback: bool, now: float
+    ) -> None:
+        self.way: Way = "relayed"
+        self.direct: Endpoint | None = None
+        self.silence_s = silence_s
+        self._conversation, self._key, self._own, self._allows_loopback = conversation, key, own, allows_loopback
+        self._theirs: Addresses | None = None
+        self._named: list[Endpoint] = []
+        self._learned: dict[Endpoint, None] = {}
+        self._triggered: dict[Endpoint, None] = {}
+        self._owes_frame = self._has_searched = False
+        self._search_at, self._pause_s = now, _FIRST_PAUSE_S
+        self._volleys: list[float] = []
+        self._budget, self._budget_at = _BUDGET, now
+        self._number = 0
+        self._sent: OrderedDict[int, tuple[Endpoint, float]] = OrderedDict()
+        self._received: set[int] = set()
+        self._rtt_s, self._answered_at, self._probed_at = inf, -inf, -inf
+
+    def own_changed(self, own: Reachability, now: float) -> None:
+        """This node may have other addresses."""
+        if own != self._own:
+            self._own, self._search_at, self._pause_s = own, now, _FIRST_PAUSE_S
+
+    def receive_frame(self, theirs: Addresses, now: float) -> None:
+        """The peer has sent its candidates."""
+        self._theirs = theirs
+        self._named = list(dict.fromkeys(filter(None, map(self._checked, theirs.candidates[:CANDIDATES]))))
+        self._owes_frame |= not theirs.is_answer
+        self._volleys = [now + after_s for after_s in _SEARCH_S]
+
+    def receive(self, datagram: bytes, sender: Endpoint, now: float) -> bytes | None:
+        """Take a probe or its answer. Returns the answer to a probe that is valid and new."""
+        signed, digest = datagram[: _PROBE.size], datagram[_PROBE.size :]
+        if self._theirs is None or not hmac.compare_digest(digest, _hash(signed, self._key)) or not self._checked(sender):
+            return None
+        _, command, number = _PROBE.unpack(signed)
+        if command == PROBE_ANSWER:
+            target, sent_at = self._sent.get(number, (None, -inf))
+            if target == sender and now - sent_at < _ANSWER_S:
+                del self._sent[number]
+                self._answered(sender, now - sent_at, now)
+            return None
+        if not self._is_new(number):
+            return None
+        self._learned.pop(sender, None)
+        self._learned[sender] = None
+        if len(self._learned) > CANDIDATES:
+            del self._learned[next(iter(self._learned))]
+        if self.way != "direct":
+            self._triggered[sender] = None
+        return self._datagram(PROBE_ANSWER, number)
+
+    def is_peer(self, sender: Endpoint) -> bool:
+        """Whether datagrams of KCP are accepted from there. Each end chooses its way by itself."""
+        return sender == self.direct or sender in self._learned
+
+    def take_frame(self, now: float) -> Addresses | None:
+        """The frame to send inside the link."""
+        if self.direct is not None and now >= self._silent_at():
+            self._fall_back(now)
+        is_due = now >= self._search_at
+        if is_due:
+            self._search_at = inf if self.way == "direct" else now + self._pause_s
+            self._pause_s = min(2 * self._pause_s, _LONGEST_PAUSE_S)
+        elif not self._owes_frame:
+            return None
+        self._owes_frame = False
+        return Addresses(self._key, self._own.candidates[:CANDIDATES], self._own.nat, is_answer=not is_due)
+
+    def take_probes(self, now: float) -> list[tuple[Endpoint, bytes]]:
+        """The datagrams to send, each with its destination."""
+        wanted, self._triggered = self._triggered, {}
+        if self._volleys and now >= self._volleys[0]:
+            # Once a way is found, each candidate has had its chance to be a better one after two probes.
+            is_enough = self.way == "direct" and len(self._volleys) < len(_SEARCH_S)
+            self._volleys = [] if is_enough else self._volleys[1:]
+            self._has_searched |= not self._volleys
+            wanted |= dict.fromkeys(self._named) | self._learned
+        self._budget, self._budget_at = min(_BUDGET, self._budget + (now - self._budget_at) * _BUDGET_PER_S), now
+        targets = [target for target in wanted if target != self.direct][: int(self._budget)]
+        self._budget -= len(targets)
+        if self.direct is not None and now >= self._check_at():
+            self._probed_at = now
+            targets.append(self.direct)
+        return [(target, self._probe(target, now)) for target in targets]
+
+    def next_deadline(self) -> float:
+        watching = (self._check_at(), self._silent_at()) if self.direct is not None else ()
+        return min((self._search_at, *self._volleys[:1], *watching))
+
+    def why_relayed(self, own_node: str, peer: str) -> str:
+        """The reason in words; empty: it is direct."""
+        if self.direct is not None:
+            return ""
+        if self._theirs is None or not self._has_searched:
+            return "a direct way is being looked for"
+        kinds = {own_node: self._own.nat, peer: self._theirs.nat}
+        if blocked := [node for node, kind in kinds.items() if kind == "blocked"]:
+            return f"UDP does not leave the network of {' and '.join(blocked)}"
+        changing = [node for node, kind in kinds.items() if kind == "changing"]
+        if len(changing) == 2:
+            return "both NATs change the port for each destination"
+        if changing:
+            other = peer if changing == [own_node] else own_node
+            return f"the NAT of {changing[0]} changes the port for each destination, and that of {other} filters by port"
+        return f"no address of {peer} answers by UDP"
+
+    def _answered(self, sender: Endpoint, rtt_s: float, now: float) -> None:
+        is_clearly_better = rtt_s < 0.8 * self._rtt_s - 0.001
+        if sender == self.direct or self.way != "direct" or is_clearly_better:
+            self.way, self.direct, self._rtt_s, self._answered_at = "direct", sender, rtt_s, now
+            self._search_at, self._pause_s = inf, _FIRST_PAUSE_S
+
+    def _fall_back(self, now: float) -> None:
+        if self.way == "direct":
+            self.way, self._search_at = "both", now
+        else:
+            self.way, self.direct = "relayed", None
+
+    def _silent_at(self) -> float:
+        """Only answers count: they show that both directions work."""
+        return self._answered_at + (self.silence_s / 3 + self._rtt_s / 2 if self.way == "direct" else 2 * self.silence_s)
+
+    def _check_at(self) -> float:
+        """When to probe the way in use: soon again if the answer is late, so that one lost datagram changes nothing."""
+        pause_s = min(self.silence_s / 6, _KEEP_OPEN_S)
+        is_late = self.way == "direct" and self._probed_at > self._answered_at
+        return self._probed_at + (min(pause_s, pause_s / 4 + self._rtt_s) if is_late else pause_s)
+
+    def _is_new(self, number: int) -> bool:
+        if number in self._received or (len(self._received) == _REMEMBERED and number < min(self._received)):
+            return False
+        self._received.add(number)
+        if len(self._received) > _REMEMBERED:
+            self._received.remove(min(self._received))
+        return True
+
+    def _probe(self, target: Endpoint, now: float) -> bytes:
+        self._number += 1
+        self._sent[self._number] = (target, now)
+        if len(self._sent) > _REMEMBERED:
+            self._sent.popitem(last=False)
+        return self._datagram(PROBE, self._number)
+
+    def _datagram(self, command: int, number: int) -> bytes:
+        assert self._theirs is not None
+        signed = _PROBE.pack(self._conversation, command, number)
+        return signed + _hash(signed, self._theirs.key)
+
+    def _checked(self, candidate: Endpoint) -> Endpoint | None:
+        return usable(candidate, allows_loopback=self._allows_loopback)
+
+
+def usable(candidate: Endpoint, *, allows_loopback: bool = False) -> Endpoint | None:
+    """The candidate in its usual spelling; None: it cannot be the address of one other machine."""
+    try:
+        found = ip_address(candidate[0])
+    except ValueError:
+        return None
+    host = getattr(found, "ipv4_mapped", None) or found
+    if not 0 < candidate[1] <= 65_535 or "%" in candidate[0]:
+        return None
+    is_special = host.is_multicast or host.is_link_local or host.is_reserved or host.packed[0] == 0
+    return (str(host), candidate[1]) if (allows_loopback if host.is_loopback else not is_special) else None
+
+
+def _hash(signed: bytes, key: bytes) -> bytes:
+    return blake2s(signed, key=key, digest_size=_HASH_BYTES).digest()

@@ -1,0 +1,112 @@
+"""Declare the operations of the signaling server, and of nodes that use one."""
+
+from __future__ import annotations
+
+import msgspec
+
+from majula.errors import NoRoute, NotFound, Unavailable
+from majula.operations import FunctionName, ListLimit, ListOffset, Operation
+from majula.routing.operations import LinkLine
+
+
+class RegisteredRequest(msgspec.Struct, frozen=True):
+    """offset: nodes to skip. limit: nodes at most."""
+
+    offset: ListOffset = 0
+    limit: ListLimit = 1_024
+
+
+class RegisteredLine(msgspec.Struct, frozen=True):
+    """One node of a signaling server.
+
+    state: `online` or `offline`. since: RFC 3339. address: of its WebSocket. rtt_ms: of that WebSocket. relayed_bytes: that it
+    has sent over this connection. public, nat, loss: as its `netcheck` says. version, offers: as it states them.
+    """
+
+    node: str
+    state: str
+    since: str
+    address: str
+    public: str
+    nat: str
+    rtt_ms: float
+    loss: float
+    relayed_bytes: int
+    version: str
+    offers: tuple[str, ...]
+
+
+class RegisteredAnswer(msgspec.Struct, frozen=True):
+    """Ordered by id. of: how many there are."""
+
+    nodes: tuple[RegisteredLine, ...]
+    of: int
+
+
+class NetcheckRequest(msgspec.Struct, frozen=True):
+    """No parameters."""
+
+
+class NetcheckAnswer(msgspec.Struct, frozen=True):
+    """How a node reaches the world.
+
+    server: address of the signaling server. udp: whether UDP passes to it and back. public: the node's address as the server sees
+    it. local: its own addresses. nat: `none`; `stable`: one public port for all destinations; `changing`: another one for each;
+    `blocked`: UDP does not pass; `unknown`: only one of the server's two ports has answered. direct_with: with which nodes direct
+    links are possible. rtt_ms: to the server. loss: of UDP requests to it, 0 to 1.
+    """
+
+    server: str
+    udp: bool
+    public: str
+    local: tuple[str, ...]
+    nat: str
+    direct_with: str
+    rtt_ms: float
+    loss: float
+
+
+class ConnectNodeRequest(msgspec.Struct, frozen=True):
+    """target: id of a node that uses the same signaling server."""
+
+    target: FunctionName
+
+
+NODES = Operation(
+    name="signaling.nodes",
+    summary="List the nodes that are registered at this signaling server.",
+    request=RegisteredRequest,
+    answer=RegisteredAnswer,
+    method="GET",
+    sdk="signaling_nodes",
+    errors=(NotFound,),
+    role="signaling",
+)
+
+NETCHECK = Operation(
+    name="mesh.netcheck",
+    summary="Measure whether UDP passes, the node's public address, and its kind of NAT.",
+    request=NetcheckRequest,
+    answer=NetcheckAnswer,
+    path="/netcheck",
+    method="GET",
+    sdk="netcheck",
+    cli="netcheck",
+    errors=(NotFound, Unavailable),
+    role="link:signaling",
+)
+
+CONNECT = Operation(
+    name="links.connect",
+    summary="Link to a node through the signaling server, until this node stops or `links disconnect` ends it.",
+    request=ConnectNodeRequest,
+    answer=LinkLine,
+    path="/nodes/{target}/connect",
+    idempotent=True,
+    sdk="connect_to_node",
+    cli="connect",
+    errors=(NoRoute,),
+    role="router",
+)
+
+OPERATIONS = (NODES, NETCHECK, CONNECT)

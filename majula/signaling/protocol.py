@@ -1,0 +1,136 @@
+"""The WebSocket between a node and the signaling server. All messages are binary.
+
+It begins with the handshake of links, one frame in each message. Then the server sends `Welcome` or `Refusal`, and every further
+message is one of the structs below, as MessagePack.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Struct
+
+from majula.errors import MajulaError, ProtocolError
+from majula.identity.trust import Accepted, Rejected, Trust
+from majula.link.handshake import LINK_BYTES, Handshake, LocalSide
+from majula.messages.base import DECODE_ERRORS
+from majula.nat.netcheck import NatKind
+from majula.wire.frames import PREFIX_BYTES
+from majula.wire.mesh import LINK_VERSION, HelloLink, Proof, decode_link_header
+
+CAPABILITY: Final = "signaling.1"
+NAMES: Final = 1_024
+"""Nodes in one message."""
+
+# It stands in the transcript where a link has its certificate, so no proof that is made here opens a link.
+_BINDING: Final = b"majula signaling 1"
+
+_Name = Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
+_Names = Annotated[tuple[_Name, ...], msgspec.Meta(max_length=NAMES)]
+_Text = Annotated[str, msgspec.Meta(max_length=64)]
+
+
+class Welcome(Struct, frozen=True, array_like=True, tag=1):
+    """The node is registered. message_bytes: of the datagrams in one `Packets`. second_port: UDP, beside the configured one."""
+
+    message_bytes: int
+    second_port: Annotated[int, msgspec.Meta(ge=1, le=65_535)]
+
+
+class Refusal(Struct, frozen=True, array_like=True, tag=2):
+    """Why the server closes the connection."""
+
+    message: Annotated[str, msgspec.Meta(max_length=512)]
+
+
+class Packets(Struct, frozen=True, array_like=True, tag=3):
+    """Datagrams of KCP. node: their receiver; from the server: their sender."""
+
+    node: _Name
+    datagrams: list[bytes]
+
+
+class Report(Struct, frozen=True, array_like=True, tag=4):
+    """What a node states about itself. loss: of its UDP requests to the server. wants_all: it asks for all `Nodes`."""
+
+    version: _Text = ""
+    offers: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=16)] = ()
+    public: _Text = ""
+    nat: NatKind = "unknown"
+    loss: Annotated[float, msgspec.Meta(ge=0, le=1)] = 0.0
+    wants_all: bool = False
+
+
+class Lookup(Struct, frozen=True, array_like=True, tag=5):
+    """If this node is offline, the server says so, and later that it is online."""
+
+    node: _Name
+
+
+class Nodes(Struct, frozen=True, array_like=True, tag=6):
+    """These nodes are connected to the server now, or are not."""
+
+    nodes: _Names
+    are_online: bool
+
+
+AnyMessage = Welcome | Refusal | Packets | Report | Lookup | Nodes
+
+encode = msgspec.msgpack.Encoder().encode
+_decoder: msgspec.msgpack.Decoder[AnyMessage] = msgspec.msgpack.Decoder(AnyMessage)
+
+
+def decode(data: bytes) -> AnyMessage:
+    """Raises ProtocolError if it is malformed."""
+    try:
+        return _decoder.decode(data)
+    except DECODE_ERRORS as error:
+        raise ProtocolError(f"a message is malformed: {str(error)[:200]}") from None
+
+
+def packets(node: str, datagrams: list[bytes], limit_bytes: int) -> Iterator[bytes]:
+    """Messages with these datagrams. Each has at least one."""
+    begin = size = 0
+    for at, datagram in enumerate(datagrams):
+        if size and size + len(datagram) > limit_bytes:
+            yield encode(Packets(node, datagrams[begin:at]))
+            begin, size = at, 0
+        size += len(datagram)
+    yield encode(Packets(node, datagrams[begin:]))
+
+
+class _AnyServer:
+    """A node proves itself, and asks for no proof: a server that it trusted like a peer could join the mesh."""
+
+    def __init__(self, trust: Trust) -> None:
+        self._trust = trust
+
+    def prove(self, transcript: bytes, *, is_dialer: bool) -> Proof:
+        return self._trust.prove(transcript, is_dialer=is_dialer)
+
+    def verify_proof(
+        self, hello: HelloLink, proof: Proof, transcript: bytes, *, is_dialer: bool, known: Mapping[str, bytes], now_wall_s: float
+    ) -> Accepted | Rejected:
+        return Accepted(is_new=False)
+
+
+def begin_handshake(trust: Trust, nonce: bytes, now: float, *, is_node: bool) -> Handshake:
+    """The handshake of a node, or of the server."""
+    keys = trust.keys
+    hello = HelloLink(LINK_VERSION, (CAPABILITY,), trust.node_id, keys.public, keys.sealing, 0, nonce, link=bytes(LINK_BYTES))
+    return Handshake(LocalSide(hello, is_node, certificate=_BINDING), _AnyServer(trust) if is_node else trust, dict, now=now)
+
+
+def continue_handshake(handshake: Handshake, frame: bytes, now: float, now_wall_s: float) -> None:
+    """Pass one message to the handshake."""
+    try:
+        if len(frame) > handshake.limit_bytes():
+            raise ProtocolError(f"a message of {len(frame)} bytes in the handshake")
+        header = decode_link_header(frame[PREFIX_BYTES:])
+        if isinstance(header, HelloLink) and CAPABILITY not in header.capabilities:
+            raise ProtocolError(f"the capability {CAPABILITY} is missing")
+        handshake.receive(header, frame, now, now_wall_s)
+    except MajulaError as error:
+        handshake.refuse("protocol", error.message)

@@ -1,0 +1,162 @@
+"""The nodes of a signaling server, and what it does with their messages. It is kept in memory only."""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from majula.errors import Conflict, LimitReached, ProtocolError
+from majula.kcp.segments import DATAGRAM_BYTES
+from majula.link.admission import ADDRESSES, counted_as
+from majula.signaling.protocol import NAMES, Lookup, Nodes, Packets, Report, decode, encode
+from majula.signaling.settings import SignalingSettings
+
+_BURST_S: Final = 0.05  # of the rate of a node
+_MESSAGE_COST_BYTES: Final = 128  # beside its length, so that tiny messages are limited too
+_AWAITED: Final = 256  # offline nodes of which one node is told when they come
+
+
+class Registration:
+    """One connection of a node that has proven its name. It stays listed for a while after its end.
+
+    Args:
+        send: queues a message; False: it was dropped.
+    """
+
+    def __init__(self, node: str, key: bytes, address: str, send: Callable[[bytes], bool], now: float) -> None:
+        self.node, self.key, self.address = node, key, address
+        self.send: Callable[[bytes], bool] | None = send
+        """None: it is offline."""
+        self.since = self.paid_until = now
+        self.report = Report()
+        self.rtt_s = 0.0
+        self.relayed_bytes = 0
+        self.awaited: dict[str, None] = {}
+
+
+class Registry:
+    """All nodes. online, offline: by their ids."""
+
+    def __init__(self, settings: SignalingSettings) -> None:
+        self._settings = settings
+        self.message_bytes = max(settings.message_bytes, DATAGRAM_BYTES)
+        self.online: dict[str, Registration] = {}
+        self.offline: OrderedDict[str, Registration] = OrderedDict()  # the oldest first
+        self.counts = Counter(relayed_bytes_total=0, dropped_total=0, no_receiver_total=0, refused_total=0)
+        self._changed: set[str] = set()
+        self._unlisted: set[str] = set()  # they want all nodes, and lack some
+        self._attempts: OrderedDict[str, float] = OrderedDict()  # when an address has its whole allowance again
+
+    def may_attempt(self, ip: str, now: float) -> bool:
+        """Count an attempt to register. False: this address makes too many."""
+        if not self._settings.attempts_per_minute:
+            return True
+        network = counted_as(ip)
+        rested_at = max(self._attempts.pop(network, now), now)
+        is_allowed = rested_at - now < 60.0
+        self._attempts[network] = rested_at + is_allowed * 60.0 / self._settings.attempts_per_minute
+        if len(self._attempts) > ADDRESSES:
+            self._attempts.popitem(last=False)
+        return is_allowed
+
+    def register(self, new: Registration) -> Registration | None:
+        """Returns the connection that it replaces.
+
+        Raises:
+            Conflict: the id has another key. LimitReached: the server is full.
+        """
+        replaced = self.online.get(new.node)
+        known = replaced or self.offline.get(new.node)
+        if known is not None and known.key != new.key:
+            raise Conflict(f"another node is registered as {new.node}")
+        if known is None and len(self.online) + len(self.offline) >= self._settings.max_nodes:
+            if not self.offline:
+                raise LimitReached(f"the server has {len(self.online)} nodes, which is its max_nodes", limit="max_nodes")
+            self.offline.popitem(last=False)
+        if replaced is not None:
+            replaced.send = None
+        self.offline.pop(new.node, None)
+        self.online[new.node] = new
+        self._changed.add(new.node)
+        return replaced
+
+    def disconnected(self, gone: Registration, now: float) -> bool:
+        """A connection has ended. False: it had been replaced."""
+        if gone.send is None:
+            return False
+        gone.send, gone.since, gone.awaited = None, now, {}
+        self.offline[gone.node] = self.online.pop(gone.node)
+        self._changed.add(gone.node)
+        return True
+
+    def receive(self, sender: Registration, data: bytes, now: float) -> float:
+        """Take a message. Returns the seconds to wait before the next one is read: KCP adapts to delay without losing packets.
+
+        Raises:
+            ProtocolError: it is malformed.
+        """
+        match message := decode(data):
+            case Packets():
+                self._relay(sender, message)
+            case Lookup(node=node):
+                if node not in self.online:
+                    self._tell_offline(sender, node)
+            case Report():
+                if message.wants_all and not sender.report.wants_all:
+                    self._unlisted.add(sender.node)
+                sender.report = message
+            case _:
+                raise ProtocolError(f"a node does not send {type(message).__name__}")
+        sender.paid_until = max(sender.paid_until, now) + (len(data) + _MESSAGE_COST_BYTES) / self._settings.relay_bytes_per_s
+        return max(0.0, sender.paid_until - now - _BURST_S)
+
+    def announce(self) -> None:
+        """Tell who has come and gone since the last call. Calling it a few times a second keeps a rush of nodes cheap."""
+        if not self._changed and not self._unlisted:
+            return
+        changed, unlisted, self._changed, self._unlisted = self._changed, self._unlisted, set(), set()
+        come = changed & self.online.keys()
+        news = [*_messages(sorted(come), True), *_messages(sorted(changed - come), False)]
+        everybody = [*_messages(sorted(self.online), True)] if unlisted else []
+        for node in self.online.values():
+            awaited = sorted(come.intersection(node.awaited))
+            for name in awaited:
+                del node.awaited[name]
+            if not node.report.wants_all:
+                self._send(node, *_messages(awaited, True))
+            elif not self._send(node, *(everybody if node.node in unlisted else news)):
+                self._unlisted.add(node.node)
+
+    def forget_offline(self, now: float) -> None:
+        """Forget the nodes that have been offline for long."""
+        while self.offline and next(iter(self.offline.values())).since + self._settings.offline_timeout_s <= now:
+            self.offline.popitem(last=False)
+
+    def _relay(self, sender: Registration, message: Packets) -> None:
+        size = sum(map(len, message.datagrams))
+        if size > self.message_bytes:
+            raise ProtocolError(f"a message has {size} bytes of packets, more than max_message_size")
+        receiver = self.online.get(message.node)
+        if receiver is None:
+            self.counts["no_receiver_total"] += 1
+            if message.node not in sender.awaited:
+                self._tell_offline(sender, message.node)
+        elif self._send(receiver, encode(Packets(sender.node, message.datagrams))):
+            sender.relayed_bytes += size
+            self.counts["relayed_bytes_total"] += size
+
+    def _tell_offline(self, asker: Registration, node: str) -> None:
+        asker.awaited[node] = None
+        if len(asker.awaited) > _AWAITED:
+            del asker.awaited[next(iter(asker.awaited))]
+        self._send(asker, encode(Nodes((node,), False)))
+
+    def _send(self, to: Registration, *messages: bytes) -> bool:
+        is_sent = to.send is not None and all(map(to.send, messages))
+        self.counts["dropped_total"] += not is_sent
+        return is_sent
+
+
+def _messages(nodes: list[str], are_online: bool) -> Iterator[bytes]:
+    return (encode(Nodes(tuple(nodes[at : at + NAMES]), are_online)) for at in range(0, len(nodes), NAMES))

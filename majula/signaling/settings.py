@@ -1,0 +1,34 @@
+"""Settings of the signaling server's actor."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from majula.identity.settings import IdentitySettings
+
+ROLE: Final = "signaling"
+
+
+class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """The reference of the server's file explains them. attempts_per_minute: of one address; 0: any number."""
+
+    identity: IdentitySettings
+    http_port: int
+    udp_port: int
+    read_timeout_s: float = 60.0
+    write_timeout_s: float = 10.0
+    ping_interval_s: float = 30.0
+    pong_wait_s: float = 60.0
+    message_bytes: int = 4_096
+    relay_bytes_per_s: int = 2_000_000
+    cleanup_interval_s: float = 300.0
+    offline_timeout_s: float = 600.0
+    max_nodes: int = 1_000
+    attempts_per_minute: int = 100
+
+    @property
+    def sockets(self) -> dict[str, int]:
+        """Names and ports of the sockets that the main process holds. The first is TCP, the others are UDP."""
+        return {"signaling-http": self.http_port} | {f"signaling-udp-{port}": port for port in (self.udp_port, self.http_port)}

@@ -1,0 +1,40 @@
+"""A signaling server as a real process, and nodes that use it."""
+
+import asyncio
+import secrets
+
+from tests.cluster.node_rig import PATIENCE_S, NodeRig, free_ports
+
+
+class SignalingRig(NodeRig):
+    """more: further lines of its file. For `options` see `majula.testing.Node`."""
+
+    def __init__(self, folder, *, host="127.0.0.1", more="", **options):
+        self.host, self.token, self._more = host, secrets.token_hex(32), more
+        super().__init__(folder, module="majula.runner", node_id="signaling", **options)
+
+    def _choose_ports(self):
+        super()._choose_ports()
+        self.http_port, self.udp_port = free_ports(2)
+        self.websocket_url = f"ws://{self.host}:{self.http_port}/ws"
+        self.config.write_text(
+            f"token: '{self.token}'\ndata_dir: '{self.data_dir}'\nrun_dir: '{self.run_dir}'\n"
+            f"network: {{host: '{self.host}', http_port: {self.http_port}, udp_port: {self.udp_port}}}\n"
+            f"monitoring: {{metrics_port: {self.ports[0]}}}\nlogging: {{output: stderr}}\n{self._more}\n"
+        )
+
+    def node(self, name, more="", **options):
+        """A node of this server, not started yet."""
+        server = f"signaling_server: {{enabled: true, url: '{self.websocket_url}', udp_port: {self.udp_port}}}"
+        extra = f"token: '{self.token}'\n{server}\n{more}"
+        return NodeRig(self.folder.parent / name, module="majula.runner", node_id=name, extra=extra, **options)
+
+
+async def until_way(client, peer, way):
+    """The link to a peer, once it takes this way."""
+    async with asyncio.timeout(PATIENCE_S):
+        while True:
+            for line in await client.links(peer):
+                if line.way == way:
+                    return line
+            await asyncio.sleep(0.02)
