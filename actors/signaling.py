@@ -42,7 +42,7 @@ class _Connection(web.RequestHandler):
     """One TCP connection. It has 5 s to become the WebSocket of a registered node."""
 
     def __init__(self, server: web.Server, admission: ConnectionAdmission) -> None:
-        super().__init__(server, loop=asyncio.get_running_loop(), access_log=None)
+        super().__init__(server, loop=asyncio.get_running_loop(), access_log=None)  # type: ignore[arg-type]  # as documented
         self._admission = admission
         self._deadline: asyncio.TimerHandle | None = None
         self.peer: netcheck.Endpoint = ("", 0)

@@ -19,7 +19,9 @@ from majula.identity.operations import IdentityAnswer, InviteAnswer
 from majula.raft import operations as raft_operations
 from majula.raft.operations import GroupsAnswer
 from majula.routing import operations as routing_operations
-from majula.routing.operations import ClientsAnswer, PingAnswer, TraceAnswer, WhyAnswer
+from majula.routing.operations import ClientsAnswer, LinkLine, PingAnswer, TraceAnswer, WhyAnswer
+from majula.signaling import operations as signaling_operations
+from majula.signaling.operations import NetcheckAnswer, RegisteredAnswer
 from majula.telemetry import operations as telemetry_operations
 from majula.telemetry.operations import FlightAnswer, InfoAnswer, QueuesAnswer, StacksAnswer, StatusAnswer, TasksAnswer
 from majula.topics import operations as topics_operations
@@ -145,6 +147,64 @@ class Operations(Requests):
         """
         found: WhyAnswer = await self.ask(
             routing_operations.WHY, routing_operations.WhyRequest(target=target, source=source), node=node, timeout_s=timeout_s
+        )
+        return found
+
+    async def signaling_nodes(
+        self, offset: int = 0, *, limit: int = 1024, node: str = "", timeout_s: float = ASK_S
+    ) -> RegisteredAnswer:
+        """List the nodes that are registered at this signaling server.
+
+        Args:
+            offset: nodes to skip.
+            limit: nodes at most.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            Ordered by id.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+        """
+        found: RegisteredAnswer = await self.ask(
+            signaling_operations.NODES,
+            signaling_operations.RegisteredRequest(offset=offset, limit=limit),
+            node=node,
+            timeout_s=timeout_s,
+        )
+        return found
+
+    async def netcheck(self, *, node: str = "", timeout_s: float = ASK_S) -> NetcheckAnswer:
+        """Measure whether UDP passes, the node's public address, and its kind of NAT.
+
+        Args:
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            How a node reaches the world.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
+        """
+        found: NetcheckAnswer = await self.ask(
+            signaling_operations.NETCHECK, signaling_operations.NetcheckRequest(), node=node, timeout_s=timeout_s
+        )
+        return found
+
+    async def connect_to_node(self, target: str, *, node: str = "", timeout_s: float = ASK_S) -> LinkLine:
+        """Link to a node through the signaling server, until this node stops or `links disconnect` ends it.
+
+        Args:
+            target: id of a node that uses the same signaling server.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            One link, or one channel without any.
+        Raises:
+            NoRoute: no client with this id is connected; `majula clients` lists the connected ones.
+        """
+        found: LinkLine = await self.ask(
+            signaling_operations.CONNECT, signaling_operations.ConnectNodeRequest(target=target), node=node, timeout_s=timeout_s
         )
         return found
 

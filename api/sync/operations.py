@@ -14,7 +14,8 @@ from majula.config.operations import ConfigChangeAnswer, ConfigDocument
 from majula.election.operations import ElectionsAnswer
 from majula.identity.operations import IdentityAnswer, InviteAnswer
 from majula.raft.operations import GroupsAnswer
-from majula.routing.operations import ClientsAnswer, PingAnswer, TraceAnswer, WhyAnswer
+from majula.routing.operations import ClientsAnswer, LinkLine, PingAnswer, TraceAnswer, WhyAnswer
+from majula.signaling.operations import NetcheckAnswer, RegisteredAnswer
 from majula.telemetry.operations import FlightAnswer, InfoAnswer, QueuesAnswer, StacksAnswer, StatusAnswer, TasksAnswer
 from majula.topics.operations import TopicsAnswer
 from majula.tunnel.operations import TunnelOpenAnswer
@@ -113,6 +114,52 @@ class Operations(Requests):
             timeout_s: seconds to wait for the answer.
         """
         return self._thread.wait(self._async.why(target, source, node=node, timeout_s=timeout_s))
+
+    def signaling_nodes(
+        self, offset: int = 0, *, limit: int = 1024, node: str = "", timeout_s: float = ASK_S
+    ) -> RegisteredAnswer:
+        """List the nodes that are registered at this signaling server.
+
+        Args:
+            offset: nodes to skip.
+            limit: nodes at most.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            Ordered by id.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+        """
+        return self._thread.wait(self._async.signaling_nodes(offset, limit=limit, node=node, timeout_s=timeout_s))
+
+    def netcheck(self, *, node: str = "", timeout_s: float = ASK_S) -> NetcheckAnswer:
+        """Measure whether UDP passes, the node's public address, and its kind of NAT.
+
+        Args:
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            How a node reaches the world.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
+        """
+        return self._thread.wait(self._async.netcheck(node=node, timeout_s=timeout_s))
+
+    def connect_to_node(self, target: str, *, node: str = "", timeout_s: float = ASK_S) -> LinkLine:
+        """Link to a node through the signaling server, until this node stops or `links disconnect` ends it.
+
+        Args:
+            target: id of a node that uses the same signaling server.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            One link, or one channel without any.
+        Raises:
+            NoRoute: no client with this id is connected; `majula clients` lists the connected ones.
+        """
+        return self._thread.wait(self._async.connect_to_node(target, node=node, timeout_s=timeout_s))
 
     def create_token(
         self,

@@ -216,8 +216,8 @@ majula_servers:
 #      key: "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff"
 ##       Addresses of its server channels. `auto_connect: listed` and `all` connect to them. List of `host:port`.
 #      addresses: ["192.0.2.2:29090"]
-##   Links beside those of client channels: none, to the `peers` with addresses, or to every node of the mesh.
-##   `all`, `listed`, `none`.
+##   Links beside those of client channels: none, to the `peers`, or to all nodes of the mesh and the signaling
+##   server. `all`, `listed`, `none`.
 #  auto_connect: "none"
 ##   Most links by `auto_connect`. Whole number, 0 to 1000.
 #  max_links: 16
@@ -326,7 +326,10 @@ majula_servers:
 #  url: "ws://localhost:8080/ws"
 ##   UDP port of the server. Whole number, 1 to 65535.
 #  udp_port: 8081
-##   Time between attempts to connect. Duration, 0.1 to 3600.
+##   UDP port of this node for direct links. Set it to forward it on a router. Whole number, 0 to 65535. Default:
+##   made from the node id.
+#  local_port: 0
+##   Longest pause between attempts to connect. More than 5 s counts as 5 s. Duration, 0.1 to 3600.
 #  reconnect_interval: 30s
 ##   Time between heartbeats. Duration, 0.1 to 3600.
 #  heartbeat_interval: 30s

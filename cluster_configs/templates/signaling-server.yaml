@@ -4,6 +4,33 @@
 ## setting, remove its # and that of the key above it. The node refuses other keys.
 ## `majula config check FILE` shows problems of a file and the addresses that it makes reachable.
 
+## Name of the server; no node may have it. Name.
+#node_id: "signaling"
+
+## Directory of its key. Path. Default: `majula-data/<node_id>`.
+#data_dir: ""
+
+## Directory of its sockets. Path. Default: as for a node.
+#run_dir: ""
+
+## The token of the nodes, `file:PATH` or `env:NAME`. Secret. Default: none.
+#token: ""
+
+## Which nodes may register.
+#mesh:
+##   As in the files of the nodes. `authority`, `auto`, `pinned`, `token`.
+#  auth: "auto"
+##   The nodes with their keys, for `pinned`.
+#  peers:
+##       Its node id. Name.
+#    - id: "node2"
+##       Its public key: the 64 hexadecimal digits that `majula node identity` prints on that node, or
+##       `file:PATH` for a file with them. A node with this id and another key is refused. 64 hexadecimal digits,
+##       or `file:PATH`. Default: none.
+#      key: "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff"
+##       Addresses of its server channels. `auto_connect: listed` and `all` connect to them. List of `host:port`.
+#      addresses: ["192.0.2.2:29090"]
+
 ## How the server describes itself.
 #server:
 ##   Name. Text.
@@ -34,6 +61,8 @@
 #  pong_wait: 60s
 ##   Largest message from a node. Size, 512 to 1 MiB.
 #  max_message_size: 4 KiB
+##   Bytes a second that one node may send. Size, 16 KiB to 1024 GiB.
+#  relay_bytes_per_s: 2e+06
 
 ## Registered nodes.
 #node_management:
