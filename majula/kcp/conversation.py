@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from majula.kcp.rate import SCHEDULING_S
 from majula.kcp.receiver import Receiver
 from majula.kcp.segments import ACK, ASK_WINDOW, BODY_BYTES, DATAGRAM_BYTES, HEADER, MASK, PUSH, TELL_WINDOW
 from majula.kcp.sender import Sender, stamp_of
@@ -40,7 +39,8 @@ class Conversation:
     @property
     def room_bytes(self) -> int:
         """How much more can leave soon. What is written cannot be overtaken, so the writer should keep the rest."""
-        soon = min(max(_LEAST_UNSENT_BYTES, int(1.5 * SCHEDULING_S * self.sender.rate.pace)), _MOST_UNSENT_BYTES)
+        rate = self.sender.rate
+        soon = min(max(_LEAST_UNSENT_BYTES, int(1.5 * rate.slack_s * rate.pace)), _MOST_UNSENT_BYTES)
         return soon - self.sender.unsent_bytes
 
     def read(self) -> bytes:
@@ -84,6 +84,8 @@ class Conversation:
             pack(own, PUSH, 0, window, stamp, segment.number & MASK, expected, len(segment.body)) + segment.body
             for segment in self.sender.take(now)
         ]
+        if self.sender.take_window_probe(now):
+            found.append(pack(own, ASK_WINDOW, 0, window, 0, 0, expected, 0))
         if found and pushes and len(found[-1]) + len(pushes[0]) <= DATAGRAM_BYTES:
             pushes[0] = found.pop() + pushes[0]
         return found + pushes

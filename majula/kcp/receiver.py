@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from majula.kcp.segments import BODY_BYTES, FIRST_WINDOW, HALF, MASK, WINDOW
+from majula.kcp.segments import BODY_BYTES, FIRST_WINDOW, MASK, WINDOW, distance
 
 # Behind a gap each segment needs an acknowledgement of its own. If that were lost, the segment would be sent again, so the next
 # two datagrams repeat it.
@@ -28,24 +28,26 @@ class Receiver:
         self._repeated: deque[dict[int, int]] = deque(maxlen=_REPEATS)
 
     def push(self, wire_number: int, stamp: int, body: bytes) -> bool:
-        """Take a segment. False: it is beyond the window."""
-        number = self.expected
-        ahead = (wire_number - number) & MASK
-        if not ahead:
+        """Take a segment. False: it is outside the window."""
+        if wire_number == self.expected & MASK and not self._early:  # the usual case
+            self._newest = (self.expected, stamp)
             self._ready.append(body)
             self.expected += 1
-            while self._early and (following := self._early.pop(self.expected, None)) is not None:
-                self._ready.append(following)
-                self.expected += 1
-        elif ahead >= HALF:
-            number += ahead - MASK - 1  # repeated: its acknowledgement may be lost
-        elif ahead < self.window:
-            number += ahead
-            self._early.setdefault(number, body)
-            self._owed[number] = stamp
-        else:
+            return True
+        ahead = distance(wire_number, self.expected)
+        if not -WINDOW <= ahead < self.window:
             return False
-        self._newest = (number, stamp)
+        number = self.expected + ahead
+        if ahead < 0:
+            # A duplicate is answered, as the acknowledgement may be lost. It must not hide that the original has just arrived.
+            if self._newest is None and not self._owed:
+                self._newest = (number, stamp)
+            return True
+        self._owed.setdefault(number, stamp)
+        self._early.setdefault(number, body)
+        while self.expected in self._early:
+            self._ready.append(self._early.pop(self.expected))
+            self.expected += 1
         return True
 
     def take(self) -> bytes:
@@ -58,16 +60,20 @@ class Receiver:
         return data
 
     def take_acknowledgements(self) -> list[tuple[int, int]]:
-        """Numbers with their time stamps. `expected` covers those before it; the newest is named for its round trip."""
-        newest, self._newest = self._newest, None
-        if newest is None:
+        """Numbers with their time stamps.
+
+        `expected` covers the segments that came in order, so only the newest of them is named, for its round trip. All others
+        are named: by the time stamp of one that fills a gap, the sender tells loss from reordering.
+        """
+        if self._newest is None and not self._owed:
             return []
-        owed, self._owed = self._owed, {}
-        found = [
-            pair for batch in (*self._repeated, owed) for pair in batch.items() if pair[0] > self.expected and pair != newest
-        ]
-        self._repeated.append(owed)
-        return [*found, newest]
+        found = {number: stamp for batch in self._repeated for number, stamp in batch.items() if number > self.expected}
+        found |= self._owed
+        if self._newest is not None:
+            found.setdefault(*self._newest)
+        self._repeated.append(self._owed)
+        self._newest, self._owed = None, {}
+        return list(found.items())
 
     @property
     def held_bytes(self) -> int:

@@ -18,7 +18,7 @@ FIRST_WINDOW: Final = 128
 
 MASK: Final = 0xFFFF_FFFF
 """Numbers have 32 bits on the wire and wrap around; in the code they only grow."""
-HALF: Final = 1 << 31
+_HALF: Final = 1 << 31
 
 # KCP's commands.
 PUSH: Final = 81
@@ -31,6 +31,11 @@ HELLO: Final = 96
 COOKIE: Final = 97
 ACCEPT: Final = 98
 UNKNOWN: Final = 99
+
+
+def distance(wire_number: int, number: int) -> int:
+    """How far a sequence number on the wire is ahead of one in the code; negative: behind it (RFC 1982)."""
+    return ((wire_number - number + _HALF) & MASK) - _HALF
 
 
 def control(conversation: int, command: int, body: bytes = b"") -> bytes:

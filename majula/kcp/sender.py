@@ -7,13 +7,13 @@ acknowledged at all, the oldest segment is repeated as a probe; the answer then 
 from __future__ import annotations
 
 from collections import OrderedDict
-from math import exp, inf
+from math import ceil, exp, inf
 from typing import Final
 
 from msgspec import Struct
 
 from majula.kcp.rate import SCHEDULING_S, Rate
-from majula.kcp.segments import BODY_BYTES, DATAGRAM_BYTES, FIRST_WINDOW, HALF, HEADER, MASK, WINDOW
+from majula.kcp.segments import BODY_BYTES, DATAGRAM_BYTES, FIRST_WINDOW, HEADER, MASK, WINDOW, distance
 
 _HEADER_BYTES: Final = HEADER.size
 _BURST_BYTES: Final = 4 * DATAGRAM_BYTES
@@ -37,13 +37,17 @@ class _Burst(Struct, gc=False):
 
 
 class Segment(Struct, gc=False):
-    """A segment without acknowledgement. order: of its last transmission among all."""
+    """A segment without acknowledgement.
+
+    first, burst: of its first and its last transmission. order: of its last transmission among all.
+    """
 
     number: int
     body: bytes
+    first: _Burst
     burst: _Burst
     order: int
-    is_repeated: bool = False
+    repeats: int = 0
 
 
 def stamp_of(now: float) -> int:
@@ -59,20 +63,26 @@ class Sender:
         self.repeated = 0
         """Segments that were sent again."""
         self._unsent = bytearray()
+        # Segments from `_oldest` to before `_next` are in flight, lost or acknowledged. The peer's window ends before `_limit`.
         self._oldest = self._next = first
         self._limit = first + FIRST_WINDOW
         self._flight: OrderedDict[int, Segment] = OrderedDict()  # by `order`
         self._lost: OrderedDict[int, Segment] = OrderedDict()
         self._flight_bytes = self._order = 0
+        # Pacing: a token bucket.
         self._credit_bytes: float = _BURST_BYTES
         self._credit_at = now
+        # Delivery rate: BBR's `delivered`, `delivered_time`, `first_sent_time` and `app_limited`.
         self._delivered, self._delivered_at, self._delivered_sent_at = 0, now, now
-        self._idle_until = 1  # in delivered bytes
+        self._idle_until = 1
+        # Acknowledged since the last `take`: anything; the newest transmission; an original that was repeated needlessly.
         self._has_progress = False
-        self._newest: Segment | None = None  # of those acknowledged since the last `take`
-        self._newest_order, self._newest_rtt_s = 0, 0.0
-        self._reordering_s = _TICK_S
+        self._newest: _Burst | None = None
+        self._late: _Burst | None = None
+        # Loss detection: RACK's `segment`, `rtt` and `reo_wnd`.
+        self._newest_order, self._newest_rtt_s, self._reordering_s = 0, 0.0, _TICK_S
         self._probes, self._probe_at = 0, inf
+        self._ask_window_at = inf
         self._recent_sent = self._recent_lost = 0.0
 
     def write(self, data: bytes) -> None:
@@ -90,64 +100,66 @@ class Sender:
     @property
     def loss(self) -> float:
         """The share of segments that were lost in about the last ten seconds."""
-        return min(1.0, max(0.0, self._recent_lost) / max(self._recent_sent, 32.0))
+        return min(1.0, self._recent_lost / max(self._recent_sent, 32.0))
 
     def acknowledge(self, wire_number: int, stamp: int) -> bool:
         """One segment has arrived. stamp: tells which of its transmissions. False: it was never sent."""
-        ahead = (wire_number - self._oldest) & MASK
-        if ahead >= self._next - self._oldest:
-            return ahead >= HALF
+        ahead = distance(wire_number, self._oldest)
+        if not 0 <= ahead < self._next - self._oldest:
+            return -WINDOW <= ahead < 0
         segment = self._remove(self._oldest + ahead)
         if segment is None:
             return True
-        if not segment.is_repeated or stamp == segment.burst.stamp:
+        if not segment.repeats or stamp == segment.burst.stamp:
+            self._recent_lost += segment.repeats
             self._note(segment)
-        else:  # it was only late
-            self._recent_lost -= 1
-            self._reordering_s = min(2 * self._reordering_s, self.rate.smoothed_s)
+        elif stamp == segment.first.stamp:
+            self._late = segment.first
         return True
 
     def acknowledge_before(self, wire_number: int, window: int) -> bool:
         """All segments before this one have arrived, and the peer takes `window` more. False: they were never sent."""
-        ahead = (wire_number - self._oldest) & MASK
-        if ahead > self._next - self._oldest:
-            return ahead >= HALF
+        ahead = distance(wire_number, self._oldest)
+        if not 0 <= ahead <= self._next - self._oldest:
+            return -WINDOW <= ahead < 0
         newest = None
         for number in range(self._oldest, self._oldest + ahead):
             segment = self._remove(number)
-            if segment is not None and not segment.is_repeated:
+            if segment is not None and not segment.repeats:
                 newest = segment
         if newest is not None:
             self._note(newest)
         self._oldest += ahead
-        self._limit = self._oldest + max(1, min(window, WINDOW))  # one segment probes a closed window
+        self._limit = self._oldest + min(window, WINDOW)
         return True
 
     def take(self, now: float) -> list[Segment]:
         """The segments to send now."""
         self._measure(now)
+        self._pass_time(now)
         while now >= self._lost_at():
             self._lose_oldest()
-        rate, elapsed_s = self.rate, now - self._credit_at
-        self._credit_bytes = min(self._credit_bytes + rate.pace * elapsed_s, max(_BURST_BYTES, rate.pace * SCHEDULING_S))
-        self._credit_at = now
-        fading = exp(-elapsed_s / _LOSS_MEMORY_S)
-        self._recent_sent *= fading
-        self._recent_lost *= fading
-        self._reordering_s = max(_TICK_S, self._reordering_s * fading)
         if not self._flight:
             self._delivered_at = self._delivered_sent_at = now
-        room = min(self._credit_bytes, rate.window_bytes - self._flight_bytes)
-        if self._flight and now >= self._probe_at:
+            self._probe_at = inf
+        room = min(self._credit_bytes, self.rate.window_bytes - self._flight_bytes)
+        if now >= self._probe_at:
             self._lose_oldest()
             self._probes, self._probe_at, room = self._probes + 1, inf, max(room, 1)
         found = self._fill(room, now) if room > 0 and (self._lost or self._unsent) else []
-        if not self._flight:
-            self._probe_at = inf
-        elif self._probe_at == inf:
-            wait_s = rate.smoothed_s + max(4 * rate.variation_s, SCHEDULING_S)
-            self._probe_at = now + min(wait_s * 1.5 ** min(self._probes, 16), max(_PROBE_S, 4 * rate.smoothed_s, wait_s))
+        if self._flight and self._probe_at == inf:
+            self._probe_at = now + self._probe_timeout_s()
         return found
+
+    def take_window_probe(self, now: float) -> bool:
+        """Whether to ask for the peer's window now: it is closed, and no acknowledgement will come that could open it."""
+        is_blocked = bool(self._unsent) and not self._flight and self._next >= self._limit
+        is_due = is_blocked and now >= self._ask_window_at
+        if not is_blocked:
+            self._ask_window_at = inf
+        elif is_due or self._ask_window_at == inf:
+            self._ask_window_at = now + _PROBE_S
+        return is_due
 
     def note_idle(self) -> None:
         """The writer has nothing more. If the path has room, what is delivered next says nothing against its rate."""
@@ -156,10 +168,24 @@ class Sender:
 
     def next_deadline(self) -> float:
         """When to call `take`; inf: not before something is written or acknowledged."""
-        deadline = min(self._probe_at, self._lost_at())
+        deadline = min(self._probe_at, self._ask_window_at, self._lost_at())
         if (self._lost or (self._unsent and self._next < self._limit)) and self._flight_bytes < self.rate.window_bytes:
             deadline = min(deadline, self._credit_at + max(_TICK_S, (1 - self._credit_bytes) / self.rate.pace))
         return deadline
+
+    def _pass_time(self, now: float) -> None:
+        """Credit grows; the memory of loss and reordering fades."""
+        rate, elapsed_s = self.rate, now - self._credit_at
+        self._credit_bytes = min(self._credit_bytes + rate.pace * elapsed_s, max(_BURST_BYTES, rate.pace * rate.slack_s))
+        self._credit_at = now
+        fading = exp(-elapsed_s / _LOSS_MEMORY_S)
+        self._recent_sent *= fading
+        self._recent_lost *= fading
+        self._reordering_s = max(_TICK_S, self._reordering_s * fading)
+
+    def _probe_timeout_s(self) -> float:
+        first_s = self.rate.smoothed_s + max(4 * self.rate.variation_s, SCHEDULING_S)  # RFC 6298, 2.3
+        return min(first_s * 1.5 ** min(self._probes, 16), max(_PROBE_S, 4 * self.rate.smoothed_s, first_s))
 
     def _fill(self, room: float, now: float) -> list[Segment]:
         """Put segments in flight, the lost ones first. The last one may exceed `room`."""
@@ -171,19 +197,20 @@ class Sender:
         while self._lost and size < room:
             number, segment = self._lost.popitem(last=False)
             order += 1
-            segment.burst, segment.order, segment.is_repeated = burst, order, True
+            segment.burst, segment.order = burst, order
+            segment.repeats += 1
             flight[number] = segment
             size += len(segment.body) + _HEADER_BYTES
             found += [segment] * copies
             self.repeated += 1
-        count = min(self._limit - self._next, -int((size - room) // DATAGRAM_BYTES))
+        count = min(self._limit - self._next, ceil((room - size) / DATAGRAM_BYTES))
         if count > 0:
             data = bytes(self._unsent[: count * BODY_BYTES])
             del self._unsent[: len(data)]
             starts = range(0, len(data), BODY_BYTES)
             for number, start in enumerate(starts, self._next):
                 order += 1
-                segment = flight[number] = Segment(number, data[start : start + BODY_BYTES], burst, order)
+                segment = flight[number] = Segment(number, data[start : start + BODY_BYTES], burst, burst, order)
                 found.append(segment)
             self._next += len(starts)
             size += len(data) + len(starts) * _HEADER_BYTES
@@ -197,9 +224,7 @@ class Sender:
         segment = self._flight.pop(number, None)
         if segment is not None:
             self._flight_bytes -= len(segment.body) + _HEADER_BYTES
-        elif (segment := self._lost.pop(number, None)) is not None:
-            self._recent_lost -= 1
-        else:
+        elif (segment := self._lost.pop(number, None)) is None:
             return None
         self._delivered += len(segment.body) + _HEADER_BYTES
         self._has_progress = True
@@ -207,17 +232,23 @@ class Sender:
 
     def _note(self, segment: Segment) -> None:
         if segment.order > self._newest_order:
-            self._newest, self._newest_order = segment, segment.order
+            self._newest, self._newest_order = segment.burst, segment.order
 
     def _measure(self, now: float) -> None:
         """Tell the model what was acknowledged."""
-        if self._has_progress:
-            self._has_progress, self._probes, self._probe_at, self._delivered_at = False, 0, inf, now
-        if self._newest is None:
+        if not self._has_progress:
             return
-        burst, self._newest = self._newest.burst, None
+        burst, late, silence_s = self._newest, self._late, now - self._delivered_at
+        self._has_progress, self._newest, self._late = False, None, None
+        self._probes, self._probe_at, self._delivered_at = 0, inf, now
+        if late is not None:
+            # Without this sample, a round trip that has outgrown the probe timeout would never be measured.
+            self.rate.round_trip(now - late.sent_at, silence_s, now)
+            self._reordering_s = min(2 * self._reordering_s, self.rate.smoothed_s)
+        if burst is None:
+            return
         self._newest_rtt_s, self._delivered_sent_at = now - burst.sent_at, burst.sent_at
-        self.rate.round_trip(self._newest_rtt_s, now)
+        self.rate.round_trip(self._newest_rtt_s, silence_s, now)
         # Acknowledgements may come in a heap. Nothing is delivered faster than it was sent.
         seconds = max(now - burst.delivered_at, burst.sent_at - burst.delivered_sent_at)
         self.rate.delivered(
@@ -240,4 +271,3 @@ class Sender:
         number, segment = self._flight.popitem(last=False)
         self._lost[number] = segment
         self._flight_bytes -= len(segment.body) + _HEADER_BYTES
-        self._recent_lost += 1

@@ -5,6 +5,7 @@
 - `tables`: gateways and control actors that exchange tables while everything dies and comes back.
 - `claims`: gateways and a router that give out client ids.
 - `flow`: clients that send each other private messages over ways that lose, double and overtake.
+- `kcp`: two ends of a KCP conversation on a bad path.
 - `raft`: members of a group, and its clients; `raft_history` says what must hold, `raft_bugs` shows that the rest is noticed.
 - `election`: candidates at nodes that restart and are split, with and without a Raft group behind them.
 - `__main__`: `python -m tests.simulation tables --seed 0x5EED --until 900 --trace` replays one run.

@@ -14,7 +14,7 @@ import sys
 import time
 from dataclasses import replace
 
-from tests.simulation import claims, election, flow, raft, raft_bugs, retained, routing, streams, tables
+from tests.simulation import claims, election, flow, kcp, raft, raft_bugs, retained, routing, streams, tables
 from tests.simulation.mesh import RoutingPlan
 from tests.simulation.network import SimulationFailure
 from tests.simulation.node import Plan
@@ -23,6 +23,7 @@ SCENARIOS = {
     "tables": tables.run,
     "claims": claims.run,
     "flow": flow.run,
+    "kcp": kcp.run,
     "retained": retained.run,
     "streams": streams.run,
     "election": election.run,

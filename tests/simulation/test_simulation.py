@@ -10,12 +10,19 @@ from dataclasses import replace
 
 import pytest
 
-from tests.simulation import claims, flow, retained, streams, tables
+from tests.simulation import claims, flow, kcp, retained, streams, tables
 from tests.simulation.network import SimulationFailure
 from tests.simulation.node import Outcome, Plan, World
 
 Run = Callable[..., Outcome]
-SCENARIOS = {"tables": tables.run, "claims": claims.run, "flow": flow.run, "retained": retained.run, "streams": streams.run}
+SCENARIOS = {
+    "tables": tables.run,
+    "claims": claims.run,
+    "flow": flow.run,
+    "retained": retained.run,
+    "streams": streams.run,
+    "kcp": kcp.run,
+}
 
 # All seeds on all machines: a failure here is replayed by the command that it prints.
 PLANS = [

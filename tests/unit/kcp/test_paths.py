@@ -1,0 +1,72 @@
+"""Two ends on a path, in virtual time."""
+
+from random import Random
+
+import pytest
+
+from majula.kcp.segments import MASK
+from tests.netns.path import Impairment
+from tests.simulation.kcp import Pair
+
+
+def carry(pair, size):
+    """The bits a second at which so many bytes arrive."""
+    began = pair.now
+    pair.a.written += Random(size).randbytes(size)
+    pair.finish()
+    return 8 * size / (pair.now - began)
+
+
+def beat(pair, times):
+    for _ in range(times):
+        pair.a.written += b"beat"
+        pair.run(0.33)
+
+
+@pytest.mark.parametrize("loss", [0.0, 0.05, 0.1])
+def test_a_path_is_filled_and_its_loss_is_measured(loss):
+    pair = Pair(Impairment(delay_ms=25, loss=loss, rate_bit_s=10e6))
+    assert carry(pair, 4_000_000) > 7e6
+    assert pair.a.sent_bytes < 1.2 * 4_000_000
+    assert pair.a.conversation.sender.loss == pytest.approx(loss, abs=0.025)
+
+
+def test_numbers_and_time_stamps_wrap_around():
+    pair = Pair(Impairment(delay_ms=25, loss=0.05, rate_bit_s=2e6), first=MASK - 100, now=MASK / 1e3 - 0.5)
+    assert carry(pair, 500_000) > 1.4e6
+    assert pair.b.conversation.receiver.expected > MASK
+
+
+def test_reordering_is_not_taken_for_loss():
+    pair = Pair(Impairment(delay_ms=25, reorder=0.2, reorder_ms=15, rate_bit_s=10e6))
+    carry(pair, 2_000_000)
+    assert pair.a.conversation.sender.loss < 0.01
+    assert pair.a.sent_bytes < 1.05 * 2_000_000
+
+
+def test_ends_that_wait_for_a_processor_keep_their_rate():
+    pair, random = Pair(Impairment(delay_ms=0.1, rate_bit_s=100e6, queue_bytes=4 << 20)), Random(0)
+    carry(pair, 100)
+    pair.a.pause_s = pair.b.pause_s = lambda: random.uniform(0, 0.1)
+    assert carry(pair, 5_000_000) > 10e6
+
+
+def test_a_quiet_connection_learns_that_its_round_trip_has_grown():
+    pair = Pair(Impairment(delay_ms=1))
+    beat(pair, 10)
+    pair.impair(Impairment(delay_ms=100))
+    beat(pair, 10)
+    sender = pair.a.conversation.sender
+    repeated = sender.repeated
+    beat(pair, 10)
+    assert (sender.repeated, sender.loss) == (repeated, 0.0)
+
+
+@pytest.mark.parametrize(("before", "after"), [(10e6, 2e6), (2e6, 10e6)])
+def test_the_pace_follows_the_path(before, after):
+    pair = Pair(Impairment(delay_ms=25, rate_bit_s=before))
+    pair.a.written += bytes(20_000_000)
+    pair.run(1.0)
+    pair.impair(Impairment(delay_ms=25, rate_bit_s=after))
+    pair.run(6.0)
+    assert 8 * pair.a.conversation.sender.rate.pace == pytest.approx(after, rel=0.3)
