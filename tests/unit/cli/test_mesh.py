@@ -113,7 +113,7 @@ def test_name_that_another_node_chose_cannot_reach_the_terminal_raw(say: Say) ->
 
 def test_link_is_shown_with_round_trip_and_loss(say: Say) -> None:
     result, _ = say("links", links_list=LINKS)
-    assert row(result, "east")[:9] == ["east", "c", "up", "to", "10.0.0.3:4000", "yes", "1.50", "ms", "2.0%"]
+    assert row(result, "east")[:10] == ["east", "c", "up", "to", "10.0.0.3:4000", "tcp", "yes", "1.50", "ms", "2.0%"]
 
 
 def test_heartbeats_that_both_ends_go_by_are_shown(say: Say) -> None:
