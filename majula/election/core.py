@@ -347,6 +347,10 @@ class Elections:
         who = full_name(self._node_id, name)
         if candidate is None:
             more = ", or was silent for too long" if name else ""
+            for node, other in self._groups[group].rows if group in self._groups else ():
+                if other and name in (other, full_name(node, other)):
+                    more += f"; the node {node} has the candidate {other!r}"
+                    break
             raise NotFound(f"{who} has not joined the election group {group!r}{more}", group=group)
         if caller is not None and candidate.row.session not in ("", caller.session):
             raise NotFound(f"{who} has joined the election group {group!r} by another connection", group=group)

@@ -32,6 +32,7 @@ class Arguments(msgspec.Struct, frozen=True):
 
     group: str = ""
     base_overtime_t: election.Overtime = election.OVERTIME_MS
+    backed_by: str = ""
 
 
 class _Numbered(msgspec.Struct):
@@ -42,13 +43,15 @@ def request_of(operation: Operation, arguments: Arguments) -> tuple[Operation, m
     """What to ask the node. The status without a group is taken from the list of all candidates.
 
     Raises:
-        InvalidRequest: the group is missing.
+        InvalidRequest: the group is missing, or `backed_by` is given.
     """
     if not arguments.group:
         if operation is not election.STATUS:
             raise InvalidRequest("the parameter group is missing", parameter="group")
         return election.LIST, election.ElectionsRequest(limit=_MOST_LINES)
     if operation is election.JOIN:
+        if arguments.backed_by:  # ignoring it would leave the caller with a promise that nobody keeps
+            raise InvalidRequest("the Go API has plain groups only: use POST /majula/v1/elections/GROUP", parameter="backed_by")
         return operation, election.ElectionJoinRequest(arguments.group, base_overtime_ms=arguments.base_overtime_t)
     return operation, operation.request(arguments.group)
 

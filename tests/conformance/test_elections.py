@@ -121,6 +121,7 @@ async def test_malformed_status_is_answered_under_the_invokeid_among_its_args(pr
         ("join", {}, "invalid_request"),
         ("join", {"group": "a\nb"}, "invalid_request"),
         *(("join", {"group": "g", "base_overtime_t": value}, "invalid_request") for value in (99, HOUR_MS + 1, "soon")),
+        ("join", {"group": "g", "backed_by": "orders"}, "invalid_request"),
         ("leave", {"group": ""}, "invalid_request"),
         ("giveup", {"group": "g"}, "not_found"),
         ("leave", {"group": "g"}, "not_found"),

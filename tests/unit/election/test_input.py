@@ -157,3 +157,10 @@ def test_new_policy_removes_the_rows_that_it_refuses(core):
     assert ann(core).holder == "b/bob"
     core.apply_settings(ONLY_MAIL, {mesh_key("b", "jobs\nbob"): HOLDER}, 3)
     assert ann(core).holder == "a/ann"
+
+
+@pytest.mark.parametrize(("name", "hint"), [("a/ann", "a has the candidate 'ann'"), ("bob", "b has the candidate 'bob'")])
+def test_full_name_or_name_at_another_node_is_refused_with_a_hint(core, name, hint):
+    from_b(core, "jobs\nbob", HOLDER)
+    with pytest.raises(NotFound, match=hint):
+        core.leave(ElectionEndRequest("jobs", name))
