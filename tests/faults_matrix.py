@@ -285,7 +285,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         "SIGKILL": Cell("at the leader: writes go on, no acknowledged one is lost", _LOST_LEADER, ("raft_group", "SIGKILL")),
         "SIGSTOP": Cell("as SIGKILL, after the election timeout", _LOST_LEADER, ("raft_group", "SIGSTOP")),
         "exception": Cell(
-            "no message of another node causes one", "tests/unit/raft/test_foreign_messages.py::test_no_message_raises"
+            "that group alone restarts", "tests/actors/control/test_raft_group.py::test_exception_restarts_that_group_only"
         ),
         "slow consumer": Cell(
             "a member that is too far behind gets a copy",

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from majula.errors import ConfigError
+from majula.errors import ConfigError, Unavailable
 from majula.raft.restore import parts_of, restore
 from majula.raft.store import FILE, Store
 from tests.cluster.mesh_rig import MeshRig
@@ -52,6 +53,26 @@ async def test_group_begins_anew_from_a_backup_and_from_a_stopped_member(tmp_pat
         client = await mesh.client("c")
         await leader(client)
         assert await get(client, "after") == "the backup"
+
+
+async def test_learner_that_kept_its_file_over_a_restore_stops(tmp_path: Path) -> None:
+    entry = "raft: [{{group: orders, peers: [a], dbpath: '{}', learner: {}}}]"
+    more = {"a": entry.format(tmp_path / "voter", "false"), "d": entry.format(tmp_path / "learner", "true")}
+    async with MeshRig(tmp_path, (("d", "a"),), more=more) as mesh:
+        orders = (await mesh.client("d")).raft("orders")
+        await leader(await mesh.client("d"))
+        written = await put(await mesh.client("d"), "k", "old")
+        while (await orders.status(node="d")).at < written:
+            pass  # each turn is one question and its answer
+        await mesh.stop("a")
+        await run("raft", "restore", "orders", (tmp_path / "voter").rename(tmp_path / "left"), mesh.nodes["a"].config)
+        await mesh.restart("a")
+        await put(await mesh.client("a"), "k", "new")
+        await mesh.nodes["d"].until_said("raft.stopped")
+        found = await orders.status(node="d")
+        assert found.state == "stopped" and str(tmp_path / "learner") in found.problem
+        with suppress(Unavailable):  # until the gateway knows that it has to ask another member
+            assert (await orders.get("k", local=True)).value == "new"
 
 
 def test_nothing_is_restored_beside_an_old_write_ahead_log(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from majula.actors.config import ConfigActor
 from majula.actors.election_group import ElectionGroupActor
+from majula.actors.raft_group import RaftGroupActor
 from majula.actors.router import RouterActor
 from majula.actors.rpc_broker import RpcBrokerActor
 from majula.actors.telemetry import TelemetryActor
@@ -33,3 +34,7 @@ class FragileTelemetry(Fragile, TelemetryActor):
 
 class FragileElectionGroup(Fragile, ElectionGroupActor):
     """Role `election_group`."""
+
+
+class FragileRaftGroup(Fragile, RaftGroupActor):
+    """Role `raft_group:NAME`."""
