@@ -15,6 +15,9 @@ from majula.raft.messages import MEMBERS, Entry, Members, Vote, VoteRequest, enc
 # When the leader is known to be gone, or an election has failed, the next one begins after at most this time. It is longer than
 # members need to exchange their requests, so they rarely split the votes. Doubled with each attempt.
 SOON_S = 0.05
+# So many pre-votes are repeated within a heartbeat if answers are missing. A member that has just restarted answers none while
+# it reads its file, and a pre-vote disturbs nobody.
+_QUICK_ATTEMPTS = 3
 
 
 class Elections:
@@ -72,6 +75,8 @@ class Elections:
             return
         self.wait(now)
         self._attempts += 1
+        if self._attempts <= _QUICK_ATTEMPTS:
+            self.deadline = now + self._timing.heartbeat_s * (1 + self._random.random()) / 2
         request = self._ask(member.term + 1, is_pre_vote=True)
         for node in member.others:
             member.send(node, request)
