@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections.abc import Iterable
 from functools import partial
+from itertools import groupby
 
 from majula.actors.link import LinkActor
 from majula.actors.link_datagrams import KcpEndpoint
@@ -19,6 +21,7 @@ from majula.actors.udp_sockets import Ancillary
 from majula.actorsystem.serving import Bound, serves
 from majula.identity.keys import is_node_id
 from majula.kcp.rate import Rate
+from majula.kcp.segments import HELLO
 from majula.link.connections import Connection
 from majula.link.forwarding import ROUTER
 from majula.link.settings import SIGNALING, LinkSettings
@@ -41,7 +44,7 @@ class _Path:
         assert sock.conversation is not None
         self.peer, self.conversation, self.connection, self.ways = sock.expects, sock.conversation, connection, ways
         self.number = self.conversation.number.to_bytes(4, "little")
-        self.used = (ways.way, ways.direct)
+        self.used = ways.confirmed
         self.reported: link.WayChanged | None = None
 
 
@@ -86,7 +89,7 @@ class SignalingLinkActor(LinkActor):
         self._client.close()
 
     def statistics(self) -> dict[str, int | float | str]:
-        return super().statistics() | {"relayed_peers": sum(path.ways.direct is None for path in self._paths.values())}
+        return super().statistics() | {"relayed_peers": sum(path.ways.confirmed is None for path in self._paths.values())}
 
     @serves(NETCHECK, bound=Bound(4, "checks are under way already"))
     async def netcheck(self, request: NetcheckRequest, caller: Caller) -> NetcheckAnswer:
@@ -195,10 +198,15 @@ class SignalingLinkActor(LinkActor):
                 transport.end(ConnectionError(f"{node} is not connected to the signaling server {self._signaling.url}"))
 
     def _from_peer(self, datagrams: list[bytes], sender: Endpoint, ancillary: Ancillary) -> None:
-        path = self._paths.get(datagrams[0][:4])
-        if path is None:
-            self._counts["datagrams_invalid_total"] += len(datagrams)
-            return
+        for number, batch in groupby(datagrams, lambda datagram: datagram[:4]):
+            if path := self._paths.get(number):
+                self._from_path(path, batch, sender, ancillary)
+            else:
+                # KCP answers that it knows no such connection, so peers learn of a restart at once. None begins this way.
+                others = [datagram for datagram in batch if datagram[4:5] != bytes([HELLO])]
+                self._endpoint.receive(joined(sender), others, partial(self._client.send, sender, ancillary=ancillary))
+
+    def _from_path(self, path: _Path, datagrams: Iterable[bytes], sender: Endpoint, ancillary: Ancillary) -> None:
         segments = []
         for datagram in datagrams:
             if len(datagram) > 4 and datagram[4] in (PROBE, PROBE_ANSWER):
@@ -233,8 +241,8 @@ class SignalingLinkActor(LinkActor):
             self._schedule_flush()
         for target, probe in ways.take_probes(now):
             self._client.send(target, [probe])
-        if path.used != (ways.way, ways.direct):
-            path.used = (ways.way, ways.direct)
+        if path.used != ways.confirmed:
+            path.used = ways.confirmed
             path.conversation.sender.rate = Rate()
             if ways.way == "both":
                 self._client.check_soon()
@@ -242,7 +250,7 @@ class SignalingLinkActor(LinkActor):
         self._arm_at(ways.next_deadline())
 
     def _report_way(self, path: _Path) -> None:
-        direct, reason = path.ways.direct, path.ways.why_relayed(self.node_id, path.peer)
+        direct, reason = path.ways.confirmed, path.ways.why_relayed(self.node_id, path.peer)
         way, address = ("direct", joined(direct)) if direct else ("relayed", self._signaling.url)
         before, path.reported = path.reported, link.WayChanged(path.peer, path.connection.number, way, address, reason)
         if path.reported != before:

@@ -117,6 +117,7 @@ class SignalingClient:
                     self.send(server, [request])
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self._is_answered.wait(), wait_s)
+                    break
         if self._sock is None:
             raise Unavailable(f"the signaling server {self._settings.url} cannot be used: {self.problem}", retry_after_s=1.0)
         found, loss, rtt_ms = check.result(local), round(check.loss, 2), round(1e3 * (check.rtt_s or self._sock.rtt_s), 3)

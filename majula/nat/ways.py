@@ -1,8 +1,9 @@
 """Which way the datagrams of one link take: through the signaling server, or directly.
 
 Inside the link, each end sends the other its candidates and a random key (`Addresses`). That begins a *search* at both ends at
-once: each probes the other's candidates, which opens its own NAT for the other's probes. The source of a valid probe becomes a
-candidate too. A candidate counts only when it has answered a probe of this end; the shortest round trip wins.
+once: each probes the other's candidates, which opens its own NAT for the other's probes. The source of a valid probe is probed
+in return (in ICE: a peer-reflexive candidate and a triggered check). A candidate counts only when it has answered a probe of this
+end; the shortest round trip wins.
 
     relayed  -> direct    a candidate answers
     direct   -> both      it has not answered for a third of the time after which the link would be given up
@@ -17,6 +18,7 @@ from __future__ import annotations
 import hmac
 import struct
 from collections import OrderedDict
+from collections.abc import Iterable
 from hashlib import blake2s
 from ipaddress import ip_address
 from math import inf
@@ -39,8 +41,9 @@ _SEARCH_S: Final = (0.0, 0.1, 0.3, 0.7, 1.5)  # when each candidate is probed
 _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 5.0, 300.0
 # A peer may name anybody's address, and begin any number of searches. So probes to candidates have a budget.
 _BUDGET, _BUDGET_PER_S = 160.0, 1.0
+_RESERVE: Final = 16  # of the budget, for triggered probes: only they reach a peer whose NAT changes the port
 _REMEMBERED: Final = 256  # numbers of probes, sent and received
-_ANSWER_S: Final = 3.0
+_ANSWER_S: Final = 3.0  # a later answer does not count
 _KEEP_OPEN_S: Final = 10.0  # NATs forget a mapping after 30 s and more
 
 
@@ -64,17 +67,22 @@ class Ways:
         self.silence_s = silence_s
         self._conversation, self._key, self._own, self._allows_loopback = conversation, key, own, allows_loopback
         self._theirs: Addresses | None = None
-        self._named: list[Endpoint] = []
-        self._learned: dict[Endpoint, None] = {}
-        self._triggered: dict[Endpoint, None] = {}
+        self._named: list[Endpoint] = []  # by the peer's frame
+        self._learned: dict[Endpoint, None] = {}  # sources of its probes, the newest last
+        self._triggered: dict[Endpoint, None] = {}  # those of them to probe now
         self._owes_frame = self._has_searched = False
         self._search_at, self._pause_s = now, _FIRST_PAUSE_S
-        self._volleys: list[float] = []
+        self._rounds_at: list[float] = []  # when this search still probes
         self._budget, self._budget_at = _BUDGET, now
         self._number = 0
         self._sent: OrderedDict[int, tuple[Endpoint, float]] = OrderedDict()
         self._received: set[int] = set()
         self._rtt_s, self._answered_at, self._probed_at = inf, -inf, -inf
+
+    @property
+    def confirmed(self) -> Endpoint | None:
+        """The candidate in use, while it answers. None: the link depends on the relay."""
+        return self.direct if self.way == "direct" else None
 
     def own_changed(self, own: Reachability, now: float) -> None:
         """This node may have other addresses."""
@@ -86,7 +94,7 @@ class Ways:
         self._theirs = theirs
         self._named = list(dict.fromkeys(filter(None, map(self._checked, theirs.candidates[:CANDIDATES]))))
         self._owes_frame |= not theirs.is_answer
-        self._volleys = [now + after_s for after_s in _SEARCH_S]
+        self._rounds_at = [now + after_s for after_s in _SEARCH_S]
 
     def receive(self, datagram: bytes, sender: Endpoint, now: float) -> bytes | None:
         """Take a probe or its answer. Returns the answer to a probe that is valid and new."""
@@ -115,7 +123,7 @@ class Ways:
         return sender == self.direct or sender in self._learned
 
     def take_frame(self, now: float) -> Addresses | None:
-        """The frame to send inside the link."""
+        """Leave a way that is silent, and begin a search that is due. Returns the frame to send inside the link."""
         if self.direct is not None and now >= self._silent_at():
             self._fall_back(now)
         is_due = now >= self._search_at
@@ -129,16 +137,15 @@ class Ways:
 
     def take_probes(self, now: float) -> list[tuple[Endpoint, bytes]]:
         """The datagrams to send, each with its destination."""
-        wanted, self._triggered = self._triggered, {}
-        if self._volleys and now >= self._volleys[0]:
-            # Once a way is found, each candidate has had its chance to be a better one after two probes.
-            is_enough = self.way == "direct" and len(self._volleys) < len(_SEARCH_S)
-            self._volleys = [] if is_enough else self._volleys[1:]
-            self._has_searched |= not self._volleys
-            wanted |= dict.fromkeys(self._named) | self._learned
         self._budget, self._budget_at = min(_BUDGET, self._budget + (now - self._budget_at) * _BUDGET_PER_S), now
-        targets = [target for target in wanted if target != self.direct][: int(self._budget)]
-        self._budget -= len(targets)
+        targets = self._within_budget(self._triggered, reserve=0)
+        self._triggered.clear()
+        if self._rounds_at and now >= self._rounds_at[0]:
+            # Once a way is found, each candidate has had its chance to be a better one after two probes.
+            is_enough = self.way == "direct" and len(self._rounds_at) < len(_SEARCH_S)
+            self._rounds_at = [] if is_enough else self._rounds_at[1:]
+            self._has_searched |= not self._rounds_at
+            targets += self._within_budget(self._named, reserve=_RESERVE)
         if self.direct is not None and now >= self._check_at():
             self._probed_at = now
             targets.append(self.direct)
@@ -146,12 +153,12 @@ class Ways:
 
     def next_deadline(self) -> float:
         watching = (self._check_at(), self._silent_at()) if self.direct is not None else ()
-        return min((self._search_at, *self._volleys[:1], *watching))
+        return min((self._search_at, *self._rounds_at[:1], *watching))
 
     def why_relayed(self, own_node: str, peer: str) -> str:
         """The reason in words; empty: it is direct."""
-        if self.direct is not None:
-            return ""
+        if self.way != "relayed":
+            return "" if self.way == "direct" else "the direct way has stopped answering"
         if self._theirs is None or not self._has_searched:
             return "a direct way is being looked for"
         kinds = {own_node: self._own.nat, peer: self._theirs.nat}
@@ -162,8 +169,15 @@ class Ways:
             return "both NATs change the port for each destination"
         if changing:
             other = peer if changing == [own_node] else own_node
-            return f"the NAT of {changing[0]} changes the port for each destination, and that of {other} filters by port"
+            obstacle = f"a firewall of {other} is in the way" if kinds[other] == "none" else f"that of {other} filters by port"
+            return f"the NAT of {changing[0]} changes the port for each destination, and {obstacle}"
         return f"no address of {peer} answers by UDP"
+
+    def _within_budget(self, candidates: Iterable[Endpoint], *, reserve: int) -> list[Endpoint]:
+        """Those that may be probed. The one in use has its own schedule."""
+        allowed = [candidate for candidate in candidates if candidate != self.direct][: max(0, int(self._budget) - reserve)]
+        self._budget -= len(allowed)
+        return allowed
 
     def _answered(self, sender: Endpoint, rtt_s: float, now: float) -> None:
         is_clearly_better = rtt_s < 0.8 * self._rtt_s - 0.001

@@ -108,8 +108,11 @@ class Neighbours:
         """Former neighbour -> why its last connection ended, and when."""
         self._dial_at: dict[str, float] = {}
         self._dialed: dict[str, tuple[str, ...]] = {}
+        self._met_at_server: dict[str, None] = {}  # the newest last
         self.has_signaling = False
+        """False: `link:signaling`, if there is one, is an ordinary channel of that name."""
         self.at_server: set[str] = set()
+        """Nodes that the signaling server lists."""
         self.requested: set[str] = set()
         """Nodes to which an operator has asked for a link."""
 
@@ -190,6 +193,11 @@ class Neighbours:
         if self._chosen.get(up.peer) is best:
             return tells, False
         self._chosen[up.peer] = best
+        self._met_at_server.pop(up.peer, None)
+        if best.role == SIGNALING and self.has_signaling:
+            self._met_at_server[up.peer] = None
+            if len(self._met_at_server) > CHANNELS:
+                del self._met_at_server[next(iter(self._met_at_server))]
         self.ends.pop(up.peer, None)
         self._dial_at.pop(up.peer, None)
         tells += [SendToRole(other, link.Covered(up.peer, self._covers(other, best))) for other in sorted(self._roles)]
@@ -286,11 +294,17 @@ class Neighbours:
         if self._auto_connect == "all":
             wanted |= {peer: addresses for peer, addresses in known.items() if addresses and peer not in wanted}
             wanted |= dict.fromkeys(self.at_server - wanted.keys(), BY_SERVER)
-        # A link through the server stays when the server has lost the node, and when the node turns out to have addresses.
-        linked = {peer for peer, addresses in self._dialed.items() if addresses == BY_SERVER and peer in self._chosen}
-        wanted |= dict.fromkeys(self.requested | (linked if self._auto_connect == "all" else linked & wanted.keys()), BY_SERVER)
+        wanted |= dict.fromkeys(self.requested | self._kept_by_server(listed), BY_SERVER)
         roles = self._roles.keys() - (() if self.has_signaling else (SIGNALING,))
         return {peer: found for peer, found in sorted(wanted.items()) if _dialer(found) in roles and peer != self._node_id}
+
+    def _kept_by_server(self, listed: Mapping[str, tuple[str, ...]]) -> set[str]:
+        """Nodes whose last link came about through the server are dialed there again: the addresses that they announce may lie
+        behind their NAT. An open link also stays when the server has lost the node."""
+        wanted = set(listed)
+        if self._auto_connect == "all":
+            wanted |= self.at_server | self._chosen.keys()
+        return {peer for peer in self._met_at_server if peer in wanted and not listed.get(peer)}
 
 
 def _dialer(addresses: tuple[str, ...]) -> Role:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from majula.messages import link
-from majula.routing.neighbours import AUTO, DIAL_FIRST_S, DIAL_THEN_S, Neighbours
+from majula.routing.neighbours import AUTO, BY_SERVER, DIAL_FIRST_S, DIAL_THEN_S, SIGNALING, Neighbours
 from majula.routing.settings import AutoConnect
 
 EAST, WEST = "link:east", "link:west"
@@ -172,3 +174,16 @@ def test_linked_node_is_not_dialed_and_one_that_is_forgotten_no_longer() -> None
     mine.up(EAST, up("b"), 0.0)
     assert set(dialed(mine, {"b": ("b:1",), "c": ("c:1",)}, 60.0)) == {"c"}
     assert [tell.message for tell in mine.dial({"b": ("b:1",)}, 61.0)] == [link.Undial("c")]
+
+
+@pytest.mark.parametrize(("auto", "listed"), [("listed", {"z": ()}), ("all", {})])
+def test_node_met_at_the_server_is_dialed_there_again_though_it_announces_an_address(auto, listed):
+    mine, known = neighbours(auto=auto, listed=listed), {"z": ("192.168.1.2:1",)}
+    mine.has_signaling = True
+    mine.role_changed(AUTO, 1, is_here=True)
+    mine.role_changed(SIGNALING, 1, is_here=True)
+    mine.at_server.add("z")
+    mine.up(SIGNALING, up("z"), 0.0)
+    mine.down(SIGNALING, "z", 1, "silent", 1.0)
+    tells = mine.dial(known, 1.0) + mine.dial(known, 60.0)
+    assert [(tell.role, tell.message) for tell in tells] == [(SIGNALING, link.Dial("z", BY_SERVER))]

@@ -1,0 +1,144 @@
+"""The two ends of a link look for a direct way, by a clock of our own."""
+
+from collections import Counter
+from itertools import pairwise
+
+import pytest
+
+from majula.nat.netcheck import Reachability
+from majula.nat.ways import CANDIDATES, KEY_BYTES, Ways
+from majula.wire.mesh import Addresses
+
+A, B, ELSEWHERE = ("192.0.2.1", 1), ("192.0.2.2", 2), ("192.0.2.3", 3)
+STRANGERS = [("203.0.113.1", port) for port in range(1, 1_001)]
+
+
+def ends():
+    """They have exchanged their addresses."""
+    a, b = (
+        Ways(7, key * KEY_BYTES, Reachability((own,), own, "none"), silence_s=3, allows_loopback=False, now=0)
+        for key, own in ((b"a", A), (b"b", B))
+    )
+    b.receive_frame(a.take_frame(0), 0)
+    a.receive_frame(b.take_frame(0), 0)
+    return a, b
+
+
+def naming(candidates):
+    return Addresses(b"b" * KEY_BYTES, tuple(candidates), "none", is_answer=True)
+
+
+def run(a, since, until, answering=None):
+    """Returns when a began a search, and how often it probed each address."""
+    searches, probes, now = [], Counter(), since
+    while (now := max(now, a.next_deadline())) < until:
+        if (frame := a.take_frame(now)) and not frame.is_answer:
+            searches.append(now)
+        for target, probe in a.take_probes(now):
+            probes[target] += 1
+            if answering:
+                a.receive(answering.receive(probe, A, now), target, now)
+    return searches, probes
+
+
+def test_shortest_round_trip_wins():
+    a, b = ends()
+    a.receive_frame(naming([B, ELSEWHERE]), 0)
+    a.receive(b.receive(dict(a.take_probes(0))[B], A, 0), B, 0.09)
+    assert a.confirmed == B
+    a.receive(b.receive(dict(a.take_probes(0.1))[ELSEWHERE], A, 0.1), ELSEWHERE, 0.11)
+    assert a.confirmed == ELSEWHERE
+
+
+def test_silent_way_is_doubled_by_the_relay_until_it_answers_or_is_given_up():
+    a, b = ends()
+    steps = [(0, 0.1, b, "direct"), (0.1, 0.99, None, "direct"), (0.99, 1.01, None, "both"), (1.01, 2, b, "direct")]
+    for since, until, answering, way in [*steps, (2, 9, None, "relayed")]:
+        run(a, since, until, answering)
+        assert (a.way, bool(a.why_relayed("a", "b"))) == (way, way != "direct")
+
+
+def test_searches_go_on_without_end_and_begin_anew_with_another_address():
+    a, _ = ends()
+    searches, _ = run(a, 0, 1_000)
+    assert [later - earlier for earlier, later in pairwise([0, *searches])] == [5, 10, 20, 40, 80, 160, 300, 300]
+    a.own_changed(Reachability((ELSEWHERE,)), 1_000)
+    assert run(a, 1_000, 1_010)[0] == [1_000, 1_005]
+
+
+def test_forged_and_reflected_datagrams_change_nothing():
+    a, b = ends()
+    own, probe = a.take_probes(0)[0][1], b.take_probes(0)[0][1]
+    for valid in (probe, b.receive(own, A, 0)):
+        for at, byte in enumerate(valid):
+            for forged in (valid[:at] + bytes([byte ^ 1]) + valid[at + 1 :], valid[:at], valid + b"x", own):
+                assert a.receive(forged, B, 0) is None
+    assert (a.way, a.is_peer(B), a.take_probes(0)) == ("relayed", False, [])
+
+
+@pytest.mark.parametrize("later_s", [0, 1_000])
+def test_replayed_probe_is_not_answered(later_s):
+    a, b = ends()
+    ((_, probe),) = a.take_probes(0)
+    assert b.receive(probe, A, 0)
+    run(a, 0, later_s, b)
+    assert b.receive(probe, ELSEWHERE, later_s) is None
+    assert not b.is_peer(ELSEWHERE)
+
+
+def test_answer_counts_once_and_only_from_the_probed_address():
+    a, b = ends()
+    answer = b.receive(a.take_probes(0)[0][1], A, 0)
+    a.receive(answer, ELSEWHERE, 0)
+    assert a.way == "relayed"
+    a.receive(answer, B, 0)
+    run(a, 0, 2)
+    a.receive(answer, B, 2)
+    assert a.way == "both"
+
+
+def test_late_answer_does_not_count():
+    a, b = ends()
+    a.receive(b.receive(a.take_probes(0)[0][1], A, 0), B, 4)
+    assert a.way == "relayed"
+
+
+def test_source_of_a_probe_is_probed_once_and_not_used_without_an_answer():
+    a, b = ends()
+    a.receive(b.take_probes(0)[0][1], ELSEWHERE, 0)
+    assert run(a, 0, 60)[1][ELSEWHERE] == 1
+    assert a.way == "relayed"
+
+
+def test_a48_answer_is_no_longer_than_its_probe_and_is_not_answered():
+    a, b = ends()
+    ((_, probe),) = a.take_probes(0)
+    answer = b.receive(probe, A, 0)
+    assert len(answer) <= len(probe)
+    assert a.receive(answer, B, 0) is None
+
+
+def test_a50_candidates_that_are_not_one_other_machine_are_never_probed():
+    a, _ = ends()
+    hosts = ["127.8.9.1", "::1", "::ffff:127.0.0.1", "255.255.255.255", "224.0.0.1", "ff02::1", "0.1.2.3", "::", "fe80::1", "x"]
+    a.receive_frame(naming([*((host, 9) for host in hosts), (B[0], 0), (B[0], 65_536), B]), 0)
+    assert set(run(a, 0, 5)[1]) == {B}
+
+
+@pytest.mark.parametrize(("named", "most"), [([ELSEWHERE] * 1_000, 5), (STRANGERS, 5 * CANDIDATES)])
+def test_a50_silent_stranger_gets_few_probes_and_none_after_the_search(named, most):
+    a, _ = ends()
+    a.receive_frame(naming(named), 0)
+    assert 0 < run(a, 0, 2)[1].total() <= most
+    assert not run(a, 2, 1_000)[1]
+
+
+def test_a50_endless_searches_keep_to_a_budget_that_leaves_room_for_the_real_peer():
+    a, b = ends()
+    sent = 0
+    for step in range(1_001):
+        a.receive_frame(naming(STRANGERS), step / 10)
+        sent += len(a.take_probes(step / 10))
+    assert sent <= 160 + 100
+    a.receive(b.take_probes(0)[0][1], B, 100)
+    assert [target for target, _ in a.take_probes(100)] == [B]
