@@ -14,4 +14,7 @@ Read in this order:
 - `path`        one direction of an impaired wire, as a core without clock and socket.
 - `device`      the process that carries packets between two namespaces through two such paths.
 - `wire`        the device, as a test sees it.
+- `nat`         NATs and the hosts behind them, as a core without clock and socket.
+- `internet`    three namespaces, the process that carries their packets through that core, and a self-check.
+- `traversal`   a signaling server and two nodes in them. `python -m tests.netns` prints what it measures.
 """

@@ -41,7 +41,7 @@ class Answer(msgspec.Struct, frozen=True):
 
 def main() -> None:
     first, second, name, seed = sys.argv[1:]
-    ends = [_tun(int(first), name), _tun(int(second), name)]
+    ends = [open_tun(int(first), name), open_tun(int(second), name)]
     paths = [Path(f"{seed}/0"), Path(f"{seed}/1")]
     print("up", flush=True)
     commands = sys.stdin.fileno()
@@ -61,7 +61,7 @@ def main() -> None:
                 sys.stdout.buffer.flush()
         for end, path in zip(ends, paths, strict=True):
             if end in readable:
-                _take(end, path)
+                read_into(end, path)
         now = time.monotonic()
         for path, end in zip(paths, reversed(ends), strict=True):
             for packet in path.due(now):
@@ -69,7 +69,7 @@ def main() -> None:
                     os.write(end, packet)
 
 
-def _take(end: int, path: Path) -> None:
+def read_into(end: int, path: Path) -> None:
     for _ in range(_AT_ONCE):
         try:
             packet = os.read(end, _PACKET_BYTES)
@@ -79,7 +79,7 @@ def _take(end: int, path: Path) -> None:
             path.offer(packet, time.monotonic())
 
 
-def _tun(pid: int, name: str) -> int:
+def open_tun(pid: int, name: str) -> int:
     """A TUN interface in the namespace of a process. It stays there when our thread goes on to the next."""
     enter(pid)
     descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)

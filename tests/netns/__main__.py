@@ -1,0 +1,49 @@
+"""Measure links through NATs, with the default settings of nodes. `nat`: each pair of NATs. `ways`: cuts, and a killed server."""
+
+import argparse
+import asyncio
+import sys
+import tempfile
+from pathlib import Path
+from statistics import median
+
+from tests.netns.internet import open_internet
+from tests.netns.needs import missing
+from tests.netns.traversal import OTHERS, PAIRS, open_traversal
+
+
+async def pairs(rig, runs):
+    print("| NATs | first answer, ms: median, longest | direct within 5 s | direct after, ms |\n|---|---|---|---|")
+    for name, nats in (PAIRS | OTHERS).items():
+        times = [await rig.link(nats) for _ in range(runs if name in PAIRS else 1)]
+        direct = [seconds for _, seconds in times if seconds is not None and seconds <= 5]
+        last = _ms(direct) if direct else (await rig.why()).rpartition("server: ")[2]
+        print(f"| {name} | {_ms([first for first, _ in times])} | {len(direct)} of {len(times)} | {last} |", flush=True)
+
+
+async def ways(rig):
+    sent, pauses, returns = await rig.change_ways(20, 100_000)
+    print(f"{sent:,} publications and as many private messages over 20 changes of the way: all arrived in order")
+    print(f"pause at a cut, ms (median, longest): {_ms(pauses)}; direct again after healing: {_ms(returns)}")
+    print(f"server killed, direct link: longest pause {1e3 * await rig.kill_server_of_direct_link():.0f} ms")
+    print(f"server killed, relayed link: answers {await rig.kill_server_of_relayed_link():.1f} s after the server's start")
+
+
+def _ms(seconds):
+    return f"{1e3 * median(seconds):.0f}, {1e3 * max(seconds):.0f}"
+
+
+async def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.netns", description=__doc__)
+    parser.add_argument("what", choices=["nat", "ways"])
+    parser.add_argument("--runs", type=int, default=20, help="of each pair of NATs")
+    options = parser.parse_args()
+    if reason := missing():
+        sys.exit(reason)
+    with open_internet() as internet, tempfile.TemporaryDirectory() as folder:
+        async with open_traversal(internet, Path(folder)) as rig:
+            await (pairs(rig, options.runs) if options.what == "nat" else ways(rig))
+
+
+if __name__ == "__main__":
+    asyncio.run(main())
