@@ -1,6 +1,6 @@
 """How fast, how small, how quickly ready: one command a question, a table and JSON as the answer, nothing asserted.
 
-    python -m benchmarks peers|mesh|failover|actors|path|start|idle|idlemesh|memory|slow|slownode|tunnel|tunnelpath|
+    python -m benchmarks peers|mesh|failover|kcp|actors|path|start|idle|idlemesh|memory|slow|slownode|tunnel|tunnelpath|
                          tunnelbusy|raft|raftfailover|raftload|election|before|all|table
 
 Read in this order:
@@ -14,6 +14,7 @@ Read in this order:
 - `actors`      the actor system beside stock Thespian.
 - `mesh`        the same between linked servers; `linked_nodes` starts those of ours.
 - `link`        two links without gateways and clients around them; a command of its own, `python -m benchmarks.link`.
+- `kcp`         such links by KCP and by TCP, over a wire that delays and loses packets.
 - `failover`    how soon traffic takes another way; through a `relay` that falls silent.
 - `slow`        whether one slow subscriber slows the others; `slownode` whether a linked node does.
 - `tunnel`      a tunnel beside `ssh -L`; `tunnelpath` on slow and long paths (needs the `relay`); `tunnelbusy` under load.

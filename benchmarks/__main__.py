@@ -16,6 +16,7 @@ from benchmarks import (
     failover,
     idle,
     idlemesh,
+    kcp,
     memory,
     mesh,
     path,
@@ -39,6 +40,7 @@ _QUESTIONS = {
     "peers": peers,
     "mesh": mesh,
     "failover": failover,
+    "kcp": kcp,
     "start": start,
     "idle": idle,
     "idlemesh": idlemesh,
@@ -97,6 +99,8 @@ def render(file: Path) -> str:
             return idlemesh.render(msgspec.json.decode(text, type=idlemesh.IdleMeshRun))
         case "failover":
             return failover.render(msgspec.json.decode(text, type=failover.FailoverRun))
+        case "kcp":
+            return kcp.render(msgspec.json.decode(text, type=kcp.KcpRun))
         case "path":
             return path.render(msgspec.json.decode(text, type=path.PathRun))
         case "memory":

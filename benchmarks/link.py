@@ -15,8 +15,9 @@ import socket
 import statistics
 import sys
 import tempfile
-from functools import partial
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -32,15 +33,17 @@ from majula.link.settings import LinkSettings
 from majula.messages.base import Address, Message
 from majula.messages.supervision import ChildSpec, Roles, Start
 from majula.supervision import SupervisorSettings
+from tests.netns.space import Space, enter
 
 SIZES = (128, 4_096, 65_536)
 _PATIENCE_S = 20.0
 
 
-class _Node:
-    """A supervisor over a player, a router and one link."""
+class BareNode:
+    """A supervisor over a player, a router and one link. space: its network namespace."""
 
-    def __init__(self, directory: Path, settings: LinkSettings) -> None:
+    def __init__(self, directory: Path, settings: LinkSettings, space: Space | None = None) -> None:
+        self._space = space
         children = tuple(
             ChildSpec(role=role, actor=actor, config=config)
             for role, actor, config in (
@@ -62,12 +65,16 @@ class _Node:
         elif isinstance(message, Result | Peered):
             self.results.put_nowait(message)
 
-    async def __aenter__(self) -> _Node:
+    async def __aenter__(self) -> BareNode:
         await self.outside.__aenter__()
         listener = listen(str(self.run_dir), "root")
-        self.process = fork_child(
-            partial(run_actor, SupervisorActor, str(self.run_dir), "root", listener), keep=(listener.fileno(),)
-        )
+
+        def run() -> Any:
+            if self._space is not None:
+                enter(self._space.pid)
+            return run_actor(SupervisorActor, str(self.run_dir), "root", listener)
+
+        self.process = fork_child(run, keep=(listener.fileno(),))
         listener.close()
         settings = msgspec.structs.replace(self.settings, is_root=True, watcher=self.outside.address)
         self.outside.send("root", Start("supervisor:root", "bench", 1, msgspec.msgpack.encode(settings)))
@@ -79,20 +86,40 @@ class _Node:
         self.process.reap()
         await self.outside.__aexit__(None, None, None)
 
-    async def ask(self, role: str, message: Message) -> Message:
+    @property
+    def link_pid(self) -> int:
+        assert self.roles is not None
+        return next(entry.pid for role, entry in self.roles.entries.items() if role.startswith("link:"))
+
+    async def tell(self, role: str, message: Message) -> None:
         while self.roles is None or len(self.roles.entries) < self.count:
             await asyncio.sleep(0.01)
         self.outside.send(self.roles.entries[role].address, message)
+
+    async def ask(self, role: str, message: Message) -> Message:
+        await self.tell(role, message)
         return await self.results.get()
 
     async def peered(self) -> None:
-        while True:
-            try:
-                async with asyncio.timeout(0.1):
-                    await self.ask("router", Peered())
-                    return
-            except TimeoutError:
-                continue
+        await self.ask("router", Peered())
+
+
+def settings_of_pair(directory: Path, **options: Any) -> Iterator[LinkSettings]:
+    """Of the server `b`, then of the client `a`."""
+    for node, kind in (("b", "server"), ("a", "client")):
+        home = directory / node
+        home.mkdir(mode=0o700)
+        yield LinkSettings(
+            node_id=node,
+            boot_epoch=1,
+            name=kind,
+            type=kind,  # type: ignore[arg-type] # one of the words
+            identity=IdentitySettings(node_id=node, data_dir=str(home), mode="token", token="a token for a benchmark"),
+            max_connections_per_sec=100,
+            queue_bytes=2 * WINDOW_BYTES,
+            send_queue_size=1_000_000,
+            **options,
+        )
 
 
 async def _measure(tls: str, connections: int, seconds: float) -> list[dict[str, float | int]]:
@@ -101,27 +128,8 @@ async def _measure(tls: str, connections: int, seconds: float) -> list[dict[str,
         address = f"127.0.0.1:{found.getsockname()[1]}"
     rows: list[dict[str, float | int]] = []
     with tempfile.TemporaryDirectory() as text:
-        directory = Path(text)
-
-        def settings(node: str, name: str, kind: str) -> LinkSettings:
-            home = directory / node
-            home.mkdir(mode=0o700)
-            identity = IdentitySettings(node_id=node, data_dir=str(home), mode="token", token="a token for a benchmark")
-            return LinkSettings(
-                node_id=node,
-                boot_epoch=1,
-                name=name,
-                type=kind,  # type: ignore[arg-type] # one of the words
-                identity=identity,
-                address=address,
-                tls=tls,  # type: ignore[arg-type] # on or off
-                connections=connections,
-                max_connections_per_sec=100,
-                queue_bytes=2 * WINDOW_BYTES,
-                send_queue_size=1_000_000,
-            )
-
-        async with _Node(directory, settings("b", "server", "server")), _Node(directory, settings("a", "client", "client")) as a:
+        server, client = settings_of_pair(Path(text), address=address, tls=tls, connections=connections)
+        async with BareNode(Path(text), server), BareNode(Path(text), client) as a:
             await a.peered()
             for size in SIZES:
                 flood = await a.ask(GATEWAY, Order("b", "link:client", size, seconds, False))

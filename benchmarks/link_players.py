@@ -4,7 +4,9 @@ their own, because actors are started by the name of their class."""
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
+from collections.abc import Callable
 
 from majula.actorsystem.actor import MajulaActor
 from majula.messages import link as links
@@ -35,6 +37,16 @@ class Result(Message, frozen=True, array_like=True, tag="link_bench.Result"):
     latencies_us: list[float]
 
 
+class Trickle(Message, frozen=True, array_like=True, tag="link_bench.Trickle"):
+    """Send so many small frames a second from now on. A player's are timed one way, a router's there and back."""
+
+    per_s: float
+
+
+class Tally(Message, frozen=True, array_like=True, tag="link_bench.Tally"):
+    """Asks for a `Result` with all that has arrived so far; its seconds are the clock's."""
+
+
 class Peered(Message, frozen=True, array_like=True, tag="link_bench.Peered"):
     """A link stands."""
 
@@ -46,12 +58,18 @@ class Player(MajulaActor):
         self._reader = FrameReader(limit_bytes=1 << 30)
         self._answers = 0
         self._counted = 0
+        self._latencies_us: list[float] = []
         self._came = asyncio.Event()
 
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, Order):
             work = self._trips(message, sender) if message.is_round_trip else self._flood(message, sender)
             self.spawn(work, name="player")
+        elif isinstance(message, Trickle):
+            link = self.roles()["link:client"]
+            self.spawn(_trickle(message, lambda body: self.send_frames(link, _frame(self._other, self._me, body))), name="player")
+        elif isinstance(message, Tally):
+            self.send(sender, Result(self._counted, time.monotonic(), self._latencies_us))
 
     def on_frames(self, frames: bytes, sender: Address) -> None:
         chunk, spans = self._reader.feed(frames)
@@ -63,6 +81,8 @@ class Player(MajulaActor):
                 self._counted += 1
                 # The answer says how many have come.
                 self.send_frames(self.roles()[role], _frame(self._other, self._me, b"=" + self._counted.to_bytes(8, "big")))
+            elif chunk[body : body + 1] == b"@":
+                self._latencies_us.append(_age_us(chunk[body:end]))
             else:
                 self._answers = int.from_bytes(chunk[body + 1 : end], "big")
                 self._came.set()
@@ -113,16 +133,42 @@ class Player(MajulaActor):
 
 
 class Router(MajulaActor):
-    """Tells when the link stands."""
+    """Tells when the link stands, and times round trips in the control lane, which heartbeats take too."""
 
     async def on_start(self, config: object) -> None:
-        self._is_up = False
+        self._transmit: Callable[[bytes], object] | None = None
+        self._is_up = asyncio.Event()
+        self._latencies_us: list[float] = []
 
     def on_message(self, message: Message, sender: Address) -> None:
-        if isinstance(message, links.Up):
-            self._is_up = True
-        elif isinstance(message, Peered) and self._is_up:
-            self.send(sender, message)
+        match message:
+            case links.Up(peer=peer, connection=number):
+                self._transmit = lambda body: self.send(sender, links.Transmit(peer, number, body))
+                self._is_up.set()
+            case Peered():
+                self.spawn(self._answer_when_up(sender), name="router")
+            case Trickle() if self._transmit:
+                self.spawn(_trickle(message, self._transmit), name="router")
+            case links.Received(body=body) if self._transmit and body.startswith(b"@"):
+                self._transmit(b"=" + body[1:])
+            case links.Received(body=body):
+                self._latencies_us.append(_age_us(body))
+            case Tally():
+                self.send(sender, Result(0, time.monotonic(), self._latencies_us))
+
+    async def _answer_when_up(self, sender: Address) -> None:
+        await self._is_up.wait()
+        self.send(sender, Peered())
+
+
+async def _trickle(order: Trickle, send: Callable[[bytes], object]) -> None:
+    for due_at in itertools.count(time.monotonic(), 1 / order.per_s):
+        await asyncio.sleep(due_at - time.monotonic())
+        send(b"@" + time.monotonic_ns().to_bytes(127, "big"))
+
+
+def _age_us(body: bytes) -> float:
+    return (time.monotonic_ns() - int.from_bytes(body[1:], "big")) / 1e3
 
 
 def _frame(to: str, origin: str, body: bytes) -> bytes:
