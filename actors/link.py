@@ -43,7 +43,7 @@ from majula.link.targets import Target, Targets
 from majula.messages import link
 from majula.messages.base import Address, Message, Role
 from majula.routing.effects import ReportEvent
-from majula.routing.forwarding import FORWARDING_LINKS, GROUPS, TUNNEL, decode_hop
+from majula.routing.forwarding import FORWARDING_LINKS, GROUPS, TRANSFER, TUNNEL, decode_hop
 from majula.tables import Changed, Effect, TableExchange
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import Routing
@@ -167,7 +167,7 @@ class LinkActor(MajulaActor):
             self._connections.report_to_router(time.time())
         elif address is not None and role == IDENTITY:
             self._connections.report_to_identity(self._exchange.held(_KNOWN))
-        elif address is not None and (role == TUNNEL or role.startswith((GATEWAYS, GROUPS))):
+        elif address is not None and (role in (TUNNEL, TRANSFER) or role.startswith((GATEWAYS, GROUPS))):
             self._connections.sender_started(role)
         self._after_event(now)
 

@@ -67,6 +67,7 @@ PACKAGES = (
     "identity",
     "config",
     "tunnel",
+    "transfer",
     "raft",
     "election",
     "telemetry",

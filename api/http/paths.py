@@ -338,7 +338,6 @@ UNBUILT_PATHS = ("/majula/map/{action}",)
 UNBUILT_REST = (
     "certificates",
     "proxies",
-    "transfers",
 )
 """Below `/majula/v1/`, with everything under them that is not served."""
 

@@ -23,6 +23,7 @@ from majula.raft.settings import RaftGroupSettings
 from majula.routing.forwarding import GROUPS
 from majula.routing.settings import KnownPeer, RouterSettings
 from majula.signaling.settings import SignalingSettings
+from majula.transfer.settings import Share, TransferSettings
 from majula.tunnel.settings import Exposed, Rule, TunnelSettings
 
 LINK = "majula.actors.link.LinkActor"
@@ -30,11 +31,12 @@ SIGNALING_LINK = "majula.actors.link_signaling.SignalingLinkActor"
 SIGNALING_SERVER = "majula.actors.signaling.SignalingActor"
 IDENTITY = "majula.actors.identity.IdentityActor"
 TUNNEL = "majula.actors.tunnel.TunnelActor"
+TRANSFER = "majula.actors.transfer.TransferActor"
 RAFT_GROUP = "majula.actors.raft_group.RaftGroupActor"
 
 VARYING: Mapping[Role, tuple[str, ...]] = {
     "supervisor:control": ("identity",),
-    "supervisor:data": ("signaling", "link", "tunnel", "raft_group"),
+    "supervisor:data": ("signaling", "link", "tunnel", "transfer", "raft_group"),
 }
 """Kinds of children that start and stop with the configuration, by supervisor. The kind of `link:east` is `link`."""
 
@@ -80,6 +82,13 @@ def mesh_settings(config: NodeConfig, *, boot_epoch: int, version: str) -> dict[
     if identity is None:
         return found
     found["identity"] = identity
+    found["transfer"] = TransferSettings(
+        node_id=config.node_id,
+        boot_epoch=boot_epoch,
+        data_dir=config.data_dir,
+        shares=msgspec.convert(config.files, tuple[Share, ...], from_attributes=True),
+        give_up_s=config.transfer.give_up_s,
+    )
     for channel in config.channels:
         found[link_role(channel)] = _link(channel, config, identity, boot_epoch)
     if config.signaling_server.enabled:
@@ -135,6 +144,9 @@ def children_of(settings: Mapping[Role, msgspec.Struct], *, links: str = "proces
                     ),  # a running member changes these
                 )
             )
+        elif isinstance(found, TransferSettings):
+            encoded = msgspec.msgpack.encode(found)
+            specs["supervisor:data"].append(ChildSpec(role=role, actor=TRANSFER, config=encoded, shutdown_s=_SHUTDOWN_S))
         elif isinstance(found, SignalingSettings):
             encoded = msgspec.msgpack.encode(found)
             specs["supervisor:data"].append(

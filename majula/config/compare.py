@@ -46,6 +46,8 @@ def active_config(started: NodeConfig, newest: NodeConfig) -> NodeConfig:
         log=replace(newest.log, format=started.log.format),
         channels=newest.channels,
         tunnel=newest.tunnel,
+        files=newest.files,
+        transfer=newest.transfer,
         raft=newest.raft,
         mesh=replace(newest.mesh, auth=started.mesh.auth, links_in=started.mesh.links_in),
         majula_servers=tuple(_gateway(entry, entries.get(entry.port, entry)) for entry in started.majula_servers),

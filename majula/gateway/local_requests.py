@@ -81,6 +81,7 @@ class _Asked(msgspec.Struct):
 
 _ONLY_SOME = {
     "identity": "; only a node with channels has it",
+    "transfer": "; only a node with channels has it",
     "link:signaling": "; signaling_server.enabled starts it",
     "signaling": "; ask the gateway of a signaling server, at its monitoring.metrics_port",
 }

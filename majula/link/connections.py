@@ -25,7 +25,7 @@ from majula.messages import link
 from majula.messages.base import Message, Role
 from majula.messages.link import Seen
 from majula.routing.effects import ReportEvent
-from majula.routing.forwarding import GROUPS, TUNNEL
+from majula.routing.forwarding import GROUPS, TRANSFER, TUNNEL
 from majula.telemetry.lines import EventThrottle
 from majula.wire.mesh import HelloLink
 
@@ -361,7 +361,7 @@ class Connections:
         (self.congested.add if is_congested else self.congested.discard)(peer)
         if is_congested and self.throttle.occurred((peer, "congested"), now):
             self._emit("link.congested", peer=peer, channel=self.settings.name, waiting_bytes=waiting_bytes)
-        for senders in (GATEWAYS, TUNNEL, GROUPS):
+        for senders in (GATEWAYS, TUNNEL, TRANSFER, GROUPS):
             self._send(senders, link.Congested(peer, is_congested))
 
     def _up(self, connection: Connection, wall_s: float) -> link.Up:

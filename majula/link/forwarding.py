@@ -22,7 +22,7 @@ from majula.errors import ProtocolError
 from majula.link.control_frames import ControlFrames
 from majula.link.send_queue import Peer
 from majula.messages.base import Role
-from majula.routing.forwarding import GROUPS, TUNNEL, Hop
+from majula.routing.forwarding import GROUPS, TRANSFER, TUNNEL, Hop
 from majula.wire.frames import PREFIX_BYTES, Span, pack_frame
 from majula.wire.mesh import (
     BULK,
@@ -406,7 +406,7 @@ class Forwarder:
                 if peer is None:
                     route.drop = "split"
                     return
-                if header.role not in ("", ROUTER, TUNNEL) and not header.role.startswith((GATEWAYS, GROUPS)):
+                if header.role not in ("", ROUTER, TUNNEL, TRANSFER) and not header.role.startswith((GATEWAYS, GROUPS)):
                     route.drop = "no_role"
                     return
                 route.deliver = header.role

@@ -11,7 +11,7 @@ from msgspec import Struct
 from majula.errors import MajulaError
 from majula.link.forwarding import GATEWAYS, ROUTER, Forwarder, Source
 from majula.messages.base import Address, Role
-from majula.routing.forwarding import GROUPS, TUNNEL
+from majula.routing.forwarding import GROUPS, TRANSFER, TUNNEL
 from majula.wire.frames import PREFIX_BYTES, find_frames
 from majula.wire.mesh import Returned, Trace, decode_link_header
 
@@ -42,7 +42,7 @@ class LocalFrames:
 
     def role_changed(self, role: Role, address: Address | None, roles: Collection[Role]) -> None:
         """A role has started (again), or has stopped: address None. roles: all that run now."""
-        if role == self._role or not (role in (ROUTER, TUNNEL) or role.startswith((GATEWAYS, GROUPS, LINKS))):
+        if role == self._role or not (role in (ROUTER, TUNNEL, TRANSFER) or role.startswith((GATEWAYS, GROUPS, LINKS))):
             return
         for known, source in list(self.senders.items()):
             if source.name == role:

@@ -22,6 +22,7 @@ from majula.routing.announcements import LINKS, LOAD, STATE, Announcement, Posit
 from majula.routing.anti_entropy import COALESCE_S
 from majula.routing.effects import ReportEvent, SetAcknowledged
 from majula.routing.flooding import Flooding
+from majula.routing.forwarding import TRANSFER, TUNNEL
 from majula.routing.link_state import LinkState, Load, decode_links, encode_links, encode_load, load_pause_s
 from majula.routing.neighbours import Neighbours
 from majula.routing.origins import Origins, Verify
@@ -72,7 +73,7 @@ class Announcer:
         self._origins, self._flooding, self._neighbours = origins, flooding, neighbours
         self.is_silent = is_silent
         self.gateways: dict[Role, int] = {}
-        self.tunnel = 0
+        self._streams = {TUNNEL: 0, TRANSFER: 0}
         self.groups: dict[Role, int] = {}
         self.load: Load | None = None
         self._sequences = {LINKS: 0, LOAD: 0}
@@ -108,9 +109,9 @@ class Announcer:
             self.gateways.pop(role, None)
         self._announce_gateways(now)
 
-    def tunnel_changed(self, incarnation: int, now: float) -> None:
-        """The tunnel actor of this node has started (again), or is away: 0."""
-        self.tunnel = incarnation
+    def streams_changed(self, role: Role, incarnation: int, now: float) -> None:
+        """The tunnel or transfer actor has started; 0: it has ended."""
+        self._streams[role] = incarnation
         self._announce_gateways(now)
 
     def group_changed(self, role: Role, incarnation: int, now: float) -> None:
@@ -255,8 +256,9 @@ class Announcer:
             dict(sorted(self.gateways.items())),
             settings.advertise,
             settings.version,
-            self.tunnel,
+            self._streams[TUNNEL],
             dict(sorted(self.groups.items())),
+            self._streams[TRANSFER],
         )
         self._announce_next(LINKS, encode_links(state), now)
         return True

@@ -10,10 +10,13 @@ FORWARDING = "forwarding"
 """Table from the router to `gateway:`."""
 
 FORWARDING_LINKS = "forwarding.links"
-"""The same content, from the router to `link:`, `tunnel` and `raft_group:`."""
+"""The same content, from the router to `link:`, `tunnel`, `transfer` and `raft_group:`."""
 
 TUNNEL: Role = "tunnel"
 """The actor that carries byte streams between nodes."""
+
+TRANSFER: Role = "transfer"
+"""The actor that copies files."""
 
 GROUPS = "raft_group:"
 """The members of Raft groups."""
@@ -32,7 +35,7 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
         gateways: its running gateways, and which start of each.
         losses: grows each time that the path loses one of its links. Messages that were under way then may be lost.
         load: of the node, 0 (idle) to 1 and more.
-        tunnel: which start of its tunnel actor; 0: none runs.
+        tunnel, transfer: which start of these actors; 0: none runs.
         groups: its running members of Raft groups, and which start of each.
     """
 
@@ -48,10 +51,11 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
     load: float = 0.0
     tunnel: int = 0
     groups: dict[Role, int] = {}
+    transfer: int = 0
 
     def incarnation(self, role: Role) -> int:
         """Which start of an actor that may get frames, besides gateways and the router; 0: it does not run."""
-        return self.tunnel if role == TUNNEL else self.groups.get(role, 0)
+        return self.tunnel if role == TUNNEL else self.transfer if role == TRANSFER else self.groups.get(role, 0)
 
 
 encode_hop = msgspec.msgpack.Encoder().encode

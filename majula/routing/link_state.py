@@ -59,7 +59,7 @@ class LinkState(Struct, frozen=True, array_like=True):
     gateways: role -> which start of it; the running ones.
     addresses: where the node takes links.
     version: of its program.
-    tunnel: which start of its tunnel actor runs; 0: none.
+    tunnel, transfer: which start of these actors runs; 0: none.
     groups: role -> which start of it; the running members of Raft groups.
     """
 
@@ -70,6 +70,7 @@ class LinkState(Struct, frozen=True, array_like=True):
     version: str = ""
     tunnel: int = 0
     groups: dict[Role, int] = {}
+    transfer: int = 0
 
 
 class Load(Struct, frozen=True, array_like=True):
@@ -121,7 +122,7 @@ def decode_links(payload: bytes) -> LinkState | None:
         and len(found.addresses) <= ADDRESSES
         and all(len(address) <= TEXT for address in found.addresses)
         and len(found.version) <= TEXT
-        and found.tunnel >= 0
+        and min(found.tunnel, found.transfer) >= 0
         and len(found.groups) <= MOST_GROUPS
         and all(role.startswith(GROUPS) and len(role) <= TEXT for role in found.groups)
     )

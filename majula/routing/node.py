@@ -22,7 +22,7 @@ from majula.routing.announcements import LINKS, LOAD, STATE, STREAMS, Announceme
 from majula.routing.announcer import Announcer
 from majula.routing.effects import Answer, Effect, Flush, OpenTables, ReportEvent, SendFrames, SendToRole
 from majula.routing.flooding import Flooding
-from majula.routing.forwarding import FORWARDING, GROUPS, TUNNEL
+from majula.routing.forwarding import FORWARDING, GROUPS, TRANSFER, TUNNEL
 from majula.routing.link_state import Load
 from majula.routing.mesh_tables import MeshTables
 from majula.routing.neighbours import SIGNALING, Neighbours
@@ -129,8 +129,8 @@ class RouterCore:
         """A role of this node has started (again), or is away."""
         if role.startswith(GATEWAYS):
             self.announcer.gateway_changed(role, incarnation, now, is_here=is_here)
-        elif role == TUNNEL:
-            self.announcer.tunnel_changed(incarnation if is_here else 0, now)
+        elif role in (TUNNEL, TRANSFER):
+            self.announcer.streams_changed(role, incarnation if is_here else 0, now)
         elif role.startswith(GROUPS):
             self.announcer.group_changed(role, incarnation if is_here else 0, now)
         elif role.startswith("link:"):

@@ -127,6 +127,7 @@ class Reach:
             load=old.load if old is not None and abs(old.load - load) < LOAD_CHANGE else load,
             tunnel=origin.links.tunnel,
             groups=origin.links.groups,
+            transfer=origin.links.transfer,
         )
         if old == hop:
             return []

@@ -20,6 +20,7 @@ class StreamLimits(msgspec.Struct, frozen=True):
     hop_bytes: on the way to one next hop. Links drop what exceeds four times their mark, which is 4 MiB.
     without_path_s: a stream whose node is unreachable for so long is reset.
     silent_s: likewise if the node is reachable and the other role says nothing.
+    is_bulk: all bytes take the bulk lane; else a stream begins in the interactive one.
     """
 
     streams: int = 4_096
@@ -28,3 +29,4 @@ class StreamLimits(msgspec.Struct, frozen=True):
     hop_bytes: int = 4 << 20
     without_path_s: float = 30.0
     silent_s: float = 10.0
+    is_bulk: bool = False

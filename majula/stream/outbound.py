@@ -53,6 +53,7 @@ class Outbound:
         "_chunks",
         "_deviation_s",
         "_first",
+        "_is_bulk",
         "_lane_end",
         "_recovered_at",
         "_round_trip_s",
@@ -71,19 +72,20 @@ class Outbound:
         "written",
     )
 
-    def __init__(self, window: int) -> None:
+    def __init__(self, window: int, *, is_bulk: bool = False) -> None:
         self.acked = self.cursor = self.written = 0
         self.sent = 0
         """The highest that `cursor` ever was. An END counts as one byte after the last one."""
         self.credit = -1
         """How far the other end lets this one send; -1: the stream is not open yet."""
         self.is_ended = False
-        self.lane = INTERACTIVE
+        self._is_bulk = is_bulk
+        self.lane = BULK if is_bulk else INTERACTIVE
         self.retry_at = inf
         """When to call `on_timer`."""
         self.turn_bytes = TURN_BYTES
         """How much to send in one turn."""
-        self._lane_end = INTERACTIVE_BYTES
+        self._lane_end = _ENDLESS if is_bulk else INTERACTIVE_BYTES
         self._chunks: deque[bytes] = deque()
         self._first = 0  # offset of the first chunk
         self._at = self._at_offset = 0  # index and offset of the chunk that holds the cursor
@@ -101,7 +103,7 @@ class Outbound:
 
     def write(self, data: bytes, now: float) -> None:
         """Add bytes."""
-        if self.acked == self.written and now - self._sent_at > PAUSE_S:
+        if self.acked == self.written and now - self._sent_at > PAUSE_S and not self._is_bulk:
             self.lane, self._lane_end = INTERACTIVE, self.written + INTERACTIVE_BYTES
         self.written += len(data)
         chunks = self._chunks

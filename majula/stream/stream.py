@@ -49,7 +49,7 @@ class Stream:
         self.request, self.began_at = request, now
         self.offered = offered
         """What the other end lets this one send from the start."""
-        self.outbound, self.inbound = Outbound(streams.limits.window_bytes), Inbound(window)
+        self.outbound, self.inbound = Outbound(streams.limits.window_bytes, is_bulk=streams.limits.is_bulk), Inbound(window)
         self.is_waiting = False
         """Whether the program waits for `Writable`."""
         self.kept_bytes = self.way_bytes = 0

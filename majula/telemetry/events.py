@@ -368,6 +368,20 @@ EVENTS: Final[Mapping[str, EventType]] = {
     ),
     "token.created": EventType("info", "A token was created.", {"token": "its id", "who": "who created it"}),
     "token.revoked": EventType("info", "A token was revoked.", {"token": "its id", "who": "who revoked it"}),
+    "transfer.ended": EventType(
+        "info",
+        "A file transfer that this node was asked for has ended.",
+        {
+            "id": "of the transfer",
+            "peer": "the other node",
+            "state": "`done`, `failed` or `cancelled`",
+            "bytes": "that were done",
+            "reason": "of a failure",
+        },
+    ),
+    "transfer.not_stored": EventType(
+        "warning", "The record of a file transfer cannot be written or read.", {"reason": "the reason, as text"}
+    ),
     "tree.died": EventType("error", "The whole tree of actors has ended.", {"reason": "the reason"}),
     "tree.restarting": EventType(
         "warning",

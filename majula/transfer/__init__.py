@@ -1,0 +1,12 @@
+"""File transfer: a file or folder is copied between two nodes, whole and verified or not at all, and goes on where it broke.
+
+Each attempt is one stream (`majula.stream`). At each end a thread runs `sending` or `receiving` from top to bottom, so a disk
+that hangs holds up only its own transfer.
+
+Read in this order:
+
+- `operations`, `settings`: what clients can ask for; where files may be.
+- `protocol`: what the two ends say. `job`: a transfer at the node that was asked, and when it tries again.
+- `sending`, `receiving`: the two ends. They use the disk, through the next three modules.
+- `folders`: opens paths without following links. `partial`: an incomplete file with its journal. `targets`: who writes where.
+"""

@@ -1,0 +1,142 @@
+"""Open paths name by name from the descriptor of their root, without following links. So a link that is put in the way, at
+whatever moment, leads nowhere."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import stat
+from collections.abc import Iterator
+from typing import Final
+
+from majula.errors import Conflict, DiskFull, InternalError, InvalidRequest, MajulaError, NotFound, Overloaded, PermissionDenied
+from majula.transfer.settings import MOST_LEVELS, Names, Place, is_folder_path, names_of, shown
+
+_FOLDER: Final = os.O_DIRECTORY | os.O_NOFOLLOW
+_ERRORS: Final[dict[int | None, type[MajulaError]]] = {
+    errno.ENOENT: NotFound,
+    errno.EISDIR: Conflict,
+    **dict.fromkeys((errno.ENOSPC, errno.EDQUOT), DiskFull),
+    **dict.fromkeys((errno.EACCES, errno.EPERM, errno.EROFS), PermissionDenied),
+    **dict.fromkeys((errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EFBIG, errno.EINVAL), InvalidRequest),
+    **dict.fromkeys((errno.EMFILE, errno.ENFILE, errno.ENOMEM), Overloaded),
+}
+
+
+class Tree:
+    """The folders below one root. It keeps the last one open, as files come folder by folder. Methods raise OSError."""
+
+    def __init__(self, root: str) -> None:
+        self._root = os.open(root, os.O_PATH | os.O_DIRECTORY)
+        self._last: tuple[Names, int] | None = None
+
+    def close(self) -> None:
+        self._forget()
+        os.close(self._root)
+
+    def folder(self, names: Names, *, creates: bool = False) -> int:
+        """The descriptor of a folder, valid until the next call. It only serves to name files in it (O_PATH)."""
+        if self._last is not None and self._last[0] == names:
+            return self._last[1]
+        self._forget()
+        found = os.dup(self._root)
+        for name in names:
+            with closing(found) as parent:
+                if creates and status_of(parent, name) is None:
+                    with contextlib.suppress(FileExistsError):  # another transfer was faster
+                        os.mkdir(name, dir_fd=parent)
+                    sync_folder(parent)
+                found = os.open(name, os.O_PATH | _FOLDER, dir_fd=parent)
+        self._last = (names, found)
+        return found
+
+    def status(self, names: Names) -> os.stat_result | None:
+        """None: there is nothing of this name."""
+        try:
+            return status_of(self.folder(names[:-1]), names[-1]) if names else os.fstat(self._root)
+        except FileNotFoundError:
+            return None
+
+    def walk(self, names: Names) -> Iterator[tuple[Names, os.stat_result]]:
+        """Everything below a folder that is no folder, with its path from the root."""
+        waiting = [names]
+        while waiting:
+            here = waiting.pop()
+            if len(here) >= MOST_LEVELS:
+                raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
+            with closing(os.open(".", _FOLDER, dir_fd=self.folder(here))) as folder, os.scandir(folder) as entries:
+                for name in (os.fsencode(entry.name) for entry in entries):
+                    found = status_of(folder, name)
+                    if found is not None and stat.S_ISDIR(found.st_mode):
+                        waiting.append((*here, name))
+                    elif found is not None:
+                        yield (*here, name), found
+
+    def free_bytes(self, names: Names) -> int:
+        """On the disk on which this folder is, or would be."""
+        while self.status(names) is None:
+            names = names[:-1]
+        found = os.statvfs(self.folder(names))
+        return found.f_bavail * found.f_frsize if found.f_blocks else 1 << 62  # some file systems do not tell
+
+    def _forget(self) -> None:
+        if self._last is not None:
+            os.close(self._last[1])
+            self._last = None
+
+
+@contextlib.contextmanager
+def closing(descriptor: int) -> Iterator[int]:
+    """Close a descriptor at the end of the block."""
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def status_of(folder: int, name: bytes) -> os.stat_result | None:
+    """Of a link itself. None: there is nothing of this name."""
+    try:
+        return os.stat(name, dir_fd=folder, follow_symlinks=False)
+    except FileNotFoundError:
+        return None
+
+
+def is_plain(found: os.stat_result, *, may_be_linked: bool = False) -> bool:
+    """Whether it is a regular file. One with a second name may be a file from outside the root."""
+    return stat.S_ISREG(found.st_mode) and (may_be_linked or found.st_nlink <= 1)
+
+
+def open_plain(folder: int, name: bytes, flags: int, *, may_be_linked: bool = False) -> int:
+    """Open a regular file. Raises InvalidRequest for anything else; a pipe does not block."""
+    found = os.open(name, flags | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=folder)
+    if not is_plain(os.fstat(found), may_be_linked=may_be_linked):
+        os.close(found)
+        raise not_plain((name,))
+    return found
+
+
+def not_plain(names: Names) -> InvalidRequest:
+    """The refusal of a link or a special file."""
+    return InvalidRequest(f"a link or a special file is neither copied nor replaced: {shown(names)}")
+
+
+def sync_folder(folder: int) -> None:
+    """Put its names on the disk."""
+    with closing(os.open(".", _FOLDER, dir_fd=folder)) as readable:
+        os.fsync(readable)
+
+
+def own_place(path: str) -> Place:
+    """An absolute path that the node's own user has named. It may lead through links."""
+    if "\0" in path:
+        raise InvalidRequest("a path cannot contain NUL")
+    return Place("/", names_of(os.path.realpath(path)), is_folder_path(path), is_trusted=True)
+
+
+def refusal_of(error: OSError, node: str) -> MajulaError:
+    """What a client is told."""
+    cause = "a link or a file is in the way" if error.errno in (errno.ENOTDIR, errno.ELOOP) else error.strerror
+    name = f": {shown((os.fsencode(error.filename),))}" if isinstance(error.filename, str | bytes) else ""
+    return _ERRORS.get(error.errno, InternalError)(f"at node {node}: {cause}{name}")

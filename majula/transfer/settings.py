@@ -1,0 +1,103 @@
+"""Settings of the transfer actor, and which paths they allow."""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+from typing import Final
+
+from msgspec import Struct
+
+from majula.errors import InvalidRequest
+
+PARTIAL, JOURNAL = b".majula-part", b".majula-journal"
+"""Endings of the hidden files beside a target. No transfer may name them."""
+
+MOST_LEVELS: Final = 64
+_NAME_BYTES: Final = 255
+
+Names = tuple[bytes, ...]
+"""A path as its names. They are bytes, as on the disk."""
+
+
+class Share(Struct, frozen=True):
+    """An entry of `files`. limit_bytes: of all files in it; 0: none."""
+
+    path: str
+    write: bool = False
+    limit_bytes: int = 0
+    nodes: tuple[str, ...] = ("*",)
+
+
+class Place(Struct, frozen=True):
+    """A path that may be used.
+
+    root: a folder that the operator has named. names: from there on; none may be a link. is_inside: as a target, the path is the
+    folder in which the copy gets the source's name. is_trusted: the node's own user has named it, so hard links may be read.
+    """
+
+    root: str
+    names: Names
+    is_inside: bool = False
+    limit_bytes: int = 0
+    is_trusted: bool = False
+
+
+class TransferSettings(Struct, frozen=True, kw_only=True):
+    """give_up_s: time without progress after which a transfer fails."""
+
+    node_id: str
+    boot_epoch: int
+    data_dir: str
+    shares: tuple[Share, ...] = ()
+    give_up_s: float = 86_400.0
+
+    def place(self, path: str, *, node: str, is_target: bool) -> Place:
+        """Where a path leads, for another node; empty: for a client of this one. Entries add up; the innermost sets the limit.
+
+        Raises:
+            InvalidRequest: it is malformed, or `files` does not allow it.
+        """
+        names = names_of(path)
+        usable = [share for share in self.shares if not node or any(fnmatchcase(node, pattern) for pattern in share.nodes)]
+        if not usable:
+            whom = f"node {node}" if node else "its clients"
+            raise InvalidRequest(f"node {self.node_id} shares no folder with {whom}: add one to `files` in its configuration")
+        if not path.startswith("/"):
+            if names[:1] == (b"~",) or path[1:3] == ":\\":
+                raise InvalidRequest(f"a path begins with / or at the first entry of `files`, not like {path[:64]!r}")
+            names = names_of(usable[0].path) + names
+        around = [share for share in usable if names[: len(names_of(share.path))] == names_of(share.path)]
+        allowing = [share for share in around if share.write or not is_target]
+        if not allowing:
+            what = "has no write: true in" if around else "is outside of"
+            raise InvalidRequest(f"the path {what} `files` of node {self.node_id}: {path}")
+        share = max(allowing, key=lambda share: len(share.path))
+        below = names[len(names_of(share.path)) :]
+        return Place(share.path, below, is_folder_path(path) or not below, share.limit_bytes)
+
+
+def is_folder_path(path: str) -> bool:
+    """Whether its spelling shows that it is a folder."""
+    return path.rpartition("/")[2] in ("", ".")
+
+
+def names_of(path: str) -> Names:
+    """Raises as `checked`."""
+    return checked(tuple(name for name in path.encode(errors="surrogateescape").split(b"/") if name not in (b"", b".")))
+
+
+def checked(names: Names) -> Names:
+    """Raises InvalidRequest unless each is the name of a file within its folder."""
+    if len(names) > MOST_LEVELS:
+        raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
+    for name in names:
+        if len(name) > _NAME_BYTES:
+            raise InvalidRequest(f"a name has at most {_NAME_BYTES} bytes")
+        if name in (b"", b".", b"..") or b"\0" in name or b"/" in name or name.endswith((PARTIAL, JOURNAL)):
+            raise InvalidRequest(f"a path cannot contain {shown((name,))!r}")
+    return names
+
+
+def shown(names: Names) -> str:
+    """A path for a message."""
+    return b"/".join(names).decode(errors="replace") or "."
