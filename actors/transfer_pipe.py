@@ -38,7 +38,7 @@ def in_thread(work: Callable[[], None], node: str) -> asyncio.Future[MajulaError
             _log.exception("transfer.thread_failed")  # it ends only this transfer
             found = InternalError(f"{type(error).__name__} at node {node}")
         with contextlib.suppress(RuntimeError):  # the actor has ended
-            loop.call_soon_threadsafe(lambda: result.cancelled() or result.set_result(found))
+            loop.call_soon_threadsafe(lambda: None if result.cancelled() else result.set_result(found))
 
     threading.Thread(target=run, name="transfer", daemon=True).start()
     return result

@@ -26,6 +26,8 @@ from majula.telemetry import operations as telemetry_operations
 from majula.telemetry.operations import FlightAnswer, InfoAnswer, QueuesAnswer, StacksAnswer, StatusAnswer, TasksAnswer
 from majula.topics import operations as topics_operations
 from majula.topics.operations import TopicsAnswer
+from majula.transfer import operations as transfer_operations
+from majula.transfer.operations import TransferLine, TransfersAnswer
 from majula.tunnel import operations as tunnel_operations
 from majula.tunnel.operations import TunnelOpenAnswer
 
@@ -710,6 +712,51 @@ class Operations(Requests):
                 starts=starts,
                 protocol=protocol,
             ),
+            node=node,
+            timeout_s=timeout_s,
+        )
+        return found
+
+    async def transfers(
+        self, peer: str = "", *, id: str = "", wait_s: float = 0.0, node: str = "", timeout_s: float = ASK_S
+    ) -> TransfersAnswer:
+        """List the file transfers that this node was asked for, with their progress.
+
+        Args:
+            peer: only transfers with this node; empty: all.
+            id: only this one.
+            wait_s: answer at the next change, or after this time; at once if `id` has ended.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            The oldest first. Of those that have ended, the last 100 are kept.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+        """
+        found: TransfersAnswer = await self.ask(
+            transfer_operations.LIST,
+            transfer_operations.TransfersRequest(peer=peer, id=id, wait_s=wait_s),
+            node=node,
+            timeout_s=timeout_s,
+        )
+        return found
+
+    async def cancel_transfer(self, id: str, peer: str = "", *, node: str = "", timeout_s: float = ASK_S) -> TransferLine:
+        """Cancel a file transfer, and remove its partial files.
+
+        Args:
+            id: of the transfer.
+            peer: its other node; needed only by a token that is limited to some nodes.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            One transfer.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+        """
+        found: TransferLine = await self.ask(
+            transfer_operations.CANCEL,
+            transfer_operations.TransferCancelRequest(id=id, peer=peer),
             node=node,
             timeout_s=timeout_s,
         )

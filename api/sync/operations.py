@@ -18,6 +18,7 @@ from majula.routing.operations import ClientsAnswer, LinkLine, PingAnswer, Trace
 from majula.signaling.operations import NetcheckAnswer, RegisteredAnswer
 from majula.telemetry.operations import FlightAnswer, InfoAnswer, QueuesAnswer, StacksAnswer, StatusAnswer, TasksAnswer
 from majula.topics.operations import TopicsAnswer
+from majula.transfer.operations import TransferLine, TransfersAnswer
 from majula.tunnel.operations import TunnelOpenAnswer
 
 
@@ -596,6 +597,39 @@ class Operations(Requests):
                 timeout_s=timeout_s,
             )
         )
+
+    def transfers(
+        self, peer: str = "", *, id: str = "", wait_s: float = 0.0, node: str = "", timeout_s: float = ASK_S
+    ) -> TransfersAnswer:
+        """List the file transfers that this node was asked for, with their progress.
+
+        Args:
+            peer: only transfers with this node; empty: all.
+            id: only this one.
+            wait_s: answer at the next change, or after this time; at once if `id` has ended.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            The oldest first. Of those that have ended, the last 100 are kept.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+        """
+        return self._thread.wait(self._async.transfers(peer, id=id, wait_s=wait_s, node=node, timeout_s=timeout_s))
+
+    def cancel_transfer(self, id: str, peer: str = "", *, node: str = "", timeout_s: float = ASK_S) -> TransferLine:
+        """Cancel a file transfer, and remove its partial files.
+
+        Args:
+            id: of the transfer.
+            peer: its other node; needed only by a token that is limited to some nodes.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            One transfer.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+        """
+        return self._thread.wait(self._async.cancel_transfer(id, peer, node=node, timeout_s=timeout_s))
 
     def raft_groups(self, *, node: str = "", timeout_s: float = ASK_S) -> GroupsAnswer:
         """List the Raft groups of all reachable nodes, with their members and leaders.

@@ -214,14 +214,16 @@ majula_servers:
 ##       `file:PATH` for a file with them. A node with this id and another key is refused. 64 hexadecimal digits,
 ##       or `file:PATH`. Default: none.
 #      key: "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff"
-##       Addresses of its server channels. `auto_connect: listed` and `all` connect to them. List of `host:port`.
+##       Addresses of its TCP server channels. `auto_connect: listed` and `all` connect to them. List of
+##       `host:port`.
 #      addresses: ["192.0.2.2:29090"]
 ##   Links beside those of client channels: none, to the `peers`, or to all nodes of the mesh and the signaling
 ##   server. `all`, `listed`, `none`.
 #  auto_connect: "none"
 ##   Most links by `auto_connect`. Whole number, 0 to 1000.
 #  max_links: 16
-##   Public addresses of this node's server channels. The node announces them to the mesh. List of `host:port`.
+##   Public addresses of this node's TCP server channels. The node announces them to the mesh. List of
+##   `host:port`.
 #  advertise: []
 ##   Permissions of clients of other nodes. The first rule with a matching entry in `nodes` applies; without one,
 ##   such a client may do nothing. Without rules, they may do everything but `admin` and `tunnel`.
@@ -298,6 +300,23 @@ majula_servers:
 #  connections: 10000
 ##   Longest time until a service accepts a connection. Duration, 0.1 to 600.
 #  connect_s: 10s
+
+## Folders that file transfers may use. Empty: other nodes reach no file.
+#files:
+##     The folder. Relative paths of transfers start at the first one that their node may use. Path.
+#  - path: "/srv/files"
+##     Whether files may be copied into it. `true`, `false`.
+#    write: true
+##     Most bytes of all files in it; 0: as many as the disk takes. Size, 0 to 1.07374e+09 GiB.
+#    limit_bytes: 0
+##     Nodes that may use it; `*` matches any text. List of node id with `*`.
+#    nodes: ["*"]
+
+## File transfers.
+#transfer:
+##   Time without progress after which a transfer fails and its partial files are removed. Duration, 1 to
+##   31536000.
+#  give_up_s: 86400s
 
 ## Raft groups of which this node is a member.
 #raft:

@@ -28,7 +28,8 @@
 ##       `file:PATH` for a file with them. A node with this id and another key is refused. 64 hexadecimal digits,
 ##       or `file:PATH`. Default: none.
 #      key: "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff"
-##       Addresses of its server channels. `auto_connect: listed` and `all` connect to them. List of `host:port`.
+##       Addresses of its TCP server channels. `auto_connect: listed` and `all` connect to them. List of
+##       `host:port`.
 #      addresses: ["192.0.2.2:29090"]
 
 ## How the server describes itself.

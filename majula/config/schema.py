@@ -294,7 +294,7 @@ class MeshPeer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ""
     addresses: Annotated[
         tuple[Annotated[str, meta("", "address")], ...],
-        meta("Addresses of its server channels. `auto_connect: listed` and `all` connect to them."),
+        meta("Addresses of its TCP server channels. `auto_connect: listed` and `all` connect to them."),
     ] = ()
 
 
@@ -333,7 +333,7 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     max_links: Annotated[int, meta("Most links by `auto_connect`.", ge=0, le=1_000)] = 16
     advertise: Annotated[
         tuple[Annotated[str, meta("", "address")], ...],
-        meta("Public addresses of this node's server channels. The node announces them to the mesh."),
+        meta("Public addresses of this node's TCP server channels. The node announces them to the mesh."),
     ] = ()
     remote_policy: Annotated[
         tuple[RemoteRule, ...],

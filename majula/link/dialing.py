@@ -74,7 +74,7 @@ class Dialer:
 
     def __init__(self, *, connections: int, random: Random, stale_s: float = 0.0) -> None:
         self._stale_s = stale_s
-        self._last_code = ""
+        self._duplicates = 0  # in a row
         self._random = random
         self._connections = connections
         self._slots = [_Slot(random) for _ in range(connections)]
@@ -132,11 +132,12 @@ class Dialer:
         slot = self._slots[number]
         open_s = now - slot.opened_at if slot.opened_at >= 0 else 0.0
         pause_s = slot.backoff.slow() if code in SLOW else slot.backoff.failed(open_s=open_s)
-        if self._stale_s and code == "duplicate" != self._last_code:
-            pause_s = self._stale_s
+        self._duplicates = self._duplicates + 1 if code == "duplicate" else 0
+        if self._stale_s and self._duplicates:
+            pause_s = min(pause_s, self._stale_s * self._duplicates)  # the peer may have slower heartbeats
         slot.is_busy, slot.opened_at, slot.try_at = False, -1.0, now + pause_s
         if number == 0:
-            self.reason, self._was_refused, self._last_code = reason, was_refused, code
+            self.reason, self._was_refused = reason, was_refused
         return pause_s
 
     def state(self) -> DialState:

@@ -131,7 +131,9 @@ def _channel_words(core: RouterCore) -> list[str]:
             continue
         last = f"; the last attempt failed: {channel.reason}" if channel.reason else ""
         again = f"; it tries again in {channel.next_try_s:.1f} s" if channel.next_try_s >= 0 else ""
-        words.append(f"Channel {channel.name} to {channel.address} is not connected ({channel.state}){last}{again}.")
+        words.append(
+            f"Channel {channel.name} ({channel.protocol}) to {channel.address} is not connected ({channel.state}){last}{again}."
+        )
     return words
 
 

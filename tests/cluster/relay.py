@@ -38,6 +38,7 @@ class Relay:
         self._changed = asyncio.Event()
         self.connections = 0
         self.recorded: dict[Direction, bytearray] = {"there": bytearray(), "back": bytearray()}
+        self.passed: dict[Direction, int] = {"there": 0, "back": 0}
         self.forge: Callable[[bytes, Direction], bytes] | None = None
         self.refuses = False
         self.flow()
@@ -145,6 +146,7 @@ class Relay:
                 await self._flowing[direction].wait()  # frozen while it waited for this one
                 if not chunk:
                     break
+                self.passed[direction] += len(chunk)
                 recorded = self.recorded[direction]
                 recorded += chunk[: _RECORDED_BYTES - len(recorded)]
                 target.write(self.forge(chunk, direction) if self.forge is not None else chunk)
