@@ -50,6 +50,7 @@ DECLARED = {
     "routes": "routing:ROUTES",
     "send": "flow:SEND",
     "services": "rpc:SERVICES",
+    "signaling nodes": "signaling:NODES",
     "status": "telemetry:STATUS",
     "sub": "topics:SUBSCRIBE",
     "token create": "auth:CREATE",

@@ -80,6 +80,7 @@ LINK_COLUMNS = (
     "received",
     "dropped",
     "heartbeat",
+    "way",
     "reason",
 )
 
@@ -103,6 +104,7 @@ def link_row(line: routing.LinkLine) -> tuple[object, ...]:
         size(line.received_bytes) if is_up else "",
         line.dropped_frames or "",
         f"{line.heartbeat_s:g}/{line.dead_after_s:g} s" if line.heartbeat_s else "",
+        line.way,
         line.reason,
     )
 

@@ -12,10 +12,11 @@ from typing import Annotated, Any
 import msgspec
 
 from majula.election.operations import OVERTIME_MS
-from majula.errors import Conflict, LimitReached, MajulaError, NoSuchNode, NotBuilt, NotFound, Overloaded, Unavailable
+from majula.errors import Conflict, LimitReached, MajulaError, NoRoute, NoSuchNode, NotBuilt, NotFound, Overloaded, Unavailable
 from majula.operations import NO_CONTROL, FunctionName, Operation
 from majula.raft.operations import KeyText
 from majula.tunnel.operations import AddressText
+from majula.wire.signaling import ConnectAnswer, ConnectParameters
 
 PRINTABLE = f"^{NO_CONTROL}*$"
 
@@ -302,6 +303,7 @@ GO_PATHS: dict[str, GoPath] = {
     "rpc.services": GoPath(ListRpcParameters, ListRpcAnswer, (NoSuchNode,)),
     "messages.send": GoPath(SendParameters, GoSendAnswer, (NoSuchNode, Overloaded)),
     "messages.receive": GoPath(ReceiveParameters, None),
+    "links.connect": GoPath(ConnectParameters, ConnectAnswer, (NoRoute,)),
     "tunnels.open": GoPath(FrpParameters, FrpAnswer, (Conflict,)),
     "raft.get": GoPath(KeyParameters, GroupAnswer, (NotFound, Unavailable)),
     "raft.put": GoPath(PutParameters, GroupAnswer, (NotFound, LimitReached, Unavailable)),
@@ -328,7 +330,6 @@ def go_paths(operation: Operation) -> list[str]:
 UNBUILT_GO = (
     "/upload",
     "/download",
-    "/connect_to_node",
 )
 """Paths of the Go API, with or without `/{client}`."""
 

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from majula.api.http import calls, election, messages, openapi, paths, raft, rpc, sessions
+from majula.api.http import calls, election, messages, openapi, paths, raft, rpc, sessions, signaling
 from majula.api.http.documentation import POLICY, page_files
 from majula.api.http.frp import frp
 from majula.api.http.parameters import path_texts, read_parameters, read_parts, typed_request, without_node
@@ -47,6 +47,7 @@ GO_HANDLERS: Mapping[str, GoHandler] = {
     "rpc.services": rpc.list_rpc,
     "messages.send": messages.send_inner,
     "messages.receive": messages.receive_inner,
+    "links.connect": signaling.connect_to_node,
     "tunnels.open": frp,
     "raft.get": raft.get,
     "raft.put": raft.put,

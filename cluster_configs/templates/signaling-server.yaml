@@ -32,7 +32,7 @@
 ##       `host:port`.
 #      addresses: ["192.0.2.2:29090"]
 
-## How the server describes itself.
+## Notes of the operator.
 #server:
 ##   Name. Text.
 #  name: "Majula Signaling Server"
@@ -43,16 +43,16 @@
 
 ## Listening address and ports.
 #network:
-##   TCP port of HTTP and WebSocket. Whole number, 1 to 65535.
+##   TCP port of `/ws` and `/api/health`, and the second UDP port. Whole number, 1 to 65535.
 #  http_port: 8080
-##   UDP port. Whole number, 1 to 65535.
+##   UDP port at which nodes ask for their public address. Whole number, 1 to 65535.
 #  udp_port: 8081
 ##   IP address to listen on. IP address.
 #  host: "0.0.0.0"
 
 ## Connections of nodes.
 #websocket:
-##   Silence after which a connection is closed. Duration, 1 to 3600.
+##   Silence after a ping that ends a connection. Duration, 1 to 3600.
 #  read_timeout: 60s
 ##   Longest time to write a message to a node. Duration, 0.1 to 3600.
 #  write_timeout: 10s
@@ -60,16 +60,16 @@
 #  ping_interval: 30s
 ##   Time in which a node must answer a ping. Duration, 1 to 3600.
 #  pong_wait: 60s
-##   Largest message from a node. Size, 512 to 1 MiB.
+##   Packets in one message; one always fits. Size, 512 to 1 MiB.
 #  max_message_size: 4 KiB
 ##   Bytes a second that one node may send. Size, 16 KiB to 1024 GiB.
 #  relay_bytes_per_s: 2e+06
 
 ## Registered nodes.
 #node_management:
-##   Time between removals of lost nodes. Duration, 1 to 86400.
+##   Time between removals of offline nodes. Duration, 1 to 86400.
 #  cleanup_interval: 300s
-##   Silence after which a node is lost. Duration, 1 to 86400.
+##   Time for which an offline node keeps its id. Duration, 1 to 86400.
 #  offline_timeout: 600s
 ##   Most nodes that can register. Whole number, 1 to 1000000.
 #  max_nodes: 1000
@@ -82,34 +82,34 @@
 #  format: "json"
 ##   Destination. `file`, `stderr`, `stdout`.
 #  output: "stdout"
-##   The file of `output: file`. Text.
+##   The file of `output: file`. Path.
 #  file_path: ""
 
-## Access from browsers, and rate limits.
+## Rate limits.
 #security:
-##   Whether web pages of other origins may use the server. `true`, `false`.
+##   Accepted for files of Majula for Go; it has no effect. `true`, `false`.
 #  enable_cors: true
-##   These origins; `*`: all. List of text.
+##   Accepted for files of Majula for Go; it has no effect. List of text.
 #  allowed_origins: ["*"]
-##   Whether the rate of requests is limited. `true`, `false`.
+##   Whether attempts to register are limited. `true`, `false`.
 #  enable_rate_limit: true
-##   Requests of one address per minute. Whole number, 1 to 1000000.
+##   Attempts of one address per minute. Whole number, 1 to 1000000.
 #  max_requests_per_minute: 100
 
-## Metrics and health checks.
+## The gateway for metrics and commands.
 #monitoring:
-##   Whether to serve metrics. `true`, `false`.
+##   `false`: the gateway serves its port only to clients with a token. `true`, `false`.
 #  enable_metrics: true
-##   TCP port of the metrics. Whole number, 1 to 65535.
+##   TCP port of the gateway with `/metrics`, on 127.0.0.1. Whole number, 1 to 65535.
 #  metrics_port: 9090
-##   Time between health checks. Duration, 1 to 3600.
+##   Accepted for files of Majula for Go; it has no effect. Duration, 1 to 3600.
 #  health_check_interval: 30s
 
-## For developers of the server.
+## Accepted for files of Majula for Go; it has no effect.
 #advanced:
-##   Whether to log debugging information. `true`, `false`.
+##   Accepted for files of Majula for Go; it has no effect. `true`, `false`.
 #  enable_debug: false
-##   Whether to serve profiles. `true`, `false`.
+##   Accepted for files of Majula for Go; it has no effect. `true`, `false`.
 #  enable_profiling: false
-##   TCP port of the profiles. Whole number, 1 to 65535.
+##   Accepted for files of Majula for Go; it has no effect. Whole number, 1 to 65535.
 #  profile_port: 6060

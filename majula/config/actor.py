@@ -7,6 +7,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from majula.config.load import DEFAULT_NAME, DEFAULT_NODE_FILE, LoadedConfig
+from majula.config.signaling_server import ServerNode
 
 
 class ConfigActorSettings(Struct, frozen=True):
@@ -19,6 +20,7 @@ class ConfigActorSettings(Struct, frozen=True):
         directory: base of relative paths.
         secrets: secrets at the start, by reference (`file:PATH`, `env:NAME`).
         transports, version, boot_epoch: for the settings of gateways.
+        is_server: the file is that of a signaling server.
     """
 
     data_dir: str
@@ -30,6 +32,7 @@ class ConfigActorSettings(Struct, frozen=True):
     transports: tuple[str, ...] = ()
     version: str = ""
     boot_epoch: int = 0
+    is_server: bool = False
 
     def __repr__(self) -> str:
         """Without the secrets: settings may end up in a traceback."""
@@ -51,4 +54,5 @@ def config_settings(
         transports=transports,
         version=version,
         boot_epoch=boot_epoch,
+        is_server=isinstance(loaded.config, ServerNode),
     )

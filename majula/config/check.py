@@ -4,23 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Literal
+from typing import Literal
 
 from msgspec import Struct
 
-from majula.config import files
-from majula.config.decode import Places, decode
-from majula.config.document import Problems, read_document
 from majula.config.load import load_node_config, read_file
-from majula.config.plain import plain_values
+from majula.config.plain import given_values
 from majula.config.reach import reachable
 from majula.config.schema import NodeConfig
-from majula.config.signaling_server import SignalingServerConfig, check_server, server_reach, warn_server
+from majula.config.signaling_server import is_server_file
 from majula.errors import ConfigError
 
-_NODE_KEYS = frozenset(NodeConfig.__struct_encode_fields__)
-_SERVER_KEYS = frozenset(SignalingServerConfig.__struct_encode_fields__)
 REFUSED = "refused at start"
+
+FileKind = Literal["node", "signaling server"]
 
 Certificate = Callable[[str, str], str]
 """Why the certificate and the key in these files cannot be used; empty: they can. An argument, as this package reads none."""
@@ -33,14 +30,12 @@ class Checked(Struct, frozen=True):
         kind: of the file.
         problems: `file:line:column: message`; empty: the file is valid.
         warnings: likewise. A node does not start with one that says `refused at start` (exit code 78).
-        inactive: parts without effect in this version.
         reachable: a line for each listener: its address, who can reach it, and its protection.
     """
 
-    kind: Literal["node", "signaling server"]
+    kind: FileKind
     problems: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
-    inactive: tuple[str, ...] = ()
     reachable: tuple[str, ...] = ()
 
     @property
@@ -63,21 +58,17 @@ def check_file(
         environment, uid, directory: as for `load_node_config`.
         certificate: see `Certificate`.
     """
+    kind: FileKind = "node"
     try:
-        data = read_file(path)
-    except ConfigError as error:
-        return Checked("node", error.problems)
-    if _is_server(data):
-        return _check_server(data, files.shown(path))
-    try:
+        if path.is_file() and is_server_file(given_values(read_file(path))):  # a pipe can be read only once
+            kind = "signaling server"
         loaded = load_node_config(path, environment=environment, uid=uid, directory=directory, keeps_name=False)
     except ConfigError as error:
-        return Checked("node", error.problems)
+        return Checked(kind, error.problems)
     refusals = loaded.refusals or unusable_certificates(loaded.config, certificate)
     return Checked(
-        "node",
+        kind,
         warnings=(*(_refused(line, loaded.source) for line in refusals), *loaded.warnings),
-        inactive=loaded.inactive,
         reachable=reachable(loaded.config),
     )
 
@@ -93,29 +84,3 @@ def _refused(line: str, name: str) -> str:
         return f"{name}:1:1: {REFUSED}: {line}"
     place, _, message = line.removeprefix(f"{name}:").partition(": ")
     return f"{name}:{place}: {REFUSED}: {message}"
-
-
-def _is_server(data: bytes) -> bool:
-    """Whether more of the keys are of a signaling server than of a node."""
-    tree = read_document(data, Problems())
-    found: Any = {} if tree is None else plain_values(tree)
-    keys = set(found) if isinstance(found, dict) else set()
-    return len(keys & _SERVER_KEYS) > len(keys & _NODE_KEYS)
-
-
-def _check_server(data: bytes, name: str) -> Checked:
-    problems, places = Problems(), Places()
-    tree = read_document(data, problems)
-    config = None if tree is None else decode(SignalingServerConfig, tree, problems, places, {})
-    if config is not None:
-        check_server(config, places, problems)
-    if config is None or problems.found:
-        return Checked("signaling server", problems.render(name))
-    found = Problems()
-    warn_server(config, places, found)
-    return Checked(
-        "signaling server",
-        warnings=found.render(name),
-        inactive=("signaling server: this version cannot run it",),
-        reachable=server_reach(config),
-    )

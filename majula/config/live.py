@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -47,6 +48,7 @@ from majula.config.plain import given_values, with_defaults, without_secrets
 from majula.config.reach import reachable
 from majula.config.revisions import Entry, RevisionStore, Source
 from majula.config.schema import NodeConfig
+from majula.config.signaling_server import as_written
 from majula.config.temporary import TemporaryTunnels
 from majula.config.tunnel_schema import Tunnel
 from majula.config.tunnels import TunnelChange, tunnel_change
@@ -347,7 +349,7 @@ class LiveConfiguration:
                 # Written for another version, or a secret is missing: its text can still be shown.
                 return ConfigDocument(revision=number, document=without_secrets(given_values(found[1]), shows_names=True))
         document = (
-            without_secrets(with_defaults(loaded.config)) if request.defaults else without_secrets(loaded.given, shows_names=True)
+            without_secrets(_values(loaded.config)) if request.defaults else without_secrets(loaded.given, shows_names=True)
         )
         return ConfigDocument(
             revision=number,
@@ -378,7 +380,7 @@ class LiveConfiguration:
         refusals = loaded.refusals or unusable_certificates(loaded.config, self._certificate)
         if refusals:
             raise ConfigError(problems=refusals)
-        found = differences(with_defaults(self._newest.config), with_defaults(loaded.config))
+        found = differences(_values(self._newest.config), _values(loaded.config))
         waiting = self._waiting_for_restart(loaded.config)
         items = tuple(_item(difference, waiting) for difference in found)
         # The text may be the same while a secret that it refers to has changed.
@@ -454,10 +456,14 @@ class LiveConfiguration:
 
     def _waiting_for_restart(self, newest: NodeConfig) -> tuple[Difference, ...]:
         """What a restart would change if `newest` were the newest revision."""
-        return differences(with_defaults(active_config(self._started.config, newest)), with_defaults(newest))
+        return differences(_values(active_config(self._started.config, newest)), _values(newest))
 
     def _last_number(self) -> int:
         return max([self._entry.revision, *self._store.numbers()[-1:]])
+
+
+def _values(config: NodeConfig) -> dict[str, Any]:
+    return with_defaults(as_written(config))
 
 
 def _new_warnings(former: LoadedConfig, loaded: LoadedConfig) -> tuple[str, ...]:
@@ -482,7 +488,7 @@ def open_live(
     """
     # The runner has removed the variables of `env:` secrets. Files of `file:` secrets may change while the node runs.
     at_start = Surroundings.own(directory=Path(settings.directory))
-    at_start = dataclasses.replace(at_start, secrets=settings.secrets, node_id=node_id)
+    at_start = dataclasses.replace(at_start, secrets=settings.secrets, node_id=node_id, is_server=settings.is_server)
     variables = {name: value for name, value in settings.secrets.items() if name.startswith("env:")}
     now = dataclasses.replace(at_start, secrets=variables)
     return LiveConfiguration(

@@ -17,7 +17,7 @@ from majula.config.decode import Places, decode, decode_node
 from majula.config.document import Located, Mark, Problems, quote, read_document
 from majula.config.plain import plain_values
 from majula.config.schema import Channel, Gateway, MeshOptions, NodeConfig, Tls
-from majula.config.signaling_server import SignalingServerConfig, check_server, is_server_file, node_of
+from majula.config.signaling_server import DEFAULT_SERVER_FILE, SignalingServerConfig, check_server, is_server_file, node_of
 from majula.config.values import public_key
 from majula.errors import ConfigError
 
@@ -42,7 +42,6 @@ class LoadedConfig:
     Attributes:
         config: the settings.
         warnings: a line for each, ``file:line:column: message``.
-        inactive: parts of the file that this version checks but does not use.
         source: name of the file, `DEFAULT_NAME` for the built-in configuration.
         path: the file, absolute; None: the built-in configuration.
         refusals: reasons why a node must not start with it (exit code 78), as `warnings`.
@@ -53,7 +52,6 @@ class LoadedConfig:
 
     config: NodeConfig
     warnings: tuple[str, ...]
-    inactive: tuple[str, ...]
     source: str
     refusals: tuple[str, ...] = ()
     text: bytes = field(default=b"", repr=False)
@@ -77,6 +75,7 @@ class Surroundings:
         directory: base of relative paths.
         secrets: secrets that were read before, by reference; they are not read again.
         node_id: of a running node whose file has none.
+        is_server: whether the file must be that of a signaling server or of a node; None: its keys decide.
     """
 
     environment: Mapping[str, str] = field(repr=False)
@@ -84,6 +83,7 @@ class Surroundings:
     directory: Path
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
     node_id: str = ""
+    is_server: bool | None = None
 
     @staticmethod
     def own(environment: Mapping[str, str] | None = None, uid: int | None = None, directory: Path | None = None) -> Surroundings:
@@ -106,6 +106,7 @@ def load_node_config(
     uid: int | None = None,
     directory: Path | None = None,
     keeps_name: bool = True,
+    is_server: bool | None = None,
 ) -> LoadedConfig:
     """Read and check a node's file.
 
@@ -113,12 +114,14 @@ def load_node_config(
         path: the file; None: the built-in configuration, `DEFAULT_NODE_FILE`.
         environment, uid, directory: see `Surroundings`; None: those of this process.
         keeps_name: if the file has no `node_id`, store the generated one for the next start.
+        is_server: see `Surroundings`.
     Raises:
         ConfigError: `problems` has all problems, as ``file:line:column: message``.
     """
-    around = Surroundings.own(environment, uid, directory)
+    around = dataclasses.replace(Surroundings.own(environment, uid, directory), is_server=is_server)
     if path is None:
-        return read_node_config(DEFAULT_NODE_FILE.encode(), DEFAULT_NAME, around, keeps_name=keeps_name)
+        text = DEFAULT_SERVER_FILE if is_server else DEFAULT_NODE_FILE
+        return read_node_config(text.encode(), DEFAULT_NAME, around, keeps_name=keeps_name)
     name = files.shown(path)
     loaded = read_node_config(read_file(path), name, around, keeps_name=keeps_name)
     loaded = dataclasses.replace(loaded, path=around.directory / path)
@@ -143,13 +146,7 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     if tree is None and not problems.found:
         tree = Located(None, Mark(1, 1))
     given = (plain_values(tree) or {}) if tree is not None else {}
-    config: NodeConfig | None = None
-    if tree is not None and isinstance(given, dict) and is_server_file(given):
-        if server := decode(SignalingServerConfig, tree, problems, places, {}, locate=lambda text: str(around.path(text))):
-            check_server(server, places, problems)
-            config = node_of(server)
-    elif tree is not None:
-        config = decode_node(tree, problems, places, rules.STRUCT_CHECKS, lambda text: str(around.path(text)))
+    config = None if tree is None else _decode(tree, problems, places, around)
     variables: tuple[str, ...] = ()
     if config is not None:
         if not config.node_id and not problems.found:
@@ -169,7 +166,6 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     return LoadedConfig(
         config=config,
         warnings=warned.render(name),
-        inactive=(),
         source=name,
         refusals=refused.render(name),
         text=data,
@@ -194,6 +190,26 @@ def read_file(path: Path) -> bytes:
 def is_reference(value: object) -> bool:
     """Whether a secret is a reference, `file:PATH` or `env:NAME`."""
     return isinstance(value, str) and value.startswith(("file:", "env:"))
+
+
+def _decode(tree: Located, problems: Problems, places: Places, around: Surroundings) -> NodeConfig | None:
+    def locate(text: str) -> str:
+        return str(around.path(text))
+
+    keys = tree.value if isinstance(tree.value, dict) else {}
+    if not (is_server_file(keys) if around.is_server is None else around.is_server):
+        return decode_node(tree, problems, places, rules.STRUCT_CHECKS, locate)
+    if foreign := (keys.keys() & NodeConfig.__struct_encode_fields__).difference(SignalingServerConfig.__struct_encode_fields__):
+        for key in sorted(foreign):
+            problems.add(
+                keys[key].mark, f"only a node has {quote(key)}: `majula config template signaling` shows a server's keys"
+            )
+        return None
+    server = decode(SignalingServerConfig, tree, problems, places, {}, locate=locate)
+    if server is None:
+        return None
+    check_server(server, places, problems)
+    return node_of(server)
 
 
 def _name(config: NodeConfig, base: Path, keeps: bool, problems: Problems) -> str:

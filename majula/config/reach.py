@@ -5,6 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_network
 
 from majula.config.schema import Channel, Gateway, NodeConfig
+from majula.config.signaling_server import ServerNode
 from majula.config.values import is_loopback, split_address
 
 
@@ -32,7 +33,15 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
         if not ip_network(allowed.address, strict=False).is_loopback:
             found.append(f"{allowed.address}, ports {', '.join(allowed.ports)}: temporary tunnels may listen there")
     if config.signaling_server.enabled:
-        found.append(f"signaling server {config.signaling_server.url}: connects out, opens no port")
+        port = config.signaling_server.local_port or "made from the node id"
+        found.append(f"signaling server {config.signaling_server.url}: connects out; through it {_peers(config)}, encrypted")
+        found.append(f"UDP port {port}: direct ways of the links through the signaling server, encrypted")
+    if isinstance(config, ServerNode):
+        network = config.signaling.network
+        where = "this machine only" if _is_here(network.host) else _where(network.host)
+        address = shown_address(network.host, network.http_port)
+        found.append(f"signaling ws://{address}/ws: {where}, {_peers(config)}; links are encrypted, names of nodes are not")
+        found.append(f"signaling udp {address} and port {network.udp_port}: {where}; tells each sender its address")
     return tuple(found)
 
 

@@ -12,7 +12,7 @@ from majula.config.decode import Check, Path, Places
 from majula.config.document import Mark, Problems, quote
 from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES
 from majula.config.schema import Channel, Gateway, NodeConfig
-from majula.config.signaling_server import ServerNode
+from majula.config.signaling_server import ServerNode, warn_server
 from majula.config.values import is_loopback, split_address
 from majula.link.settings import SIGNALING
 from majula.raft.settings import MOST_GROUPS
@@ -263,14 +263,14 @@ def _refuse_channels(config: NodeConfig, places: Places, problems: Problems) -> 
 def _refuse_signaling(config: NodeConfig, places: Places, problems: Problems) -> bool:
     """As `_refuse_channels`, for a signaling server and for a node that uses one."""
     if isinstance(config, ServerNode):
-        host, mark = config.signaling.network.host, places.mark("network", "host")
+        host, key = config.signaling.network.host, ("network", "host")
     elif config.signaling_server.enabled:
-        host, mark = signaling_host(config), places.mark("signaling_server", "url")
+        host, key = signaling_host(config), ("signaling_server", "url")
     else:
         return False
     is_open = not is_loopback_host(host) and node_authentication(config) == "token"
     if is_open and not config.token:
-        problems.add(mark, _unauthenticated(host))
+        problems.add(places.mark(*key), f"{'.'.join(key)} {_unauthenticated(host)}")
     return is_open
 
 
@@ -324,10 +324,13 @@ def token_weakness(token: str) -> str:
 
 def warn(config: NodeConfig, places: Places, found: Problems) -> None:
     """Add warnings: settings that work but are risky."""
+    if isinstance(config, ServerNode):
+        warn_server(config.signaling, places, found)
     for at, gateway in enumerate(config.majula_servers):
         here = ("majula_servers", at)
         if gateway.auth == "none":
             shown = f"the gateway on {gateway.bind}:{gateway.port} has auth: none"
+            shown += " while monitoring.enable_metrics is true" if isinstance(config, ServerNode) else ""
             others = "everybody who reaches it" if exposed_hosts(gateway, here, places) else "every program on this machine"
             found.add(places.mark(*here, "auth"), f"{shown}: {others} may use it")
         if not gateway.hosts and ip_address(gateway.bind).is_unspecified:

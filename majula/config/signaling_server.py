@@ -14,13 +14,26 @@ from msgspec.structs import replace
 from majula.config.decode import Places
 from majula.config.document import Problems
 from majula.config.schema import Gateway, Log, MeshOptions, MeshPeer, NodeConfig
-from majula.config.values import MIB, is_loopback, meta
+from majula.config.values import MIB, meta
 from majula.identity.settings import IdentitySettings
 from majula.signaling.settings import SignalingSettings
 
+DEFAULT_SERVER_FILE = """\
+# The built-in configuration of a signaling server: on this machine only.
+network: {host: 127.0.0.1}
+"""
+
+_NO_EFFECT = "Accepted for files of Majula for Go; it has no effect."
+_IGNORED = {
+    ("security", "enable_cors"): "web pages cannot connect",
+    ("security", "allowed_origins"): "web pages cannot connect",
+    ("monitoring", "health_check_interval"): "supervisors check the server all the time",
+    ("advanced",): "use logging.level and `majula debug`",
+}
+
 
 class Server(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """How the server describes itself."""
+    """Notes of the operator. Only `majula config show` shows them."""
 
     name: Annotated[str, meta("Name.")] = "Majula Signaling Server"
     version: Annotated[str, meta("Version, chosen by the operator.")] = "1.0.0"
@@ -30,8 +43,8 @@ class Server(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class Network(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Listening address and ports."""
 
-    http_port: Annotated[int, meta("TCP port of HTTP and WebSocket.", ge=1, le=65535)] = 8080
-    udp_port: Annotated[int, meta("UDP port.", ge=1, le=65535)] = 8081
+    http_port: Annotated[int, meta("TCP port of `/ws` and `/api/health`, and the second UDP port.", ge=1, le=65535)] = 8080
+    udp_port: Annotated[int, meta("UDP port at which nodes ask for their public address.", ge=1, le=65535)] = 8081
     host: Annotated[str, meta("IP address to listen on.", "ip")] = "0.0.0.0"  # noqa: S104 - its clients are on other machines
 
 
@@ -50,11 +63,11 @@ class WebSocket(
 ):
     """Connections of nodes."""
 
-    read_timeout_s: Annotated[float, meta("Silence after which a connection is closed.", "duration", ge=1, le=3600)] = 60.0
+    read_timeout_s: Annotated[float, meta("Silence after a ping that ends a connection.", "duration", ge=1, le=3600)] = 60.0
     write_timeout_s: Annotated[float, meta("Longest time to write a message to a node.", "duration", ge=0.1, le=3600)] = 10.0
     ping_interval_s: Annotated[float, meta("Time between pings.", "duration", ge=1, le=3600)] = 30.0
     pong_wait_s: Annotated[float, meta("Time in which a node must answer a ping.", "duration", ge=1, le=3600)] = 60.0
-    max_message_bytes: Annotated[int, meta("Largest message from a node.", "size", ge=512, le=1 * MIB)] = 4096
+    max_message_bytes: Annotated[int, meta("Packets in one message; one always fits.", "size", ge=512, le=1 * MIB)] = 4096
     relay_bytes_per_s: Annotated[int, meta("Bytes a second that one node may send.", "size", ge=16_384, le=1 << 40)] = 2_000_000
 
 
@@ -67,8 +80,8 @@ class NodeManagement(
 ):
     """Registered nodes."""
 
-    cleanup_interval_s: Annotated[float, meta("Time between removals of lost nodes.", "duration", ge=1, le=86_400)] = 300.0
-    offline_timeout_s: Annotated[float, meta("Silence after which a node is lost.", "duration", ge=1, le=86_400)] = 600.0
+    cleanup_interval_s: Annotated[float, meta("Time between removals of offline nodes.", "duration", ge=1, le=86_400)] = 300.0
+    offline_timeout_s: Annotated[float, meta("Time for which an offline node keeps its id.", "duration", ge=1, le=86_400)] = 600.0
     max_nodes: Annotated[int, meta("Most nodes that can register.", ge=1, le=1_000_000)] = 1000
 
 
@@ -82,30 +95,30 @@ class Logging(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Access from browsers, and rate limits."""
+    """Rate limits."""
 
-    enable_cors: Annotated[bool, meta("Whether web pages of other origins may use the server.")] = True
-    allowed_origins: Annotated[tuple[Annotated[str, meta("", "any_origin")], ...], meta("These origins; `*`: all.")] = ("*",)
-    enable_rate_limit: Annotated[bool, meta("Whether the rate of requests is limited.")] = True
-    max_requests_per_minute: Annotated[int, meta("Requests of one address per minute.", ge=1, le=1_000_000)] = 100
+    enable_cors: Annotated[bool, meta(_NO_EFFECT)] = True
+    allowed_origins: Annotated[tuple[Annotated[str, meta("", "any_origin")], ...], meta(_NO_EFFECT)] = ("*",)
+    enable_rate_limit: Annotated[bool, meta("Whether attempts to register are limited.")] = True
+    max_requests_per_minute: Annotated[int, meta("Attempts of one address per minute.", ge=1, le=1_000_000)] = 100
 
 
 class Monitoring(
     Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename={"health_check_interval_s": "health_check_interval"}
 ):
-    """Metrics and health checks."""
+    """The gateway for metrics and commands."""
 
-    enable_metrics: Annotated[bool, meta("Whether to serve metrics.")] = True
-    metrics_port: Annotated[int, meta("TCP port of the metrics.", ge=1, le=65535)] = 9090
-    health_check_interval_s: Annotated[float, meta("Time between health checks.", "duration", ge=1, le=3600)] = 30.0
+    enable_metrics: Annotated[bool, meta("`false`: the gateway serves its port only to clients with a token.")] = True
+    metrics_port: Annotated[int, meta("TCP port of the gateway with `/metrics`, on 127.0.0.1.", ge=1, le=65535)] = 9090
+    health_check_interval_s: Annotated[float, meta(_NO_EFFECT, "duration", ge=1, le=3600)] = 30.0
 
 
 class Advanced(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """For developers of the server."""
+    """Without effect."""
 
-    enable_debug: Annotated[bool, meta("Whether to log debugging information.")] = False
-    enable_profiling: Annotated[bool, meta("Whether to serve profiles.")] = False
-    profile_port: Annotated[int, meta("TCP port of the profiles.", ge=1, le=65535)] = 6060
+    enable_debug: Annotated[bool, meta(_NO_EFFECT)] = False
+    enable_profiling: Annotated[bool, meta(_NO_EFFECT)] = False
+    profile_port: Annotated[int, meta(_NO_EFFECT, ge=1, le=65535)] = 6060
 
 
 class Admitted(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -123,14 +136,14 @@ class SignalingServerConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fi
     run_dir: Annotated[str, meta("Directory of its sockets.", "path", shown="as for a node")] = ""
     token: Annotated[str, meta("The token of the nodes, `file:PATH` or `env:NAME`.", "secret", shown="none")] = ""
     mesh: Annotated[Admitted, meta("Which nodes may register.")] = Admitted()
-    server: Annotated[Server, meta("How the server describes itself.")] = Server()
+    server: Annotated[Server, meta("Notes of the operator.")] = Server()
     network: Annotated[Network, meta("Listening address and ports.")] = Network()
     websocket: Annotated[WebSocket, meta("Connections of nodes.")] = WebSocket()
     node_management: Annotated[NodeManagement, meta("Registered nodes.")] = NodeManagement()
     logging: Annotated[Logging, meta("The log.")] = Logging()
-    security: Annotated[Security, meta("Access from browsers, and rate limits.")] = Security()
-    monitoring: Annotated[Monitoring, meta("Metrics and health checks.")] = Monitoring()
-    advanced: Annotated[Advanced, meta("For developers of the server.")] = Advanced()
+    security: Annotated[Security, meta("Rate limits.")] = Security()
+    monitoring: Annotated[Monitoring, meta("The gateway for metrics and commands.")] = Monitoring()
+    advanced: Annotated[Advanced, meta(_NO_EFFECT)] = Advanced()
 
 
 class ServerNode(NodeConfig, frozen=True, kw_only=True):
@@ -147,9 +160,25 @@ def node_of(server: SignalingServerConfig) -> ServerNode:
         run_dir=server.run_dir,
         token=server.token,
         mesh=MeshOptions(auth=server.mesh.auth, peers=server.mesh.peers),
-        majula_servers=(Gateway(port=server.monitoring.metrics_port, auth="none"),),
-        log=Log(level=server.logging.level),
+        majula_servers=(
+            Gateway(port=server.monitoring.metrics_port, auth="none" if server.monitoring.enable_metrics else "token"),
+        ),
+        log=Log(level=server.logging.level, format="json" if server.logging.format == "json" else "console"),
         signaling=replace(server, token="", mesh=Admitted()),
+    )
+
+
+def as_written(config: NodeConfig) -> NodeConfig | SignalingServerConfig:
+    """A configuration with the keys of its file: the reverse of `node_of`."""
+    if not isinstance(config, ServerNode):
+        return config
+    return replace(
+        config.signaling,
+        data_dir=config.data_dir,
+        run_dir=config.run_dir,
+        token=config.token,
+        mesh=Admitted(auth=config.mesh.auth, peers=config.mesh.peers),
+        logging=replace(config.signaling.logging, level=config.log.level),
     )
 
 
@@ -181,36 +210,18 @@ def is_server_file(keys: Collection[str]) -> bool:
 
 def check_server(config: SignalingServerConfig, places: Places, problems: Problems) -> None:
     """Rules that concern several sections."""
-    ports: dict[int, str] = {config.network.http_port: "network.http_port"}
-    found = [("monitoring", "metrics_port", config.monitoring.metrics_port)] if config.monitoring.enable_metrics else []
-    found += [("advanced", "profile_port", config.advanced.profile_port)] if config.advanced.enable_profiling else []
-    for section, name, port in found:
-        if port in ports:
-            problems.add(places.mark(section, name), f"{section}.{name} and {ports[port]} are both {port}")
-        ports.setdefault(port, f"{section}.{name}")
+    if (port := config.network.http_port) == config.monitoring.metrics_port:
+        problems.add(places.mark("monitoring", "metrics_port"), f"monitoring.metrics_port and network.http_port are both {port}")
     if config.logging.output == "file" and not config.logging.file_path:
         problems.add(places.mark("logging", "output"), "output 'file' requires logging.file_path")
 
 
 def warn_server(config: SignalingServerConfig, places: Places, found: Problems) -> None:
-    """Add warnings: settings that work but are risky."""
-    security, host = config.security, config.network.host
-    if security.enable_cors and "*" in security.allowed_origins:
-        found.add(
-            places.mark("security", "allowed_origins"),
-            "every web site can use this server from its visitors' browsers: list your own origins",
-        )
-    if not is_loopback(host):
-        found.add(places.mark("network", "host"), f"other machines can reach the server on {host}, and it has no TLS")
-
-
-def server_reach(config: SignalingServerConfig) -> tuple[str, ...]:
-    """One line for each listener."""
-    host, ports = config.network.host, config.network
-    where = "this machine only" if is_loopback(host) else "other machines"
-    found = [f"http://{host}:{ports.http_port} and udp {host}:{ports.udp_port}: {where}, not encrypted (not active yet)"]
-    if config.monitoring.enable_metrics:
-        found.append(f"metrics on port {config.monitoring.metrics_port} (not active yet)")
-    if config.advanced.enable_profiling:
-        found.append(f"profiles on port {config.advanced.profile_port} (not active yet)")
-    return tuple(found)
+    """Add warnings: settings without effect, or with a surprising one."""
+    for path, reason in _IGNORED.items():
+        if places.is_given(*path):
+            found.add(places.mark(*path), f"{'.'.join(path)} has no effect: {reason}")
+    if config.logging.file_path and config.logging.output != "file":
+        found.add(places.mark("logging", "file_path"), "logging.file_path has no effect without output: file")
+    if config.network.udp_port == config.network.http_port:
+        found.add(places.mark("network", "udp_port"), "udp_port is http_port: nodes need two ports to find their kind of NAT")

@@ -64,8 +64,12 @@ def _path_words(core: RouterCore, path: tuple[str, ...]) -> list[str]:
         if connection is not None:
             by = f" by channel {channel_of(connection.role)} ({connection.up.protocol}), round trip {rtt_ms(connection):g} ms"
         words.append(f"{near} has a link to {far}{by}; it costs {cost:g}.")
+        if far == core.node_id:
+            connection = core.neighbours.get(near)
         if connection is not None and connection.why_relayed:
             words.append(f"That link is relayed by the signaling server: {connection.why_relayed}.")
+        elif connection is None and (core.settings.has_signaling or len(path) == 2):
+            words.append(f"Only its ends know whether that link is direct or relayed: `majula why {far} --node {near}`.")
     return words
 
 

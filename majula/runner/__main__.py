@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from majula.api.cli.start import begin, output_errors, raise_interrupts
@@ -19,6 +22,7 @@ if sys.platform != "linux":  # before the imports below, which fail on other sys
 from majula.api.listener import server_context
 from majula.config import NodeConfig, load_node_config
 from majula.config.channels import has_links
+from majula.config.signaling_server import ServerNode
 from majula.datadir import find_damage
 from majula.errors import ConfigError, MajulaError
 from majula.identity.boot_epoch import count_boot
@@ -31,12 +35,14 @@ from majula.runner.process import forget_variables
 _COMMANDS = ("check", "template", "init", "authority", "join", "cluster", "restore")
 _USAGE = """\
 usage: python -m majula.runner [CONFIG]
+       python -m majula.runner signaling [FILE]
        python -m majula.runner check FILE [--json] | template [node|signaling] | init FILE [--force] [--port=PORT] [--node-id=ID]
        python -m majula.runner authority [CONFIG] | join ADDRESS [CONFIG] [--token SOURCE]
        python -m majula.runner cluster FOLDER [--data FOLDER]
        python -m majula.runner restore GROUP SOURCE CONFIG
 
 Runs a node by the YAML file CONFIG; without it: node1 with one gateway on 127.0.0.1:18080. SIGHUP reads the file again.
+Or runs a signaling server, as run_signaling.py does; without FILE on 127.0.0.1:8080.
 Or checks FILE; prints a file with every setting; writes a first FILE and makes the first token;
 makes the node of CONFIG a cluster's authority, or gets its certificate from one; runs every node of a folder on this machine;
 founds a Raft group anew from a backup.
@@ -50,8 +56,9 @@ def main(arguments: list[str] | None = None) -> None:
     if any(argument in ("-h", "--help") for argument in given):
         print(_USAGE, end="")
         sys.exit(0)
-    given = given[1:] if given[:1] == ["signaling"] else given
-    is_command = bool(given) and given[0] in _COMMANDS
+    is_server = given[:1] == ["signaling"]
+    given = given[1:] if is_server else given
+    is_command = bool(given) and not is_server and given[0] in _COMMANDS
     if not is_command and (len(given) > 1 or any(argument.startswith("-") for argument in given)):
         print(_USAGE, end="", file=sys.stderr)
         sys.exit(USAGE)
@@ -62,7 +69,7 @@ def main(arguments: list[str] | None = None) -> None:
             raise_interrupts()
             with output_errors():
                 sys.exit(COMMANDS[given[0]](given[1:]))
-        loaded = load_node_config(Path(given[0]) if given else None)
+        loaded = load_node_config(Path(given[0]) if given else None, is_server=is_server or None)
         if loaded.refusals:
             raise ConfigError(problems=loaded.refusals)
         for entry in loaded.config.majula_servers:
@@ -73,7 +80,8 @@ def main(arguments: list[str] | None = None) -> None:
         if damaged := find_damage(Path(loaded.config.data_dir)):
             raise NodeExit(BAD_CONFIG, "\n".join(damaged))
         plan = make_plan(loaded.config, loaded=loaded, boot_epoch=_count_start(loaded.config))
-        code = Node(loaded, plan).run()
+        with _log_output(loaded.config):
+            code = Node(loaded, plan).run()
     except ConfigError as error:
         print("\n".join(error.problems) or error.message, file=sys.stderr)
         print("majula: the configuration cannot be used", file=sys.stderr)
@@ -89,6 +97,28 @@ def main(arguments: list[str] | None = None) -> None:
     sys.exit(code)
 
 
+@contextmanager
+def _log_output(config: NodeConfig) -> Iterator[None]:
+    """Apply `logging.output` of a signaling server. All processes log to descriptor 2, so that is redirected."""
+    if not isinstance(config, ServerNode) or config.signaling.logging.output == "stderr":
+        yield
+        return
+    logging = config.signaling.logging
+    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK
+    try:
+        target = os.open(logging.file_path, flags, 0o600) if logging.output == "file" else os.dup(1)
+        former = os.dup(2)
+    except OSError as error:
+        raise NodeExit(BAD_CONFIG, f"logging: cannot write to {error.filename or 'stdout'}: {error.strerror}") from error
+    os.dup2(target, 2)
+    os.close(target)
+    try:
+        yield
+    finally:
+        os.dup2(former, 2)  # the reason of the exit belongs on standard error
+        os.close(former)
+
+
 def _count_start(config: NodeConfig) -> int:
     """The number of this start (the boot epoch), by which other nodes tell the node's processes apart.
 
@@ -98,7 +128,7 @@ def _count_start(config: NodeConfig) -> int:
         NodeExit: a node with channels cannot store it, or has no certificate although `mesh.auth` requires one (BAD_CONFIG).
     """
     certificate = Path(config.data_dir) / NODE_CERTIFICATE
-    if config.mesh.auth == "authority" and has_links(config) and not certificate.exists():
+    if config.mesh.auth == "authority" and (has_links(config) or isinstance(config, ServerNode)) and not certificate.exists():
         raise NodeExit(
             BAD_CONFIG,
             f"mesh.auth is authority, but there is no {certificate}: `majula cluster init` makes this node the authority of a"

@@ -151,7 +151,7 @@ def _parts(found: Checked) -> dict[str, list[str]]:
     return {
         "problems": list(found.problems),
         "warnings": list(found.warnings),
-        "inactive": list(found.inactive),
+        "inactive": [],  # scripts may read it
         "reachable": list(found.reachable),
     }
 
@@ -159,7 +159,6 @@ def _parts(found: Checked) -> dict[str, list[str]]:
 def _lines(found: Checked, name: str) -> list[str]:
     lines = [f"problem: {line}" for line in found.problems]
     lines += [f"warning: {line}" for line in found.warnings]
-    lines += [f"not active in this version: {line}" for line in found.inactive]
     lines += [f"reachable: {line}" for line in found.reachable]
     verdict = "can be used" if found.starts else "cannot be used" if found.problems else "is refused at start"
     return [*lines, f"{name}: {verdict}"]

@@ -79,6 +79,7 @@ NODES = Operation(
     answer=RegisteredAnswer,
     method="GET",
     sdk="signaling_nodes",
+    cli="signaling nodes",
     errors=(NotFound,),
     role="signaling",
 )
@@ -102,6 +103,8 @@ CONNECT = Operation(
     request=ConnectNodeRequest,
     answer=LinkLine,
     path="/nodes/{target}/connect",
+    go_path="/connect_to_node",
+    websocket="CONNECT_TO_NODE",
     idempotent=True,
     sdk="connect_to_node",
     cli="connect",

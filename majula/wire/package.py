@@ -16,7 +16,6 @@ NOT_BUILT = frozenset(
         "UNREGISTER_NGINX_FRP",
         "UPLOAD_FILE",
         "DOWNLOAD_FILE",
-        "CONNECT_TO_NODE",
     }
 )
 """Methods that are not built in this version. They are answered by ERROR `not_built`."""

@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 
 from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, NotBuilt, TooLarge
-from majula.wire import election, frp, headers, jsontext, private, raft
+from majula.wire import election, frp, headers, jsontext, private, raft, signaling
 from majula.wire.frames import encode_frame, encode_run, split_run
 from majula.wire.headers import JSON, RETAIN, RETAINED, AnyHeader, Encoding, Fault
 from majula.wire.package import (
@@ -136,6 +136,7 @@ class Packages:
             "GIVEUP_ELECTION": self._election,
             "LEAVE_ELECTION": self._election,
             "GET_ELECTION_STATUS": self._election_status,
+            "CONNECT_TO_NODE": self._connect,
             "REGISTER_CLIENT": self._register_client,
             "HEARTBEAT": self._heartbeat,
             "QUIT": self._quit,
@@ -399,6 +400,17 @@ class Packages:
             code = error.code if isinstance(error, MajulaError) else InvalidRequest.code
             taken.answers.append(election.status_refusal(package.invokeid, code, str(error)))
 
+    def _connect(self, package: Package, taken: Taken) -> None:
+        package.invokeid = election.invokeid_of(package)
+        _check_invokeid(package)
+        before = self._number
+        try:
+            taken.frames.append(signaling.frame_of(package, self._ask(package)))
+        except (MajulaError, msgspec.DecodeError) as error:
+            self._forget_after(before)
+            code = error.code if isinstance(error, MajulaError) else InvalidRequest.code
+            taken.answers.append(signaling.response(package.invokeid, Fault(code, str(error))))
+
     def _receipt(self, package: Package, taken: Taken) -> None:
         if not self._speaks_flows:
             raise InvalidRequest("RECEIPT is for clients that have sent `flows` in REGISTER_CLIENT")
@@ -523,6 +535,8 @@ class Packages:
         text = self._text_of(header.encoding, body) or b"null"
         if asked.method == election.STATUS:
             return [election.status_result(asked.invokeid, text, self._node_id)]
+        if asked.method == signaling.METHOD:
+            return [signaling.response(asked.invokeid, text)]
         if asked.method != "REQUEST":  # the Go API, whose programs expect an answer only if they ask for it
             return [private.package_of_verdict(asked.id, text)] if asked.id else []
         id = b'"id":%b,' % asked.id if asked.id else b""
@@ -534,6 +548,8 @@ class Packages:
             return [result_package(asked.function, asked.invokeid, Fault(header.code, header.message), b"")]
         if asked is not None and asked.method == election.STATUS:
             return [election.status_refusal(asked.invokeid, header.code, header.message)]
+        if asked is not None and asked.method == signaling.METHOD:
+            return [signaling.response(asked.invokeid, Fault(header.code, header.message))]
         fields: dict[str, Any] = {"method": "ERROR"}
         if asked is not None and asked.id:
             fields["id"] = msgspec.Raw(asked.id)

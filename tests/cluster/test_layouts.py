@@ -25,7 +25,7 @@ from tests.cluster.node_rig import PATIENCE_S
 
 LAYOUTS = Path(__file__).parents[2] / "cluster_configs"
 FOLDERS = sorted(path.name for path in LAYOUTS.iterdir() if path.is_dir() and path.name != "templates")
-_PORT = re.compile(r"(?<=- port: )18\d{3}|(?<=127\.0\.0\.1:)29\d{3}")
+_PORT = re.compile(r"(?<=port: )(?:18|29)\d{3}|(?<=127\.0\.0\.1:)29\d{3}")
 
 
 def test_every_folder_has_its_line_in_the_readme() -> None:
@@ -52,7 +52,7 @@ def moved(name: str, folder: Path) -> dict[str, int]:
     gateways = {}
     for path, text in texts.items():
         path.write_text(_PORT.sub(lambda found: str(ports[found[0]]), text))
-        gateway = re.search(r"- port: (\d+)", text)
+        gateway = re.search(r"(?:- |metrics_)port: (\d+)", text)
         assert gateway is not None
         gateways[path.stem] = ports[gateway[1]]
     return gateways
@@ -116,7 +116,7 @@ async def until_all_see_all(gateways: dict[str, int]) -> None:
                 await asyncio.sleep(0.01)
 
 
-@pytest.mark.parametrize("name", FOLDERS)
+@pytest.mark.parametrize("name", [name for name in FOLDERS if name != "signaling"])
 def test_nodes_of_a_layout_are_all_linked(name: str, tmp_path: Path) -> None:
     moved(name, tmp_path / name)
     members = prepare(node_files(tmp_path / name), tmp_path / "data")
@@ -133,6 +133,13 @@ def test_nodes_of_a_layout_are_all_linked(name: str, tmp_path: Path) -> None:
     assert all(others == channels.keys() for others in linked.values())
     secret = [path for path in (tmp_path / "data").rglob("*") if path.suffix == ".key" or "token" in path.name]
     assert secret and all(stat.S_IMODE(path.stat().st_mode) == 0o600 for path in secret)
+
+
+async def test_nodes_without_addresses_find_each_other_at_their_server(tmp_path: Path) -> None:
+    gateways = moved("signaling", tmp_path / "signaling")
+    async with up(tmp_path / "signaling", tmp_path / "data") as cluster:
+        await cluster.until("cluster is ready")
+        await until_all_see_all({name: gateways[name] for name in "ab"})
 
 
 async def test_clients_of_two_nodes_that_know_each_others_keys_talk_until_ctrl_c(tmp_path: Path) -> None:

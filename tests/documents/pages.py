@@ -32,6 +32,7 @@ PAGES: Mapping[str, Callable[[], str]] = {
     "docs/reference/http.md": _page("majula.api.http.reference", "paths"),
     "docs/reference/metrics.md": _page("majula.telemetry.reference", "metrics"),
     "docs/reference/sdk.md": _page("majula.api.sdk.reference", "reference"),
+    "docs/reference/signaling-server.md": _page("majula.config.reference", "render_server"),
 }
 
 

@@ -45,7 +45,7 @@ ARGUED = {
     ("majula/actorsystem/pickling.py", "B403"): "the one place that reads pickles: by an allow-list, see A59",
     ("majula/actorsystem/pickling.py", "B301"): "a system with the capability `plain_messages`, which a node never has",
     ("majula/config/reach.py", "B104"): "compared with, not bound to",
-    ("majula/config/signaling_server.py", "B104"): "the default of a server for strangers, in a file that is only checked by now",
+    ("majula/config/signaling_server.py", "B104"): "the default of a server for other machines; refused without authentication",
 }
 
 GATE = {

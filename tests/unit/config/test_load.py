@@ -1,4 +1,4 @@
-"""From a node's file to its configuration: defaults, problems with their places, warnings, what is not active yet."""
+"""From a node's file to its configuration: defaults, problems with their places, warnings."""
 
 from __future__ import annotations
 
@@ -122,18 +122,10 @@ def test_seed_keys_keep_their_meaning(files: Files) -> None:
     assert (config.signaling_server.enabled, config.signaling_server.reconnect_interval_s) == (True, 30.0)
 
 
-def test_parts_that_are_not_active_yet_are_named(files: Files) -> None:
-    assert files.load(SEEDS["signaling"]).inactive == ("signaling_server",)
-
-
 @pytest.mark.parametrize("entry", ["type: server, listen_addr: '0.0.0.0:9'", "type: client, remote_addr: '192.0.2.1:9'"])
 def test_kcp_channel_beyond_loopback_is_refused_without_authentication(files: Files, entry: str) -> None:
     (refusal,) = files.load(f"node_id: a\nchannels: [{{protocol: kcp, {entry}}}]").refusals
     assert "nodes must authenticate" in refusal
-
-
-def test_signaling_server_that_is_not_enabled_is_not_named_inactive(files: Files) -> None:
-    assert "signaling_server" not in files.load(SEEDS["template"]).inactive
 
 
 def test_channel_without_protocol_is_tcp(files: Files) -> None:

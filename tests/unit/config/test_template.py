@@ -117,15 +117,15 @@ def checked(files: Files, text: str) -> Any:
     return check_file(path, environment={}, uid=1000, directory=files.directory)
 
 
-def test_file_of_a_signaling_server_of_the_seed_system_passes_with_warnings(files: Files) -> None:
+def test_file_of_a_signaling_server_of_the_seed_system_needs_a_token(files: Files) -> None:
     found = checked(files, SERVER)
-    assert (found.kind, found.problems, found.starts) == ("signaling server", (), True)
-    prefix = f"{files.directory}/any.yaml"
-    assert found.warnings == (
-        f"{prefix}:5:50: other machines can reach the server on 0.0.0.0, and it has no TLS",
-        f"{prefix}:12:5: every web site can use this server from its visitors' browsers: list your own origins",
-    )
-    assert found.reachable[0].startswith("http://0.0.0.0:8080 and udp 0.0.0.0:8081: other machines")
+    assert (found.kind, found.problems, found.starts) == ("signaling server", (), False)
+    assert ":5:50: refused at start: network.host '0.0.0.0'" in found.warnings[0] and "set a token" in found.warnings[0]
+    found = checked(files, f"{SERVER}\ntoken: hG7wKq2ZpL9xVbN4mT1cRd")
+    assert found.starts
+    ignored = [line.split()[1] for line in found.warnings if "has no effect" in line]
+    assert ignored == ["security.enable_cors", "security.allowed_origins", "monitoring.health_check_interval", "advanced"]
+    assert found.reachable[-2].startswith("signaling ws://0.0.0.0:8080/ws: every machine")
 
 
 def test_problem_of_a_signaling_server_has_its_place(files: Files) -> None:

@@ -1,0 +1,105 @@
+"""`signaling`, `netcheck`, `connect`: nodes behind NATs, and their server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NoReturn
+
+import click
+
+from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.node import run_runner
+from majula.api.cli.output import milliseconds, print_fields, print_table, printable, share, size
+from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options, node_options, print_answer, show
+from majula.routing.operations import LinkLine
+from majula.signaling import operations
+
+_NATS = {
+    "stable": "stable: one public port for all destinations",
+    "changing": "changing: another public port for each destination",
+    "blocked": "not known without UDP",
+}
+
+
+@click.group(cls=LazyGroup, words="signaling")
+def signaling() -> None:
+    """Run a signaling server for nodes behind NATs; list its nodes."""
+
+
+@signaling.command("run")
+@click.argument("file", required=False, type=click.Path(path_type=Path))
+def run_server(file: Path | None) -> NoReturn:
+    """Run a signaling server in the foreground. Without FILE it listens on 127.0.0.1:8080.
+
+    `majula config template signaling` prints a FILE with every setting.
+    """
+    run_runner("signaling", *([] if file is None else [str(file)]))
+
+
+@signaling.command("nodes")
+@node_options
+def list_nodes(options: NodeOptions) -> None:
+    """List the nodes that are registered at a signaling server. Its address is 127.0.0.1 with `monitoring.metrics_port`."""
+    lines: list[operations.RegisteredLine] = []
+    while True:
+        page: operations.RegisteredAnswer = ask(options, operations.NODES, operations.RegisteredRequest(offset=len(lines)))
+        lines += page.nodes
+        if len(lines) >= page.of:
+            break
+    print_answer(options, operations.RegisteredAnswer(tuple(lines), len(lines)), _print_nodes)
+
+
+def _print_nodes(answer: operations.RegisteredAnswer) -> None:
+    print_table(
+        ("node", "state", "since", "from", "public", "nat", "rtt", "loss", "relayed", "version"),
+        (
+            (
+                line.node,
+                line.state,
+                line.since,
+                line.address,
+                line.public,
+                line.nat,
+                milliseconds(line.rtt_ms),
+                share(line.loss),
+                size(line.relayed_bytes),
+                line.version,
+            )
+            for line in answer.nodes
+        ),
+    )
+
+
+@click.command()
+@mesh_options
+def netcheck(options: NodeOptions) -> None:
+    """Measure whether UDP passes, and the node's kind of NAT. The node needs a `signaling_server`."""
+    show(options, operations.NETCHECK, operations.NetcheckRequest(), _print_netcheck)
+
+
+def _print_netcheck(answer: operations.NetcheckAnswer) -> None:
+    blocked = "no answer: a firewall here or at the server drops it"
+    print_fields(
+        [
+            ("server", answer.server),
+            ("round trip", milliseconds(answer.rtt_ms)),
+            ("udp", f"passes, {share(answer.loss)} lost" if answer.udp else blocked),
+            ("public address", answer.public),
+            ("local addresses", ", ".join(answer.local)),
+            ("nat", _NATS.get(answer.nat, answer.nat)),
+            ("direct links to", answer.direct_with),
+        ]
+    )
+
+
+@click.command()
+@click.argument("target", metavar="NODE", shell_complete=complete_node)
+@mesh_options
+def connect(options: NodeOptions, target: str) -> None:
+    """Link to NODE through the signaling server. The link lasts until this node stops, or until `majula links disconnect`."""
+    show(options, operations.CONNECT, operations.ConnectNodeRequest(target), _print_link)
+
+
+def _print_link(line: LinkLine) -> None:
+    reason = f": {line.reason}" if line.reason else ""
+    click.echo(printable(f"linked to {line.peer} by channel {line.channel}, {line.way}{reason}"))

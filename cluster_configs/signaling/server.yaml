@@ -1,0 +1,7 @@
+# The signaling server of a and b. It is no part of their mesh.
+node_id: server
+token: file:mesh.token  # made at the first start by `majula cluster up`
+
+network: {host: 127.0.0.1, http_port: 29201, udp_port: 29202}
+monitoring: {metrics_port: 18203}
+logging: {format: console, output: stderr}
