@@ -24,6 +24,7 @@ from benchmarks import (
     raftfailover,
     raftload,
     scope,
+    signaling,
     slow,
     slownode,
     start,
@@ -55,6 +56,7 @@ _QUESTIONS = {
     "raftfailover": raftfailover,
     "raftload": raftload,
     "election": election,
+    "signaling": signaling,
     "before": before,
 }
 
@@ -123,6 +125,8 @@ def render(file: Path) -> str:
             return raftload.render(msgspec.json.decode(text, type=raftload.RaftLoadRun))
         case "election":
             return election.render(msgspec.json.decode(text, type=election.ElectionRun))
+        case "signaling":
+            return signaling.render(msgspec.json.decode(text, type=signaling.SignalingRun))
         case "before":
             return before.render(msgspec.json.decode(text, type=before.BeforeRun))
         case other:

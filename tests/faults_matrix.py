@@ -42,6 +42,9 @@ _CUTS = "tests/cluster/test_mesh_cuts.py"
 _MESH = "tests/cluster/test_mesh_processes.py"
 _KCP = "tests/cluster/test_kcp.py"
 _LOST_KCP = "tests/actors/link/test_channels.py::test_kcp_link_that_hangs_or_raises_is_gone_at_the_other_side_and_dialed_again"
+_SIGNALING = "tests/cluster/test_signaling.py"
+_LOST_SERVER = f"{_SIGNALING}::test_a54_direct_link_outlasts_the_server_and_nodes_register_again"
+_LOST_SIGNALING_LINK = f"{_SIGNALING}::test_links_of_a_lost_link_actor_are_dialed_again"
 _TUNNELS = "tests/cluster/test_tunnels.py"
 _LOST_TUNNEL = f"{_TUNNELS}::test_killed_tunnel_actor_resets_its_connections_and_takes_new_ones"
 _MEMBERS = "tests/cluster/test_raft_members.py"
@@ -392,6 +395,28 @@ MATRIX: dict[str, dict[str, Cell]] = {
             "partition: two holders without `backed_by`; their tokens differ",
             "tests/netns/test_elections.py::test_partition_puts_two_on_duty_and_the_higher_token_stays",
         ),
+    },
+    "signaling": {
+        "SIGKILL": Cell("direct links do not notice; nodes register again", _LOST_SERVER, ("signaling", "SIGKILL")),
+        "SIGSTOP": Cell("detected in 3 s, then as SIGKILL", _LOST_SERVER, ("signaling", "SIGSTOP")),
+        "exception": Cell("ends that connection only", f"{_SIGNALING}::test_invalid_message_ends_only_its_connection"),
+        "slow consumer": Cell(
+            "its packets are dropped; KCP sends them again",
+            "tests/unit/signaling/test_registry.py::test_full_queue_drops_and_counts_for_that_receiver_only",
+        ),
+        "disk full": _NO_DISK,
+        "other": Cell(
+            "connections without a proof end after 5 s",
+            f"{_SIGNALING}::test_a53_connections_without_a_proof_are_limited_and_closed",
+        ),
+    },
+    "link:signaling": {
+        "SIGKILL": Cell("its links are dialed again", _LOST_SIGNALING_LINK, ("link:signaling", "SIGKILL")),
+        "SIGSTOP": Cell("detected in 3 s, then as SIGKILL", _LOST_SIGNALING_LINK, ("link:signaling", "SIGSTOP")),
+        "exception": Cell("as a link by KCP"),
+        "slow consumer": Cell("as a link by KCP"),
+        "disk full": _NO_DISK,
+        "other": Cell("the server is gone: direct links stay", _LOST_SERVER),
     },
     "config": {
         "SIGKILL": Cell("no effect on traffic and sessions", _HARMED, ("config", "SIGKILL under load")),

@@ -51,7 +51,7 @@ Check = Callable[[Any, Path, Places, Problems], None]
 Locate = Callable[[str], str]
 """The absolute path that a path of the file means. Raises ValueError with the text of the problem."""
 
-_PATHS = ("path", "unix_listener")  # readers of paths, see `values`
+_PATHS = ("optional_path", "path", "unix_listener")  # readers of paths, see `values`
 
 
 def decode_node(
@@ -128,7 +128,7 @@ class _Walk:
             return self._dict(kind, found, path)
         try:
             value = _scalar(kind, found.value, extra.get("kind"))
-            return self._locate(str(value)) if extra.get("kind") in _PATHS and value != "off" else value
+            return self._locate(str(value)) if extra.get("kind") in _PATHS and value not in ("", "off") else value
         except ValueError as error:
             self._problems.add(found.mark, str(error))
             return _WRONG

@@ -29,7 +29,7 @@ from majula.telemetry.roles import role_line
 State = Literal["starting", "serving", "degraded", "recovering", "draining", "stopping"]
 """`degraded`: a role is in quarantine, the others work. `recovering`: a role is down and restarts."""
 
-_WHAT = {"link": "link", "tunnel": "tunnel"}
+_WHAT = {"link": "link", "signaling": "signaling", "tunnel": "tunnel"}
 """Roles, by kind, whose listeners are not for clients, and their name in the summary."""
 
 

@@ -2,7 +2,12 @@
 
 import asyncio
 import secrets
+from hashlib import sha256
 
+from majula.actors.signaling_socket import SignalingSocket
+from majula.identity.keys import NodeKeys
+from majula.identity.trust import Trust
+from majula.signaling.protocol import Refusal, decode
 from tests.cluster.node_rig import PATIENCE_S, NodeRig, free_ports
 
 
@@ -22,6 +27,19 @@ class SignalingRig(NodeRig):
             f"network: {{host: '{self.host}', http_port: {self.http_port}, udp_port: {self.udp_port}}}\n"
             f"monitoring: {{metrics_port: {self.ports[0]}}}\nlogging: {{output: stderr}}\n{self._more}\n"
         )
+
+    def trust(self, name, *, seed="", **options):
+        """Of a simulated node. Its key follows from the seed, or from the name."""
+        keys = NodeKeys(sha256((seed or name).encode()).digest())
+        return Trust(node_id=name, keys=keys, **{"mode": "token", "token": self.token, **options})
+
+    async def register(self, session, trust):
+        """The WebSocket of a simulated node. Raises ConnectionRefusedError."""
+        websocket = await session.ws_connect(self.websocket_url)
+        await SignalingSocket(websocket).handshake(trust, is_node=True)
+        if isinstance(answer := decode(await websocket.receive_bytes()), Refusal):
+            raise ConnectionRefusedError(answer.message)
+        return websocket
 
     def node(self, name, more="", **options):
         """A node of this server, not started yet."""
