@@ -205,6 +205,7 @@ def _decode(tree: Located, problems: Problems, places: Places, around: Surroundi
                 keys[key].mark, f"only a node has {quote(key)}: `majula config template signaling` shows a server's keys"
             )
         return None
+    tree = Located({}, tree.mark) if tree.value is None else tree
     server = decode(SignalingServerConfig, tree, problems, places, {}, locate=locate)
     if server is None:
         return None

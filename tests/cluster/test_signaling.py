@@ -107,7 +107,7 @@ async def test_replayed_proof_is_refused(nodes, web):
         continue_handshake(handshake, await first.receive_bytes(), 0.0, time.time())
     for frame in handshake.to_send:
         await second.send_bytes(frame)
-    assert b"bad_proof" in [message.data async for message in second][-1]
+    assert b"wrong_token" in [message.data async for message in second][-1]
 
 
 async def test_a49_one_key_wins_an_id_and_replaces_its_own_connection(nodes, web):

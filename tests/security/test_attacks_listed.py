@@ -44,6 +44,13 @@ DUE = {
     35: "a tunnel to the node's own ports",
     36: "a tunnel of a node that may not have it",
     37: "too many connections through a tunnel, and a reader that stops",
+    48: "amplification by UDP",
+    49: "an id with another key, and a single-use token used at once",
+    50: "candidates that are addresses of strangers",
+    51: "relaying under another name, to an unknown node, to an address",
+    52: "a signaling server that swaps nodes",
+    53: "idle connections and floods of registrations",
+    54: "the signaling server is down",
     55: "Raft messages of a node that is no member, and a member that keeps asking for votes",
     56: "a flipped bit in the file of a Raft member",
     57: "reads at a Raft leader that was replaced",
@@ -59,7 +66,7 @@ DUE = {
 
 LATER = {
     "19 and 20": "there is no console yet",
-    "38 to 54": "there are no proxies, files and signaling servers yet",
+    "38 to 47": "there are no proxies and files yet",
 }
 
 STRANGERS = "cluster/test_mesh_strangers.py"
@@ -153,6 +160,9 @@ ELSEWHERE = {
 }
 """Attacks between nodes are tried where nodes are linked, under names that say what happens."""
 
+SIGNALING = set(range(48, 55))
+"""These have their numbers, and stand beside the other tests of signaling."""
+
 
 def by_number() -> dict[int, list[str]]:
     found: dict[int, list[str]] = {}
@@ -175,4 +185,4 @@ def test_the_tests_of_attacks_between_nodes_are_there() -> None:
 
 def test_attacks_on_the_gateway_and_the_host_are_tried_in_this_folder() -> None:
     here = {number for number, names in by_number().items() if any(name.startswith(("security/", "fuzz/")) for name in names)}
-    assert set(DUE) - set(ELSEWHERE) - here == set()
+    assert set(DUE) - set(ELSEWHERE) - SIGNALING - here == set()
