@@ -39,7 +39,7 @@ def run_server(file: Path | None) -> NoReturn:
 @signaling.command("nodes")
 @node_options
 def list_nodes(options: NodeOptions) -> None:
-    """List the nodes that are registered at a signaling server. Its address is 127.0.0.1 with `monitoring.metrics_port`."""
+    """List the nodes that are registered at a signaling server. Its gateway is http://127.0.0.1:9090 by default."""
     lines: list[operations.RegisteredLine] = []
     while True:
         page: operations.RegisteredAnswer = ask(options, operations.NODES, operations.RegisteredRequest(offset=len(lines)))

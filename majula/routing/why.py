@@ -49,6 +49,8 @@ def _stranger(core: RouterCore, node: str, now: float) -> list[str]:
         words = [f"{node} has been gone for over a minute. {_end_words(core, node, end, now)}"]
     words += _channel_words(core)
     words.append("Is it running, is its name written like this, and does a channel of it or of a node near it lead here?")
+    if core.settings.has_signaling:
+        words.append(f"If it uses the same signaling server: `majula connect {node}`, or set `mesh.auto_connect`.")
     # A refused node has not proven its name. So links report it to the operator, and not to the router.
     words.append(f"If it dials {core.node_id}: `majula events link.refused` there says who was refused, and why.")
     words += _refusal_words(core)

@@ -31,6 +31,11 @@ def test_the_path_is_told(line: World) -> None:
     assert words(line, "n2")[0] == "n0 reaches n2 over 2 links: n0 - n1 - n2."
 
 
+def test_third_node_says_where_to_ask_about_a_link(line: World) -> None:
+    found = why(core(line.nodes["n0"]), source="n1", target="n2", now=line.now)
+    assert "`majula why n2 --node n1`" in found.words[-1]
+
+
 def test_a_dead_node_is_not_said_to_have_a_link(line: World) -> None:
     line.kill("n2")
     line.run(10.0)
