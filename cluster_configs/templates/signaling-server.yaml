@@ -8,13 +8,13 @@
 #node_id: "signaling"
 
 ## Directory of its key. Path. Default: `majula-data/<node_id>`.
-#data_dir: ""
+#data_dir: "./majula-data/signaling"
 
 ## Directory of its sockets. Path. Default: as for a node.
-#run_dir: ""
+#run_dir: "/run/majula/signaling"
 
 ## The token of the nodes, `file:PATH` or `env:NAME`. Secret. Default: none.
-#token: ""
+#token: "file:mesh.token"
 
 ## Which nodes may register.
 #mesh:
@@ -42,13 +42,13 @@
 #  description: "Signaling server, for finding nodes and coordinating connections"
 
 ## Listening address and ports.
-#network:
+network:
 ##   TCP port of `/ws` and `/api/health`, and the second UDP port. Whole number, 1 to 65535.
-#  http_port: 8080
+  http_port: 8080
 ##   UDP port at which nodes ask for their public address. Whole number, 1 to 65535.
-#  udp_port: 8081
-##   IP address to listen on. IP address.
-#  host: "0.0.0.0"
+  udp_port: 8081
+##   IP address to listen on; `0.0.0.0`: all. IP address.
+  host: "127.0.0.1"
 
 ## Connections of nodes.
 #websocket:
@@ -63,7 +63,7 @@
 ##   Packets in one message; one always fits. Size, 512 to 1 MiB.
 #  max_message_size: 4 KiB
 ##   Bytes a second that one node may send. Size, 16 KiB to 1024 GiB.
-#  relay_bytes_per_s: 2e+06
+#  relay_bytes_per_s: 2000000
 
 ## Registered nodes.
 #node_management:

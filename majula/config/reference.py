@@ -186,7 +186,7 @@ def shown_bytes(value: float | None) -> str:
     for unit, name in ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
         if value and value % unit == 0:
             return f"{value // unit:g} {name}"
-    return f"{value:g}"
+    return shown_number(value)
 
 
 if __name__ == "__main__":

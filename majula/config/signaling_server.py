@@ -45,7 +45,7 @@ class Network(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     http_port: Annotated[int, meta("TCP port of `/ws` and `/api/health`, and the second UDP port.", ge=1, le=65535)] = 8080
     udp_port: Annotated[int, meta("UDP port at which nodes ask for their public address.", ge=1, le=65535)] = 8081
-    host: Annotated[str, meta("IP address to listen on.", "ip")] = "0.0.0.0"  # noqa: S104 - its clients are on other machines
+    host: Annotated[str, meta("IP address to listen on; `0.0.0.0`: all.", "ip")] = "0.0.0.0"  # noqa: S104 - for other machines
 
 
 class WebSocket(

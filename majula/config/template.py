@@ -38,6 +38,9 @@ _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
             "run_dir": f"/run/majula/{_NODE}",
         },
     ),
+    SignalingServerConfig: (
+        {"token": "file:mesh.token", "data_dir": "./majula-data/signaling", "run_dir": "/run/majula/signaling"},
+    ),
     NativePort: ({"unix": "/run/majula/native.sock"},),
     Gateway: (
         {
@@ -103,8 +106,9 @@ def first_node_file(*, node_id: str = "", data_dir: str = "", port: int = 18080,
 
 
 def signaling_template() -> str:
-    """Every setting of a signaling server."""
-    return _HEAD.format(what="A signaling server of Majula: every setting.") + _render(SignalingServerConfig, {})
+    """Every setting of a signaling server. Unchanged, it starts one on loopback."""
+    active = {"network": {"http_port": 8080, "udp_port": 8081, "host": "127.0.0.1"}}
+    return _HEAD.format(what="A signaling server of Majula: every setting.") + _render(SignalingServerConfig, active)
 
 
 def _render(kind: type[Struct], active: Mapping[str, Any]) -> str:

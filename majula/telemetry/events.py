@@ -114,8 +114,6 @@ EVENTS: Final[Mapping[str, EventType]] = {
         {"reason": "what is wrong", "source": "where the change came from"},
     ),
     "config.warning": EventType("warning", "A setting is probably a mistake.", {"reason": "which, and why"}),
-    "flight.dumped": EventType("info", "The flight recorder was written.", {"file": "its path", "reason": "the reason"}),
-    "flight.failed": EventType("warning", "The flight recorder could not be written.", {"reason": "the reason"}),
     "election.lost": EventType(
         "info", "The duty of a candidate has ended.", {**_CANDIDATE, "token": "of the duty", "reason": "the reason, as text"}
     ),
@@ -125,6 +123,8 @@ EVENTS: Final[Mapping[str, EventType]] = {
         {**_CANDIDATE, "reason": "the reason, as text"},
     ),
     "election.won": EventType("info", "A candidate is on duty.", {**_CANDIDATE, "token": "of the duty"}),
+    "flight.dumped": EventType("info", "The flight recorder was written.", {"file": "its path", "reason": "the reason"}),
+    "flight.failed": EventType("warning", "The flight recorder could not be written.", {"reason": "the reason"}),
     "gateway.overloaded": EventType(
         "warning",
         "A gateway refuses new clients and requests.",

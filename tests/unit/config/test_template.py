@@ -10,8 +10,6 @@ import pytest
 from msgspec import Struct, inspect
 
 from majula.config.check import check_file
-from majula.config.decode import Places, decode
-from majula.config.document import Problems, read_document
 from majula.config.plain import with_defaults
 from majula.config.reference import unwrapped
 from majula.config.schema import NodeConfig
@@ -63,12 +61,13 @@ def test_defaults_of_the_template_are_those_of_the_schema(files: Files) -> None:
         assert getattr(config, name) == getattr(default, name)
 
 
-def test_template_of_a_signaling_server_with_every_setting_in_force_is_the_default() -> None:
-    problems = Problems()
-    tree = read_document(switched_on(signaling_template()).encode(), problems)
-    assert tree is not None
-    found = decode(SignalingServerConfig, tree, problems, Places(), {})
-    assert not problems.found and found == SignalingServerConfig()
+def test_template_of_a_signaling_server_with_every_setting_in_force_is_the_default(files: Files) -> None:
+    files.secret("mesh.token", "hG7wKq2ZpL9xVbN4mT1cRd")
+    found, default = files.load(switched_on(signaling_template())).config.signaling, SignalingServerConfig()
+    for name in ("websocket", "node_management", "logging", "security", "monitoring"):
+        assert getattr(found, name) == getattr(default, name)
+    unchanged = checked(files, signaling_template())
+    assert (unchanged.kind, unchanged.starts) == ("signaling server", True)
 
 
 def test_template_as_it_stands_is_one_gateway_with_accounts(files: Files) -> None:

@@ -32,7 +32,7 @@ def test_the_path_is_told(line: World) -> None:
 
 
 def test_third_node_says_where_to_ask_about_a_link(line: World) -> None:
-    found = why(core(line.nodes["n0"]), source="n1", target="n2", now=line.now)
+    found = why(line.nodes["n0"].core, source="n1", target="n2", now=line.now)
     assert "`majula why n2 --node n1`" in found.words[-1]
 
 
