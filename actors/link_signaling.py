@@ -20,7 +20,6 @@ from majula.actors.signaling_client import SignalingClient
 from majula.actors.udp_sockets import Ancillary
 from majula.actorsystem.serving import Bound, serves
 from majula.identity.keys import is_node_id
-from majula.kcp.rate import Rate
 from majula.kcp.segments import HELLO
 from majula.link.connections import Connection
 from majula.link.forwarding import ROUTER
@@ -243,8 +242,11 @@ class SignalingLinkActor(LinkActor):
             self._client.send(target, [probe])
         if path.used != ways.confirmed:
             path.used = ways.confirmed
-            path.conversation.sender.rate = Rate()
-            if ways.way == "both":
+            path.conversation.sender.path_changed(has_failed=path.used is None)
+            if path.used is None:
+                # Now, not at KCP's next timeout: the peer may have heard nothing for two thirds of `dead_after_s`.
+                if repeated := path.conversation.datagrams_to_send(time.monotonic()):
+                    self._send_to(path.peer, repeated)
                 self._client.check_soon()
         self._report_way(path)
         self._arm_at(ways.next_deadline())

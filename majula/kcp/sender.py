@@ -161,6 +161,12 @@ class Sender:
             self._ask_window_at = now + _PROBE_S
         return is_due
 
+    def path_changed(self, *, has_failed: bool) -> None:
+        """Datagrams take another path, so the model begins anew. has_failed: what is in flight on the former one is lost."""
+        self.rate, self._probes = Rate(), 0
+        while has_failed and self._flight:
+            self._lose_oldest()
+
     def note_idle(self) -> None:
         """The writer has nothing more. If the path has room, what is delivered next says nothing against its rate."""
         if not self._unsent and not self._lost and self._flight_bytes < self.rate.window_bytes:

@@ -51,14 +51,12 @@ async def test_link_returns_after_its_actor_is_killed(nodes, name):
 
 
 async def test_nodes_that_dial_at_once_keep_one_connection(nodes):
-    server, by_name, (a, b) = nodes
+    server, _, (a, b) = nodes
     await until_one_direct_link(a, b)
-    lines = len(by_name["b"].events)
     await server.pause("signaling")  # it holds both attempts back
     await a.disconnect_link("b")
     while any(line.state == "up" for client_lines in (await a.links(), await b.links()) for line in client_lines):
         await asyncio.sleep(0.02)
     await asyncio.gather(a.connect_to_node("b"), b.connect_to_node("a"), server.resume("signaling"))
-    await by_name["b"].until_said("link.up", after=lines)
     ours, theirs = await until_one_direct_link(a, b)
     assert ours.is_dialed != theirs.is_dialed

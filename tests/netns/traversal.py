@@ -6,6 +6,7 @@ The scenarios assert what must hold on any machine, and return their times.
 import asyncio
 import time
 from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import UTC, datetime
 from itertools import combinations_with_replacement, pairwise
 
 from majula.errors import DeadlineExceeded, NoSuchNode
@@ -83,14 +84,14 @@ class Traversal:
         load, topic = _Load(self.clients["a"]), f"numbers.{time.monotonic_ns()}"
         self.clients["b"].on_message(lambda message: load.private.append(message.payload))
         await self.clients["b"].subscribe(topic, load.take, sync=True)
-        lines = len(self.nodes["a"].events)
+        began = datetime.now(UTC)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(load.send(topic))
             yield load
             load.is_over = True
         await load.until(load.sent)
         assert load.published == load.private == list(range(load.sent))
-        assert not self.nodes["a"].said("link.down", after=lines)
+        assert all(datetime.fromisoformat(line.since) < began for line in await self.lines())
 
     async def change_ways(self, changes, messages):
         """Cut and heal the direct way under load. Returns how many messages of each kind were sent, and for each cut the

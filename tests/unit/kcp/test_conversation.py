@@ -118,3 +118,14 @@ def test_the_window_is_told_on_request():
     end = Conversation(1, 0.0)
     end.receive(segment(ASK_WINDOW))
     assert end.datagrams_to_send(0.0) == [segment(TELL_WINDOW)]
+
+
+@pytest.mark.parametrize("has_failed", [True, False])
+def test_segments_in_flight_are_repeated_at_once_only_if_their_path_has_failed(has_failed):
+    near, far = Conversation(1, 0.0), Conversation(1, 0.0)
+    near.write(bytes(2_000))
+    near.datagrams_to_send(0.0)
+    near.sender.path_changed(has_failed=has_failed)
+    for datagram in near.datagrams_to_send(0.01):
+        far.receive(datagram)
+    assert far.read() == (bytes(2_000) if has_failed else b"")
