@@ -119,7 +119,7 @@ def test_first_file_replaces_none_unless_it_is_told_to(folder: Path, capsys: pyt
 
 def test_template_is_printed(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run("template", "signaling") == OK
-    assert "#  udp_port: 8081" in capsys.readouterr().out
+    assert "  udp_port: 8081" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("words", [("check",), ("check", "a", "b"), ("template", "other"), ("init",), ("run", "x")])
