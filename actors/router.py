@@ -192,8 +192,8 @@ class RouterActor(MajulaActor):
         link = self._links.get(sender)
         if link is not None:
             self._core.link_message(link, message, now)
-            if isinstance(message, Up | DialFailed) and (result := self._connecting.pop(message.peer, None)):
-                result.set_result(message.reason if isinstance(message, DialFailed) else "")
+            if isinstance(message, DialFailed) and (result := self._connecting.pop(message.peer, None)):
+                result.set_result(message.reason)
             self._step([])
             return
         match message:
@@ -283,6 +283,10 @@ class RouterActor(MajulaActor):
             effects = self._carry_out_mesh(self._core.take_effects(now), now)
             if not effects:
                 break
+        for peer in [peer for peer in self._connecting if peer in self._core.reach.rows and self._core.neighbours.get(peer)]:
+            # The gateways have the route before the client has the answer.
+            self._tables.carry_out(self._tables.flush(FORWARDING, now), self.send, now)
+            self._connecting.pop(peer).set_result("")
         if self._clients.is_open and not self._is_open:
             self._is_open = True
             self._change(self._directory.open(now))
