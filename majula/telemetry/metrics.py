@@ -245,7 +245,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "bad_batches_total": _count("Malformed batches of other actors."),
         "stray_batches_total": _count("Batches of an actor that is unknown or has ended."),
         "cookies_total": _count("First datagrams of unknown senders, which a KCP channel has answered with a cookie."),
-        "datagrams_invalid_total": _count("Datagrams that a KCP channel has dropped as malformed or beyond the window."),
+        "datagrams_invalid_total": _count("Datagrams that a KCP channel has dropped as malformed or outside the window."),
         "relayed_peers": Metric("Peers whose link passes the signaling server."),
         "router_busy_total": _count(
             "Messages of peers' routers that were dropped because this node's router was busy; they are repeated."

@@ -89,7 +89,7 @@ async def test_words_narrow_the_list(shown: Shown) -> None:
 
 
 async def test_what_is_not_built_is_shown_when_it_is_asked_for(shown: Shown) -> None:
-    await shown.page.fill("#search", "/majula/v1/transfers")
+    await shown.page.fill("#search", "/majula/v1/proxies")
     assert await shown.page.locator("details:visible").count() == 0
     await shown.page.check("#later")
     assert await shown.page.locator("details:visible .tag").first.inner_text() == "not built yet"

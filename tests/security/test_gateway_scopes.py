@@ -59,6 +59,7 @@ SHORTEST: dict[str, Any] = {
     "change": {},
     "changes": [{"key": "a"}],
     "after": 0,
+    "direction": "upload",
 }
 """Of what is no name."""
 

@@ -192,6 +192,8 @@ def impure(path: Path) -> list[str]:
                 else ""
             )
             is_bare = isinstance(node.func, ast.Name)
+            if called == "open" and "os" in ignored:
+                continue  # the module is allowed to use files
             if is_bare and called in ("open", "print", "input", "exec", "eval", "breakpoint"):
                 found.append((node.lineno, f"{called}()"))
             elif called in ("utcnow", "today") or (called in ("now", "Random") and not node.args and not node.keywords):

@@ -78,7 +78,7 @@ def test_what_is_not_built_says_so_and_answers_501() -> None:
     marked = [
         (path, method) for path, methods in DOCUMENT["paths"].items() for method, one in methods.items() if one.get("x-not-built")
     ]
-    assert ("/majula/upload", "post") in marked and ("/majula/v1/transfers", "get") in marked
+    assert ("/majula/map/{action}", "post") in marked and ("/majula/v1/proxies", "get") in marked
     for path, method in marked:
         assert "501" in DOCUMENT["paths"][path][method]["responses"]
 

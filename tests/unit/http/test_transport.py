@@ -258,7 +258,7 @@ async def test_planned_paths_of_the_inner_circle_say_so(web: aiohttp.ClientSessi
     assert (await answer(web.post(path)))[1]["code"] == "not_built"
 
 
-@pytest.mark.parametrize("path", [*(path.format(id=7) for path in paths.UNBUILT_REST), "transfers/7/parts"])
+@pytest.mark.parametrize("path", [*(path.format(id=7) for path in paths.UNBUILT_REST), "proxies/7/parts"])
 async def test_planned_resources_say_so(web: aiohttp.ClientSession, path: str) -> None:
     status, body = await answer(web.put(f"/majula/v1/{path}"))
     assert (status, body["code"]) == (501, "not_built")

@@ -27,6 +27,7 @@ REQUIRED = {
     "target": "b",
     "listen": "5432",
     "peer": "b",
+    "id": "t1",
     "type": "client",
     "address": "b:1",
     "name": "in",
