@@ -16,6 +16,7 @@ from click.core import ParameterSource
 
 from majula.api.cli.output import printable
 from majula.errors import (
+    Cancelled,
     ConfigError,
     Conflict,
     ConnectionLost,
@@ -50,8 +51,8 @@ MEANINGS: Mapping[int, str] = {
     USAGE: "the command line or the request is invalid",
     NO_NODE: "no node answers: none runs here, the connection broke, or the node is not ready; trying again may help",
     NOT_ALLOWED: "the token is missing, not accepted, or lacks the scope that the message names",
-    NOT_FOUND: "no such client, function, token, revision or role",
-    CONFLICT: "a conflict: the client id is in use, or another revision is in force",
+    NOT_FOUND: "no such client, function, token, revision, role or file",
+    CONFLICT: "a conflict: the client id is in use, the file exists, or another revision is in force",
     TOO_LATE: "no answer or no delivery in time",
     REMOTE: "the called function raised an error",
     INTERRUPTED: "Ctrl-C",
@@ -70,6 +71,7 @@ _CODES: tuple[tuple[type[MajulaError], int], ...] = (
     (RemoteError, REMOTE),
     (ConnectionLost, NO_NODE),
     (DiskFull, FAILED),
+    (Cancelled, FAILED),
     (NotNow, NO_NODE),
 )
 
@@ -95,14 +97,19 @@ def exit_on_error() -> Iterator[None]:
 
 
 def fail(error: MajulaError) -> NoReturn:
-    """Print the error, and what the user can do, on standard error; end with its exit code."""
+    """Print the error, and end with its exit code."""
+    print_error(error)
+    sys.exit(exit_code(error))
+
+
+def print_error(error: MajulaError) -> None:
+    """Print the error, and what the user can do, on standard error."""
     problems = error.message.split("\n") if isinstance(error, ConfigError) else [error.message]
     text = "\n".join(map(printable, problems))
     click.echo(f"Error: {text} [{error.code}]", err=True)
     hint = _hint(error)
     if hint:
         click.echo(hint, err=True)
-    sys.exit(exit_code(error))
 
 
 def _given_authorities() -> str:

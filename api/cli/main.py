@@ -15,6 +15,7 @@ _MODULES = {
     "cluster": "cluster",
     "config": "config",
     "connect": "signaling",
+    "cp": "transfers",
     "debug": "debug",
     "demo": "demo",
     "elect": "election",
@@ -42,6 +43,7 @@ _MODULES = {
     "top": "top",
     "topics": "monitoring",
     "trace": "ping",
+    "transfers": "transfers",
     "tunnels": "tunnels",
     "why": "mesh",
 }

@@ -313,8 +313,7 @@ class _Document:
             self._add(path, "GET", found | {"responses": {"200": {"description": what, "content": content}} | self._errors(_ANY)})
 
     def _not_built(self) -> None:
-        unbuilt = [f"/majula{path}{ending}" for path in paths.UNBUILT_GO for ending in ("", "/{client}")]
-        unbuilt += [*paths.UNBUILT_PATHS, *(f"/majula/v1/{path}" for path in paths.UNBUILT_REST)]
+        unbuilt = [*paths.UNBUILT_PATHS, *(f"/majula/v1/{path}" for path in paths.UNBUILT_REST)]
         for path in unbuilt:
             for method in ("GET", "POST"):
                 name = f"later.{path.strip('/').replace('/', '.').replace('{', '').replace('}', '')}.{method.lower()}"

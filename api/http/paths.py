@@ -12,11 +12,23 @@ from typing import Annotated, Any
 import msgspec
 
 from majula.election.operations import OVERTIME_MS
-from majula.errors import Conflict, LimitReached, MajulaError, NoRoute, NoSuchNode, NotBuilt, NotFound, Overloaded, Unavailable
+from majula.errors import (
+    Conflict,
+    DiskFull,
+    LimitReached,
+    MajulaError,
+    NoRoute,
+    NoSuchNode,
+    NotBuilt,
+    NotFound,
+    Overloaded,
+    Unavailable,
+)
 from majula.operations import NO_CONTROL, FunctionName, Operation
 from majula.raft.operations import KeyText
 from majula.tunnel.operations import AddressText
 from majula.wire.signaling import ConnectAnswer, ConnectParameters
+from majula.wire.transfer import CopyAnswer, CopyParameters
 
 PRINTABLE = f"^{NO_CONTROL}*$"
 
@@ -305,6 +317,7 @@ GO_PATHS: dict[str, GoPath] = {
     "messages.receive": GoPath(ReceiveParameters, None),
     "links.connect": GoPath(ConnectParameters, ConnectAnswer, (NoRoute,)),
     "tunnels.open": GoPath(FrpParameters, FrpAnswer, (Conflict,)),
+    "transfers.start": GoPath(CopyParameters, CopyAnswer, (NoSuchNode, LimitReached, DiskFull)),
     "raft.get": GoPath(KeyParameters, GroupAnswer, (NotFound, Unavailable)),
     "raft.put": GoPath(PutParameters, GroupAnswer, (NotFound, LimitReached, Unavailable)),
     "raft.delete": GoPath(KeyParameters, GroupAnswer, (NotFound, Unavailable)),
@@ -317,8 +330,8 @@ GO_PATHS: dict[str, GoPath] = {
 }
 """By operation."""
 
-GO_ALIASES = {"/join_raft_learner_with_fast_sync": "/join_raft_learner"}
-"""Further paths of the Go API, and which do the same."""
+GO_ALIASES = {"/join_raft_learner_with_fast_sync": "/join_raft_learner", "/download": "/upload"}
+"""Further paths of the Go API, and the path whose operation and handler each one shares."""
 
 
 def go_paths(operation: Operation) -> list[str]:
@@ -326,12 +339,6 @@ def go_paths(operation: Operation) -> list[str]:
     found = [operation.go_path, *(path for path, same in GO_ALIASES.items() if same == operation.go_path)]
     return [f"/majula{path}{ending}" for path in found for ending in ("", "/{client}")]
 
-
-UNBUILT_GO = (
-    "/upload",
-    "/download",
-)
-"""Paths of the Go API, with or without `/{client}`."""
 
 UNBUILT_PATHS = ("/majula/map/{action}",)
 """Whole paths."""

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from majula.api.http import calls, election, messages, openapi, paths, raft, rpc, sessions, signaling
+from majula.api.http import calls, election, messages, openapi, paths, raft, rpc, sessions, signaling, transfer
 from majula.api.http.documentation import POLICY, page_files
 from majula.api.http.frp import frp
 from majula.api.http.parameters import path_texts, read_parameters, read_parts, typed_request, without_node
@@ -49,6 +49,7 @@ GO_HANDLERS: Mapping[str, GoHandler] = {
     "messages.receive": messages.receive_inner,
     "links.connect": signaling.connect_to_node,
     "tunnels.open": frp,
+    "transfers.start": transfer.copy,
     "raft.get": raft.get,
     "raft.put": raft.put,
     "raft.delete": raft.delete,
@@ -124,8 +125,6 @@ def make_routes(context: GatewayContext) -> list[web.RouteDef]:
             more = {"allow_head": not operation.streams} if operation.method == "GET" else {}
             routes.append(web.route(operation.method, template(operation), _rest_route(context, operation), **more))
     routes += _documents(context)
-    for path in paths.UNBUILT_GO:
-        routes += [web.route("*", BASE + path + ending, _unbuilt_path) for ending in ("", "/{client}")]
     routes += [web.route("*", path, _unbuilt_path) for path in paths.UNBUILT_PATHS]
     for path in paths.UNBUILT_REST:
         routes += [web.route("*", f"{OUTER}/{path}{ending}", _unbuilt_path) for ending in ("", "/{rest:.*}")]

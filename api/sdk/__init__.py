@@ -4,6 +4,7 @@
 
 - `topics`: publish and subscribe. `rpc`: call functions and offer them. `private_messages`: messages to one client.
 - `raft_group`: keys and values of a Raft group, `client.raft(name)`. `election`: the duty in an election group.
+- `transfer`: progress and result of `client.upload` and `client.download`.
 - `requests`: operations that the node answers; `operations` has the rest of them, written by `make docs`.
 
 `client.publish` continues in `outbox` (messages become runs) and `session` (one write per turn of the event loop). `client.call`
@@ -36,6 +37,7 @@ from majula.api.sdk.message import Message, PrivateMessage
 from majula.api.sdk.raft_group import RaftGroup
 from majula.api.sdk.state import State, Statistics
 from majula.api.sdk.subscription import Subscription
+from majula.api.sdk.transfer import Transfer
 from majula.api.sdk.trust import Trust
 
 __all__ = [
@@ -49,6 +51,7 @@ __all__ = [
     "State",
     "Statistics",
     "Subscription",
+    "Transfer",
     "Trust",
     "connect",
     "run",

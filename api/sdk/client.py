@@ -25,10 +25,12 @@ from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.state import State, StateCallback, Statistics
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.topics import Topics
+from majula.api.sdk.transfer import Transfer
 from majula.api.sdk.transport import CONNECT_S
 from majula.api.sdk.trust import Trust, check_plaintext, read_token
 from majula.election.operations import OVERTIME_MS, ElectionJoinRequest
 from majula.errors import Conflict, DeadlineExceeded, InvalidRequest, MajulaError
+from majula.transfer import operations as transfer
 from majula.tunnel.operations import OPEN, TunnelOpenAnswer, TunnelOpenRequest
 from majula.wire.headers import check_name
 
@@ -163,6 +165,36 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         request = ElectionJoinRequest(check_name(group, what="group"), candidate or self.client_id, base_overtime_ms, backed_by)
         async with Candidate(request, ask=self.ask, until_connected=self._until_connected).on_duty() as duty:
             yield duty
+
+    def upload(self, peer: str, local_path: str | os.PathLike[str], remote_path: str, *, overwrite: bool = False) -> Transfer:
+        """Copy a file or folder to another node. Use the result with `await` or `async for`.
+
+        Args:
+            peer: the other node.
+            local_path: at this client's node. A relative one starts at the first entry of `files`, not at the current directory.
+            remote_path: within `files` of `peer`. A target that ends with `/` is the folder for the copy.
+            overwrite: replace files that exist.
+        Raises:
+            NotFound: the source does not exist, or no path leads to `peer`.
+            Conflict: the target exists, another transfer writes it, or the source keeps changing.
+            InvalidRequest: `files` does not allow a path.
+            DiskFull: the target has no room.
+        """
+        request = transfer.TransferStartRequest("upload", peer, os.fspath(local_path), remote_path, overwrite, wait_s=0.0)
+        return self._transfer(self.ask(transfer.START, request))
+
+    def download(self, peer: str, remote_path: str, local_path: str | os.PathLike[str], *, overwrite: bool = False) -> Transfer:
+        """Copy a file or folder from another node. Arguments and errors are those of `upload`."""
+        request = transfer.TransferStartRequest("download", peer, os.fspath(local_path), remote_path, overwrite, wait_s=0.0)
+        return self._transfer(self.ask(transfer.START, request))
+
+    def watch_transfer(self, id: str, peer: str = "") -> Transfer:
+        """Follow a transfer that was started before. Only a token that is limited to some nodes needs `peer`."""
+        request = transfer.TransfersRequest(peer, check_name(id, what="id"))
+        return self._transfer(self.ask(transfer.LIST, request))
+
+    def _transfer(self, first: Coroutine[Any, Any, Any]) -> Transfer:
+        return Transfer(first, ask=self.ask, until_connected=self._until_connected)
 
     def raft(self, group: str) -> RaftGroup:
         """The keys and values of a Raft group. `raft_groups` lists the groups.

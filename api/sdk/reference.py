@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from majula.api.sdk import Duty, Message, RaftGroup, Retry, State, Statistics, Subscription, Trust, connect, run
+from majula.api.sdk import Duty, Message, RaftGroup, Retry, State, Statistics, Subscription, Transfer, Trust, connect, run
 from majula.api.sdk.client import Client
 from majula.api.sdk.message import PrivateMessage
 from majula.api.sdk.operations import Operations
@@ -39,7 +39,7 @@ PARTS: tuple[tuple[str, type, frozenset[str]], ...] = (
 OPERATION_CLASSES = (Requests, Operations)
 """Classes with a method for each operation."""
 
-TYPES = (Subscription, Message, PrivateMessage, RaftGroup, Duty, State, Statistics, Trust, Retry)
+TYPES = (Subscription, Message, PrivateMessage, RaftGroup, Duty, Transfer, State, Statistics, Trust, Retry)
 _INTERNAL = {"end_subscription", "take", "end", "receive_some", "pause_s", "digest"}
 _SECTION = re.compile(r"(Args|Raises|Returns|Attributes):$")
 _ENTRY = re.compile(r"([\w, .`]+): (.*)")

@@ -16,8 +16,8 @@ MODULES = (*CLIENT, "operations", "raft_group")
 HERE = Path(__file__).parent
 SOURCES = HERE.parent / "sdk"
 
-BY_HAND = {"rpc", "drain", "tunnel", "election", "end_subscription", "stop_messages"}
-"""Methods that are not generated: `Session` has the first four, and only `Subscription` calls the others."""
+BY_HAND = {"rpc", "drain", "tunnel", "election", "upload", "download", "watch_transfer", "end_subscription", "stop_messages"}
+"""Methods that are not generated: only `Subscription` calls the last two, and `Session` has the others."""
 
 PHRASES = {
     "plain or async; None": "a plain function; None",

@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import AsyncIterator, Callable, Iterator
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from majula.api.sdk.client import Client as AsyncClient
 from majula.api.sdk.subscription import DRAIN_S
+from majula.api.sdk.transfer import Transfer
 from majula.api.sync.election import Duty
 from majula.api.sync.subscription import Subscription
 from majula.api.sync.thread import LoopThread
 from majula.election.operations import OVERTIME_MS
 from majula.errors import ConnectionLost, MajulaError
+from majula.transfer.operations import TransferLine
 
 F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
 A = TypeVar("A")
+_OnProgress = Callable[[TransferLine], object]
 
 
 class Wrapper(Generic[A]):
@@ -83,6 +87,53 @@ class Session(Wrapper[AsyncClient]):
             DeadlineExceeded: it did not answer in time.
         """
         self._thread.wait(self._async.flush(timeout_s=timeout_s))
+
+    def upload(
+        self,
+        peer: str,
+        local_path: str | os.PathLike[str],
+        remote_path: str,
+        *,
+        overwrite: bool = False,
+        on_progress: _OnProgress | None = None,
+    ) -> TransferLine:
+        """Copy a file or folder to another node, and wait for the end. Ctrl-C leaves it running.
+
+        Args:
+            peer: the other node.
+            local_path: at this client's node. A relative one starts at the first entry of `files`, not at the current directory.
+            remote_path: within `files` of `peer`. A target that ends with `/` is the folder for the copy.
+            overwrite: replace files that exist.
+            on_progress: is called in this thread at each change.
+        Raises:
+            NotFound: the source does not exist, or no path leads to `peer`.
+            Conflict: the target exists, another transfer writes it, or the source keeps changing.
+            InvalidRequest: `files` does not allow a path.
+            DiskFull: the target has no room.
+        """
+        return self._followed(self._async.upload(peer, local_path, remote_path, overwrite=overwrite), on_progress)
+
+    def download(
+        self,
+        peer: str,
+        remote_path: str,
+        local_path: str | os.PathLike[str],
+        *,
+        overwrite: bool = False,
+        on_progress: _OnProgress | None = None,
+    ) -> TransferLine:
+        """Copy a file or folder from another node. Arguments and errors are those of `upload`."""
+        return self._followed(self._async.download(peer, remote_path, local_path, overwrite=overwrite), on_progress)
+
+    def watch_transfer(self, id: str, peer: str = "", *, on_progress: _OnProgress | None = None) -> TransferLine:
+        """Follow a transfer that was started before. Only a token that is limited to some nodes needs `peer`."""
+        return self._followed(self._async.watch_transfer(id, peer), on_progress)
+
+    def _followed(self, transfer: Transfer, on_progress: _OnProgress | None) -> TransferLine:
+        for line in self._iterated(aiter(transfer)):
+            if on_progress is not None:
+                on_progress(line)
+        return line
 
     @contextlib.contextmanager
     def tunnel(

@@ -161,6 +161,7 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
         raise ConfigError(problems=problems.render(name))
     warned, refused = Problems(), Problems()
     rules.warn(config, places, warned)
+    _warn_of_folders(config, places, warned)
     rules.refuse_start(config, places, refused)
     _refuse_keys(config, places, refused)
     return LoadedConfig(
@@ -286,6 +287,15 @@ def _refuse_keys(config: NodeConfig, places: Places, refused: Problems) -> None:
             reason = files.unusable(Path(path), is_secret=is_secret)
             if reason:
                 refused.add(places.mark(*place, name), reason)
+
+
+def _warn_of_folders(config: NodeConfig, places: Places, warned: Problems) -> None:
+    """Only a warning, because a disk may be mounted later."""
+    for at, shared in enumerate(config.files):
+        if not os.path.isdir(shared.path):
+            warned.add(
+                places.mark("files", at, "path"), f"{quote(shared.path)} is not a folder: create it, or its transfers fail"
+            )
 
 
 def _fill_in(config: NodeConfig, around: Surroundings) -> NodeConfig:

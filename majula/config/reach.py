@@ -32,6 +32,9 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
     for allowed in config.tunnel.listen:
         if not ip_network(allowed.address, strict=False).is_loopback:
             found.append(f"{allowed.address}, ports {', '.join(allowed.ports)}: temporary tunnels may listen there")
+    for shared in config.files:
+        nodes = f" and by nodes {', '.join(shared.nodes)}" if shared.nodes else ""
+        found.append(f"folder {shared.path}: {'read and written' if shared.write else 'read'} by clients of this node{nodes}")
     if config.signaling_server.enabled:
         port = config.signaling_server.local_port or "made from the node id"
         found.append(f"signaling server {config.signaling_server.url}: connects out; through it {_peers(config)}, encrypted")

@@ -27,6 +27,8 @@ GROUPS: Final[Mapping[str, str]] = {
     "supervisor": "supervision",
     "telemetry": "telemetry",
     "topic_manager": "topics",
+    "transfer": "transfer",
+    "tunnel": "tunnel",
 }
 """Kind of role -> the group in the names of its metrics."""
 
@@ -60,6 +62,16 @@ TABLE: Final[Mapping[str, Metric]] = {
     "tokens": Metric("Requests that wait until all holders have acknowledged a change."),
 }
 """Of every table that an actor publishes or holds: `majula_table_<name>`, with the label `table`."""
+
+_STREAMS: Final[Mapping[str, Metric]] = {
+    "streams": Metric("Open byte streams with other nodes."),
+    "unacknowledged_bytes": Metric("Bytes that are kept until the other node acknowledges them."),
+    "unread_bytes": Metric("Received bytes that wait for their reader."),
+    "malformed_frames_total": _count("Malformed frames of streams."),
+    "bad_batches_total": _count("Malformed batches of other actors."),
+    "foreign_frames_total": _count("Frames that were returned by a link, or did not come from this role of another node."),
+    "refused_batches_total": _count("Batches that could not be passed to a link."),
+}
 
 METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
     "routing": {
@@ -267,6 +279,20 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
             "Connections beyond `max_connections_per_sec`, or beyond the share of their address."
         ),
         "turned_away_too_many_total": _count("Connections refused because too many handshakes were in progress."),
+    },
+    "tunnel": {
+        "listening": Metric("Tunnels of this node."),
+        "connections": Metric("TCP connections of programs and to services."),
+        "udp_clients": Metric("Programs that use a UDP tunnel of this node."),
+        "udp_services": Metric("Sockets to UDP services, for clients at other nodes."),
+        "datagrams_lost_total": _count("Datagrams that this node has dropped."),
+        "malformed_datagrams_total": _count("Malformed frames of UDP tunnels."),
+        **_STREAMS,
+    },
+    "transfer": {
+        "unfinished": Metric("File transfers that this node was asked for and that have not ended."),
+        "served": Metric("File transfers of other nodes that read or write here."),
+        **_STREAMS,
     },
     "identity": {},
     "config": {

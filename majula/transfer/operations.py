@@ -89,6 +89,9 @@ START = Operation(
     scope="file",
     scope_field="peer",
     path="/transfers",
+    go_path="/upload",
+    websocket="UPLOAD_FILE",
+    cli="cp",
     errors=(NotFound, NoSuchNode, Conflict, DiskFull, LimitReached),
     role="transfer",
 )
@@ -102,6 +105,7 @@ LIST = Operation(
     scope_field="peer",
     method="GET",
     sdk="transfers",
+    cli="transfers list",
     errors=(NotFound,),
     role="transfer",
     idle=TransfersAnswer(()),
@@ -117,6 +121,7 @@ CANCEL = Operation(
     path="/transfers/{id}",
     method="DELETE",
     sdk="cancel_transfer",
+    cli="transfers cancel",
     errors=(NotFound,),
     role="transfer",
 )

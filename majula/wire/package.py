@@ -14,8 +14,6 @@ NOT_BUILT = frozenset(
     {
         "REGISTER_NGINX_FRP_AND_RUN",
         "UNREGISTER_NGINX_FRP",
-        "UPLOAD_FILE",
-        "DOWNLOAD_FILE",
     }
 )
 """Methods that are not built in this version. They are answered by ERROR `not_built`."""

@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 
 from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, NotBuilt, TooLarge
-from majula.wire import election, frp, headers, jsontext, private, raft, signaling
+from majula.wire import election, frp, headers, jsontext, private, raft, signaling, transfer
 from majula.wire.frames import encode_frame, encode_run, split_run
 from majula.wire.headers import JSON, RETAIN, RETAINED, AnyHeader, Encoding, Fault
 from majula.wire.package import (
@@ -136,6 +136,8 @@ class Packages:
             "GIVEUP_ELECTION": self._election,
             "LEAVE_ELECTION": self._election,
             "GET_ELECTION_STATUS": self._election_status,
+            "UPLOAD_FILE": self._copy_file,
+            "DOWNLOAD_FILE": self._copy_file,
             "CONNECT_TO_NODE": self._connect,
             "REGISTER_CLIENT": self._register_client,
             "HEARTBEAT": self._heartbeat,
@@ -374,6 +376,9 @@ class Packages:
         frame, taken.warning = frp.request_of(package, self._ask(package))
         taken.frames.append(frame)
 
+    def _copy_file(self, package: Package, taken: Taken) -> None:
+        taken.frames.append(transfer.frame_of(package, self._ask(package)))
+
     def _group(self, package: Package, taken: Taken) -> None:
         _check_invokeid(package)
         before = self._number
@@ -537,6 +542,8 @@ class Packages:
             return [election.status_result(asked.invokeid, text, self._node_id)]
         if asked.method == signaling.METHOD:
             return [signaling.response(asked.invokeid, text)]
+        if asked.method in transfer.DIRECTIONS:
+            text = _encode(transfer.answer_of(text))
         if asked.method != "REQUEST":  # the Go API, whose programs expect an answer only if they ask for it
             return [private.package_of_verdict(asked.id, text)] if asked.id else []
         id = b'"id":%b,' % asked.id if asked.id else b""

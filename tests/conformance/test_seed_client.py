@@ -13,7 +13,7 @@ from majula.testing import SyncNode
 from tests.cluster.shared_node import until_deserted
 from tests.conformance.seed_client import SeedClient, as_go_reads
 
-NOT_BUILT = ("REGISTER_NGINX_FRP_AND_RUN", "UPLOAD_FILE")
+NOT_BUILT = ("REGISTER_NGINX_FRP_AND_RUN", "UNREGISTER_NGINX_FRP")
 
 
 @pytest.fixture(scope="module")

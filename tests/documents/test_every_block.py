@@ -39,6 +39,7 @@ RUN_BY = {
     "docs/guides/sync.md": ("documents/test_guides.py", "python text"),
     "docs/guides/testing.md": ("documents/test_testing.py", "python text"),
     "docs/guides/topics.md": ("documents/test_guides.py", "python text"),
+    "docs/guides/files.md": ("documents/test_from_nothing.py", "console python yaml"),
     "docs/guides/tunnels.md": ("documents/test_from_nothing.py", "console python text yaml"),
     "docs/guides/websocket.md": ("documents/test_guides.py", "python text"),
     "docs/migration.md": ("documents/test_configurations.py", "yaml"),

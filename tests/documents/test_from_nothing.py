@@ -30,7 +30,7 @@ def ports() -> dict[str, str]:
     return dict(zip(PORTS, map(str, free_ports(len(PORTS))), strict=True))
 
 
-@pytest.mark.parametrize("guide", ["identity", "mesh", "tunnels"])
+@pytest.mark.parametrize("guide", ["files", "identity", "mesh", "tunnels"])
 async def test_the_guide_is_true(tmp_path: Path, here: Path, ports: dict[str, str], guide: str) -> None:
     await walk(document(f"docs/guides/{guide}.md"), here, environment_of(put_commands(tmp_path / "bin")), ports)
 

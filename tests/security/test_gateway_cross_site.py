@@ -7,7 +7,6 @@ import logging
 
 import pytest
 
-from majula.api.http.paths import UNBUILT_GO
 from tests.local_gateway import RawWebSocket, Served, body_of, exchange, request, status_of
 
 TOKEN = "mjl_" + "S3cr3t-_" * 5 + "xyz"
@@ -15,7 +14,7 @@ JSON = "Content-Type: application/json"
 TEXT = "Content-Type: text/plain"
 MULTIPART = "Content-Type: multipart/form-data; boundary=b"
 FORM = "Content-Type: application/x-www-form-urlencoded"
-GO_PATHS = ["/majula/pub", "/majula/sub", "/majula/rpc", "/majula/list_rpc", *(f"/majula{path}" for path in UNBUILT_GO)]
+GO_PATHS = ["/majula/pub", "/majula/sub", "/majula/rpc", "/majula/list_rpc", "/majula/upload", "/majula/download"]
 
 
 async def subscribed(served: Served) -> RawWebSocket:

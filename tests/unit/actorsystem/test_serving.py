@@ -192,7 +192,9 @@ ACTORS = {
 
 
 def test_every_operation_of_a_role_has_its_method_in_that_actor_and_no_other() -> None:
-    declared = {(operation.role.replace(":", "_").rstrip("_"), operation.name) for operation in all_operations() if operation.role}
+    declared = {
+        (operation.role.partition(":{")[0].replace(":", "_"), operation.name) for operation in all_operations() if operation.role
+    }
     marked = {
         (role, name)
         for role, classes in ACTORS.items()

@@ -25,7 +25,7 @@ from majula.operations import all_operations
 from majula.wire.packages import Packages
 
 ROUTES = {(route.method, re.sub(r":\[\^/\]\+", "", route.path)) for route in make_routes(cast(GatewayContext, None))}
-PLANNED = {BASE + path + ending for path in paths.UNBUILT_GO for ending in ("", "/{client}")} | set(paths.UNBUILT_PATHS)
+PLANNED = set(paths.UNBUILT_PATHS)
 OUTER_OPERATIONS = [operation for operation in all_operations() if operation.path]
 
 API_PATHS: tuple[str, ...] = (

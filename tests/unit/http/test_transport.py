@@ -253,7 +253,7 @@ async def test_health_says_live_and_ready_to_anyone(served: Served, web: aiohttp
     assert await answer(web.get("/majula/health")) == (503, {"live": True, "ready": False})
 
 
-@pytest.mark.parametrize("path", [*(f"/majula{path}" for path in paths.UNBUILT_GO), "/majula/map/list"])
+@pytest.mark.parametrize("path", ["/majula/map/add", "/majula/map/list"])
 async def test_planned_paths_of_the_inner_circle_say_so(web: aiohttp.ClientSession, path: str) -> None:
     assert (await answer(web.post(path)))[1]["code"] == "not_built"
 

@@ -1,0 +1,205 @@
+"""`majula cp` and `majula transfers`: copy files and folders between nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import sys
+from collections import deque
+from collections.abc import Callable, Sequence
+from operator import methodcaller
+from shutil import get_terminal_size
+from typing import TYPE_CHECKING
+
+import click
+
+from majula.api.cli.exits import exit_code, print_error
+from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.output import print_json, print_table, printable, seconds, size
+from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_options, show
+from majula.errors import InvalidRequest, MajulaError
+from majula.transfer import operations as transfer
+from majula.transfer.operations import TransferLine
+from majula.transfer.settings import is_folder_path
+
+if TYPE_CHECKING:
+    from majula.api.sdk import Client, State, Transfer
+
+_AHEAD = 64
+"""Transfers that are started before their result is read. A node remembers only 100 results."""
+_BAR = 20
+_ERASE = "\r\x1b[K"
+_PEER = click.option("--peer", default="", metavar="NODE", help="The other node. A token for only some nodes needs it.")
+
+
+@click.command()
+@click.argument("sources", metavar="SOURCE...", nargs=-1, required=True, type=click.Path(readable=False))
+@click.argument("target", type=click.Path(readable=False))
+@click.option("--overwrite", is_flag=True, help="Replace files that exist.")
+@click.option("--recursive", "-r", is_flag=True, expose_value=False, help="Has no effect: folders are always copied whole.")
+@node_options
+def cp(options: NodeOptions, sources: tuple[str, ...], target: str, overwrite: bool) -> None:
+    """Copy files and folders to or from another node.
+
+    Either TARGET or each SOURCE is NODE:PATH, where PATH starts at the first entry of `files` of that node. TARGET is the folder
+    for the copies if it ends with a slash, or if there are several sources. Ctrl-C leaves the transfers running.
+    """
+    to_node, to_path = _split(target)
+    if len(sources) > 1 and not is_folder_path(to_path):
+        to_path += "/"
+    starts = []
+    for source in sources:
+        node, path = ("", source) if to_node and os.path.lexists(source) else _split(source)
+        if bool(node) == bool(to_node):
+            raise InvalidRequest(
+                f"exactly one of {source!r} and {target!r} must be NODE:PATH; write ./ before a local name with a colon"
+            )
+        if node:
+            starts.append(methodcaller("download", node, path, _absolute(to_path), overwrite=overwrite))
+        else:
+            starts.append(methodcaller("upload", to_node, _absolute(path), to_path, overwrite=overwrite))
+    sys.exit(asyncio.run(_follow_all(options, starts)))
+
+
+def _split(word: str) -> tuple[str, str]:
+    """Node and path. As for scp, a colon behind a slash belongs to a local name."""
+    if not word:
+        raise InvalidRequest("a path cannot be empty; . is the current directory")
+    node, colon, path = word.partition(":")
+    return (node, path) if node and colon and "/" not in node else ("", word)
+
+
+def _absolute(path: str) -> str:
+    found = os.path.realpath(path) if ".." in path.split("/") else os.path.abspath(path)
+    return os.path.join(found, "") if is_folder_path(path) or os.path.basename(path) == ".." else found
+
+
+@click.group(cls=LazyGroup, words="transfers")
+def transfers() -> None:
+    """List, watch and cancel file transfers."""
+
+
+@transfers.command("list")
+@_PEER
+@mesh_options
+def list_transfers(options: NodeOptions, peer: str) -> None:
+    """List the transfers that this node was asked for."""
+
+    def render(answer: transfer.TransfersAnswer) -> None:
+        rows = ((line.id, line.state, *_ends(line), _progress(line), line.error) for line in answer.transfers)
+        print_table(("id", "state", "from", "to", "progress", "error"), rows)
+
+    show(options, transfer.LIST, transfer.TransfersRequest(peer), render)
+
+
+@transfers.command()
+@click.argument("ids", metavar="ID...", nargs=-1, required=True)
+@_PEER
+@node_options
+def watch(options: NodeOptions, ids: tuple[str, ...], peer: str) -> None:
+    """Show the progress of transfers until they end."""
+    sys.exit(asyncio.run(_follow_all(options, [methodcaller("watch_transfer", id, peer) for id in ids])))
+
+
+@transfers.command()
+@click.argument("ids", metavar="ID...", nargs=-1, required=True)
+@_PEER
+@mesh_options
+def cancel(options: NodeOptions, ids: tuple[str, ...], peer: str) -> None:
+    """Cancel transfers, and remove their partial files."""
+
+    def render(line: TransferLine) -> None:
+        click.echo(f"{line.id} is cancelled" if line.state == "cancelled" else f"{line.id} had ended already: {line.state}")
+
+    for id in ids:
+        show(options, transfer.CANCEL, transfer.TransferCancelRequest(id, peer), render)
+
+
+async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], Transfer]]) -> int:
+    """Returns the exit code of the first failure; the others go on."""
+    waiting, code = deque(starts), 0
+    started: deque[tuple[TransferLine, Transfer]] = deque()
+
+    def on_state(state: State) -> None:
+        if started and state.name == "disconnected":
+            _note("waiting: the connection to this node is lost")
+
+    async with connect(options, on_state=on_state) as client:
+        try:
+            while waiting or started:
+                try:
+                    if waiting and len(started) < _AHEAD:
+                        one = waiting[0](client)
+                        started.append((await one.start(), one))
+                        waiting.popleft()
+                    else:
+                        await _follow(options, started[0][1])
+                        started.popleft()
+                except MajulaError as error:
+                    (waiting if waiting and len(started) < _AHEAD else started).popleft()
+                    print_error(error)
+                    code = code or exit_code(error)
+        except asyncio.CancelledError:  # Ctrl-C
+            _print_how_to_go_on(options, [line for line, _ in started], len(waiting))
+            raise
+    return code
+
+
+async def _follow(options: NodeOptions, one: Transfer) -> None:
+    has_bar, reason = sys.stderr.isatty() and not options.as_json, ""
+    try:
+        async for line in one:
+            if options.as_json:
+                print_json(line, is_line=True)
+            elif line.state == "waiting" and line.error != reason:
+                _note(f"waiting: {printable(line.error)}")
+            reason = line.error
+            if has_bar:
+                click.echo(_ERASE + _bar(line)[: get_terminal_size().columns - 1], nl=False, err=True)
+    finally:
+        if has_bar:
+            click.echo(_ERASE, nl=False, err=True)
+    if not options.as_json:
+        click.echo(printable(_summary(line)))
+
+
+def _note(text: str) -> None:
+    click.echo(_ERASE + text if sys.stderr.isatty() else text, err=True)
+
+
+def _print_how_to_go_on(options: NodeOptions, lines: list[TransferLine], not_started: int) -> None:
+    if lines:
+        words = [line.id for line in lines]
+        words += ["--peer", lines[0].peer] if len({line.peer for line in lines}) == 1 else []
+        words += ["--address", options.address] if options.address else []
+        _note("The node goes on copying.")
+        for verb in ("watch", "cancel"):
+            _note(f"  majula transfers {verb} {shlex.join(words)}")
+    if not_started:
+        _note(f"The last {not_started} may not have started: see `majula transfers list`.")
+
+
+def _ends(line: TransferLine) -> tuple[str, str]:
+    remote = f"{line.peer}:{line.remote_path}"
+    return (line.local_path, remote) if line.direction == "upload" else (remote, line.local_path)
+
+
+def _progress(line: TransferLine) -> str:
+    speed = f", {size(line.bytes_per_s)}/s, {seconds(line.left_s)} left" if line.left_s >= 0 else ""
+    return f"{size(line.bytes)} of {size(line.total_bytes)}{speed}"
+
+
+def _bar(line: TransferLine) -> str:
+    percent = 100 * line.bytes // max(line.total_bytes, 1)
+    state = "" if line.state == "running" else f", {line.state}"
+    return f"[{'#' * (percent * _BAR // 100):-<{_BAR}}] {percent:3}% {_progress(line)}{state}"
+
+
+def _summary(line: TransferLine) -> str:
+    parts = ["1 file" if line.files == 1 else f"{line.files:,} files", size(line.bytes)]
+    if line.skipped:
+        parts.append(f"{line.skipped:,} there already")
+    if line.left_out:
+        parts.append(f"{line.left_out:,} left out (links or special files)")
+    return f"{' -> '.join(_ends(line))} ({', '.join(parts)})"
