@@ -21,7 +21,6 @@ from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_opt
 from majula.errors import InvalidRequest, MajulaError
 from majula.transfer import operations as transfer
 from majula.transfer.operations import TransferLine
-from majula.transfer.settings import is_folder_path
 
 if TYPE_CHECKING:
     from majula.api.sdk import Client, State, Transfer
@@ -46,8 +45,8 @@ def cp(options: NodeOptions, sources: tuple[str, ...], target: str, overwrite: b
     for the copies if it ends with a slash, or if there are several sources. Ctrl-C leaves the transfers running.
     """
     to_node, to_path = _split(target)
-    if len(sources) > 1 and not is_folder_path(to_path):
-        to_path += "/"
+    if len(sources) > 1:
+        to_path = os.path.join(to_path, "")
     starts = []
     for source in sources:
         node, path = ("", source) if to_node and os.path.lexists(source) else _split(source)
@@ -72,7 +71,7 @@ def _split(word: str) -> tuple[str, str]:
 
 def _absolute(path: str) -> str:
     found = os.path.realpath(path) if ".." in path.split("/") else os.path.abspath(path)
-    return os.path.join(found, "") if is_folder_path(path) or os.path.basename(path) == ".." else found
+    return os.path.join(found, "") if os.path.basename(path) in ("", ".", "..") else found
 
 
 @click.group(cls=LazyGroup, words="transfers")

@@ -230,7 +230,8 @@ majula_servers:
 #  remote_policy:
 ##       Node ids to which the rule applies; `*` matches any text, as in `garage-*`. List of node id with `*`.
 #    - nodes: ["*"]
-##       Allowed scopes, `verb:pattern` as in tokens. List of scope. Default: all but `admin`, `tunnel` and `file`.
+##       Allowed scopes, `verb:pattern` as in tokens. List of scope. Default: all but `admin`, `tunnel` and
+##       `file`.
 #      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*"]
 ##       Denied scopes. They override `allow`. List of scope.
 #      deny: []

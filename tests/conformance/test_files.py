@@ -25,6 +25,16 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 NAMES = ("Rechnung März (1).pdf", "e\u0301te\u0301", "写真 🎉.jpg", "call 10:30.txt", "-rf", " 100% 'a'\\b* ", "a\nb", "x" * 255)
 
 
+class GuardedMesh(MeshRig):
+    """The second gateway of each node needs a token."""
+
+    def _make(self, name):
+        node = super()._make(name)
+        entry = f"port: {node.ports[1]}"
+        node.config.write_text(node.config.read_text().replace(entry, f"{entry}, auth: token"))
+        return node
+
+
 @pytest.fixture(scope="module")
 def near(tmp_path_factory):
     return tmp_path_factory.mktemp("near")
@@ -40,7 +50,7 @@ async def mesh(tmp_path_factory, near, far):
     (near / "note").write_text("near")
     (far / "note").write_text("far")
     more = {name: f"files: [{{path: '{path}', write: true}}]" for name, path in (("a", near), ("b", far))}
-    async with MeshRig(tmp_path_factory.mktemp("files"), more={"*": PATIENT, **more}) as mesh:
+    async with GuardedMesh(tmp_path_factory.mktemp("files"), gateways=2, more={"*": PATIENT, **more}) as mesh:
         yield mesh
 
 
@@ -81,7 +91,7 @@ async def test_go_api_answers_with_the_id_of_the_transfer(mesh, client, near, fa
 async def test_token_is_limited_to_its_nodes_and_to_the_shared_folders(mesh, client, tmp_path):
     (tmp_path / "private").touch()
     made = await client.create_token(["file:b"])
-    async with majula.connect(f"ws://127.0.0.1:{mesh.nodes['a'].ports[0]}", token=made.secret) as guest:
+    async with majula.connect(f"ws://127.0.0.1:{mesh.nodes['a'].ports[1]}", token=made.secret) as guest:
         line = await guest.upload("b", "note", "guest/")
         assert line.state == "done"
         with pytest.raises(PermissionDenied, match="file:c"):

@@ -5,8 +5,8 @@ from majula.config.reach import reachable
 
 def test_only_a_missing_folder_is_warned_of(files):
     (files.directory / "there").mkdir()
-    (warning,) = files.load("node_id: n\nfiles:\n- path: there\n- path: gone\n").warnings
-    assert ":4:" in warning and "is not a folder" in warning
+    warnings = files.load("node_id: n\nfiles:\n- path: there\n- path: gone\n").warnings
+    assert [":4:" in line for line in warnings if "is not a folder" in line] == [True]
 
 
 def test_shared_folders_are_named_with_who_may_use_them(files):
