@@ -153,6 +153,8 @@ async def _follow(options: NodeOptions, one: Transfer) -> None:
                 print_json(line, is_line=True)
             elif line.state == "waiting" and line.error != reason:
                 _note(f"waiting: {printable(line.error)}")
+            elif line.state == "failed":
+                _note(printable(f"{' -> '.join(_ends(line))} has failed"))
             reason = line.error
             if has_bar:
                 click.echo(_ERASE + _bar(line)[: get_terminal_size().columns - 1], nl=False, err=True)

@@ -131,6 +131,7 @@ async def test_cp_keeps_names_and_goes_on_after_a_source_that_fails(command, tmp
         (tmp_path / name).write_text(name)
     sent = await command("cp", "--", "missing", *NAMES, "b:My Files")
     assert (sent.exit_code, len(sent.stdout.splitlines())) == (exits.NOT_FOUND, len(NAMES)), sent.output
+    assert "/missing -> b:My Files/ has failed" in sent.stderr
     back = await command("cp", "-r", "--json", "b:My Files", "back/")
     assert json.loads(back.stdout.splitlines()[-1])["state"] == "done"
     assert {path.name: path.read_text() for path in (tmp_path / "back" / "My Files").iterdir()} == {name: name for name in NAMES}
