@@ -17,13 +17,14 @@ from random import Random
 import msgspec
 
 from majula.actors.streams import LinkedStreams
-from majula.actors.transfer_pipe import StreamPipe, in_thread
+from majula.actors.transfer_pipe import StreamPipe, in_thread, share_heap
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import keep_freed_memory
 from majula.actorsystem.serving import serves
 from majula.datadir import copy_of, decode_stored, load_file, store_file
 from majula.errors import (
     Cancelled,
+    Conflict,
     ConnectionLost,
     Expired,
     InvalidRequest,
@@ -40,7 +41,7 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller
 from majula.storage import not_stored
 from majula.stream import Closed, Event, Requested, Stream, StreamLimits
-from majula.transfer.folders import own_place
+from majula.transfer.folders import own_place, shared_place
 from majula.transfer.job import Job
 from majula.transfer.operations import (
     CANCEL,
@@ -59,9 +60,10 @@ from majula.transfer.settings import Place, TransferSettings, names_of
 from majula.transfer.targets import Targets
 
 RUNNING = 8
-_UNFINISHED, _FINISHED = 900, 100
+_UNFINISHED, _FINISHED = 900, 100  # transfers that are kept
 _SERVED, _SERVED_OF_NODE = 64, 2 * RUNNING  # threads for other nodes
-_LIMITS = StreamLimits(window_bytes=4 << 20, total_bytes=8 << 20, is_bulk=True)
+# All windows shrink when half of the total is unread: one disk that hangs must stay below that.
+_LIMITS = StreamLimits(window_bytes=2 << 20, total_bytes=5 << 20, hop_bytes=2 << 20, is_bulk=True)
 _PROGRESS_S = 0.2
 _RETRY_S = 5.0
 _SWEEP_S = 3_600.0
@@ -74,6 +76,7 @@ class TransferActor(MajulaActor):
 
     async def on_start(self, config: TransferSettings) -> None:
         keep_freed_memory()
+        share_heap()
         self._settings = config
         self._folder = Path(config.data_dir) / "transfers"
         self._targets = Targets(self._folder / "targets")
@@ -130,15 +133,18 @@ class TransferActor(MajulaActor):
     async def start(self, request: TransferStartRequest, caller: Caller) -> TransferLine:
         peer, job = request.peer, Job(secrets.token_hex(8), request, caller.who, time.time())
         if peer == self.node_id:
-            raise InvalidRequest(f"{peer} is this node: a transfer has two")
+            raise InvalidRequest(f"{peer} is this node: name the other node of the transfer")
         names_of(request.remote_path)
         if not _is_trusted(job):
-            self._local_place(job)
+            self._allowed_place(job)
         await self._paths_known.wait()
         if not self._streams.has_path(peer):
             raise NoSuchNode(self._unreachable(peer), node=peer)
         if len(self._jobs) - len(self._finished()) >= _UNFINISHED:
             raise LimitReached(f"{_UNFINISHED} transfers have not ended yet", limit="transfers")
+        for other in self._jobs.values():  # the receiver knows only of those that run
+            if not other.has_ended and other.destination == job.destination:
+                raise Conflict(f"another transfer has this target: wait for {other.id}, or cancel it", id=other.id)
         self._jobs[job.id] = job
         if error := await self._store(job):
             self._jobs.pop(job.id, None)
@@ -148,7 +154,7 @@ class TransferActor(MajulaActor):
         )
         if not job.has_ended:
             self._tasks[job.id] = self.spawn(self._run(job), name="transfer.run")
-        await self._until(lambda: job.has_ended or job.progress.is_agreed, 0.0 if self._slots.locked() else request.wait_s)
+        await self._until(lambda: job.has_ended or job.progress.is_agreed, request.wait_s)
         if job.state == "failed":
             raise from_code(job.code, job.error, {"id": job.id})
         return job.line()
@@ -236,7 +242,8 @@ class TransferActor(MajulaActor):
 
     def _copy(self, job: Job, progress: Progress, pipe: StreamPipe) -> None:
         """In a thread."""
-        given, place = job.request, self._local_place(job)
+        given = job.request
+        place = own_place(given.local_path) if _is_trusted(job) else self._shared(self._allowed_place(job))
         is_upload = given.direction == "upload"
         # An attempt that has broken off, or one of a former actor, may have come further than this node knows.
         is_resumed = job.progress.is_agreed or job.code == ConnectionLost.code
@@ -247,9 +254,12 @@ class TransferActor(MajulaActor):
         else:
             receive(pipe, place, progress, request=request, owner=f"{self.node_id}.{job.id}", targets=self._targets)
 
-    def _local_place(self, job: Job) -> Place:
-        if _is_trusted(job):
-            return own_place(job.request.local_path)
+    def _shared(self, place: Place) -> Place:
+        """In a thread."""
+        return shared_place(place, self._settings.data_dir, self.run_dir)
+
+    def _allowed_place(self, job: Job) -> Place:
+        """The local path of a client that is limited to `files`."""
         node = job.who.removeprefix("node:") if job.who.startswith("node:") else ""
         return self._settings.place(job.request.local_path, node=node, is_target=job.request.direction == "download")
 
@@ -319,10 +329,11 @@ class TransferActor(MajulaActor):
         if request.action == "discard":
             self._targets.discard(owner)
             put(pipe, Done())
-        elif request.action == "send":
-            send(pipe, self._settings.place(request.path, node=node, is_target=False), Progress())
+            return
+        place = self._shared(self._settings.place(request.path, node=node, is_target=request.action == "receive"))
+        if request.action == "send":
+            send(pipe, place, Progress())
         else:
-            place = self._settings.place(request.path, node=node, is_target=True)
             receive(pipe, place, Progress(), request=request, owner=owner, targets=self._targets)
 
     async def _sweep(self) -> None:
@@ -346,8 +357,10 @@ class TransferActor(MajulaActor):
     def _stream_event(self, event: Event) -> None:
         if isinstance(event, Requested):
             self._accept(event.stream)
-        elif pipe := self._pipes.pop(event.stream, None) if isinstance(event, Closed) else self._pipes.get(event.stream):
+        elif pipe := self._pipes.get(event.stream):
             pipe.handle(event)
+            if isinstance(event, Closed):
+                del self._pipes[event.stream]
 
     def _reset_all(self, reason: str) -> None:
         for pipe in self._pipes.values():

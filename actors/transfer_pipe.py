@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import logging
 import threading
 from collections import deque
@@ -13,12 +14,18 @@ from majula.actors.streams import LinkedStreams
 from majula.errors import ConnectionLost, InternalError, MajulaError, ProtocolError
 from majula.stream import Closed, Event, PeerEnded, Received, Stream, Writable
 from majula.transfer.folders import refusal_of
-from majula.transfer.protocol import error_of, reason_of
+from majula.transfer.protocol import BLOCK_BYTES, PIECE_BYTES, error_of, reason_of
 
 _log = logging.getLogger(__name__)
 
-# So much is collected before the thread wakes the event loop: written bytes, and read ones.
-_STEP_BYTES = 256 * 1024
+_STEP_WRITES = 256  # bounds the work of the event loop for tiny files
+_M_ARENA_MAX = -8  # malloc.h
+
+
+def share_heap() -> None:
+    """Let all threads allocate from one heap. By default glibc gives each its own, which stays as large as it once was."""
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+        mallopt(_M_ARENA_MAX, 1)
 
 
 def in_thread(work: Callable[[], None], node: str) -> asyncio.Future[MajulaError | None]:
@@ -96,15 +103,23 @@ class StreamPipe:
     def _pass_on(self, pieces: list[bytes], read_bytes: int) -> None:
         now = self._streams.wake()
         self.stream.consume(read_bytes, now)
-        if pieces and [self.stream.write(piece, now) for piece in pieces][-1]:
+        has_room = False
+        for piece in pieces:
+            has_room = self.stream.write(piece, now)
+        if has_room:
             self.handle(Writable(self.stream))
 
     # --- in the thread
 
+    @property
+    def _step_bytes(self) -> int:
+        """So much is written or read before the thread wakes the event loop. Long steps save CPU, short ones memory."""
+        return BLOCK_BYTES if self._streams.core.count <= 1 else PIECE_BYTES
+
     def read(self, count: int) -> bytes:
         pieces: list[memoryview] = []
         while count:
-            if self._unsent or self._read_bytes >= _STEP_BYTES or not self._received:
+            if self._unsent or self._read_bytes >= self._step_bytes or not self._received:
                 self._flush()
                 self._wait(lambda: bool(self._received) or self._has_peer_ended)
                 if not self._received:
@@ -120,17 +135,16 @@ class StreamPipe:
     def write(self, data: bytes) -> None:
         self._unsent.append(data)
         self._unsent_bytes += len(data)
-        if self._unsent_bytes >= _STEP_BYTES:
+        if self._unsent_bytes >= self._step_bytes or len(self._unsent) >= _STEP_WRITES:
             self._flush()
 
     def _flush(self) -> None:
-        pieces = [b"".join(self._unsent[:-1]), self._unsent[-1]] if self._unsent else []  # a whole block is not copied
-        if pieces:
-            self._wait(lambda: self._has_room)
-            self._has_room = False
-        if pieces or self._read_bytes:
-            self._loop.call_soon_threadsafe(self._pass_on, pieces, self._read_bytes)
+        """It waits for room afterwards, so that a thread that waits holds no bytes."""
+        self._has_room = not self._unsent
+        if self._unsent or self._read_bytes:
+            self._loop.call_soon_threadsafe(self._pass_on, self._unsent, self._read_bytes)
         self._unsent, self._unsent_bytes, self._read_bytes = [], 0, 0
+        self._wait(lambda: self._has_room)
 
     def _wait(self, is_ready: Callable[[], bool]) -> None:
         with self._changed:

@@ -8,7 +8,10 @@ import errno
 import os
 import stat
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from majula.errors import Conflict, DiskFull, InternalError, InvalidRequest, MajulaError, NotFound, Overloaded, PermissionDenied
 from majula.transfer.settings import MOST_LEVELS, Names, Place, is_folder_path, names_of, shown
@@ -58,20 +61,27 @@ class Tree:
         except FileNotFoundError:
             return None
 
-    def walk(self, names: Names) -> Iterator[tuple[Names, os.stat_result]]:
+    def walk(self, names: Names, *, skips_unreadable: bool = False) -> Iterator[tuple[Names, os.stat_result]]:
         """Everything below a folder that is no folder, with its path from the root."""
         waiting = [names]
         while waiting:
-            here = waiting.pop()
-            if len(here) >= MOST_LEVELS:
-                raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
-            with closing(os.open(".", _FOLDER, dir_fd=self.folder(here))) as folder, os.scandir(folder) as entries:
-                for name in (os.fsencode(entry.name) for entry in entries):
-                    found = status_of(folder, name)
-                    if found is not None and stat.S_ISDIR(found.st_mode):
-                        waiting.append((*here, name))
-                    elif found is not None:
-                        yield (*here, name), found
+            try:
+                for path, found in self._list(waiting.pop()):
+                    if stat.S_ISDIR(found.st_mode):
+                        waiting.append(path)
+                    else:
+                        yield path, found
+            except (PermissionError, FileNotFoundError, InvalidRequest):
+                if not skips_unreadable:
+                    raise
+
+    def _list(self, names: Names) -> Iterator[tuple[Names, os.stat_result]]:
+        if len(names) >= MOST_LEVELS:
+            raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
+        with closing(os.open(".", _FOLDER, dir_fd=self.folder(names))) as folder, os.scandir(folder) as entries:
+            for name in (os.fsencode(entry.name) for entry in entries):
+                if found := status_of(folder, name):
+                    yield (*names, name), found
 
     def free_bytes(self, names: Names) -> int:
         """On the disk on which this folder is, or would be."""
@@ -133,6 +143,20 @@ def own_place(path: str) -> Place:
     if "\0" in path:
         raise InvalidRequest("a path cannot contain NUL")
     return Place("/", names_of(os.path.realpath(path)), is_folder_path(path), is_trusted=True)
+
+
+def shared_place(place: Place, *private: str | Path) -> Place:
+    """A place of `files` with the real path of its root, so that a target has only one spelling.
+
+    Raises:
+        InvalidRequest: the root is or contains a private folder of the node. To leave out that folder would not be enough: the
+            node's file and the secret of the mesh usually lie beside it.
+    """
+    root = Path(os.path.realpath(place.root))
+    for folder in (Path(os.path.realpath(path)) for path in private):
+        if any(root.samefile(around) for around in (folder, *folder.parents)):
+            raise InvalidRequest("this entry of `files` contains the node's data_dir or run_dir: share a folder that does not")
+    return replace(place, root=str(root))
 
 
 def refusal_of(error: OSError, node: str) -> MajulaError:

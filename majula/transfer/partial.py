@@ -15,12 +15,14 @@ from typing import Final
 import msgpack
 from blake3 import blake3
 
-from majula.transfer.folders import closing, open_plain
+from majula.errors import Conflict
+from majula.transfer.folders import closing, open_plain, status_of
 from majula.transfer.protocol import BLOCK_BYTES, Entry
-from majula.transfer.settings import JOURNAL, PARTIAL
+from majula.transfer.settings import JOURNAL, PARTIAL, shown
 
 _FORMAT: Final = 1
 _SYNC_BYTES, _SYNC_S = 64 << 20, 1.0
+_CACHED_BYTES: Final = 32 << 20
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND
 
 
@@ -42,7 +44,8 @@ def recover(folder: int, name: bytes, origin: bytes, entry: Entry) -> int:
     with contextlib.ExitStack() as stack:
         try:
             data, journal = [stack.enter_context(closing(open_plain(folder, one, os.O_RDWR))) for one in hidden_names(name)]
-        except FileNotFoundError:
+        except (FileNotFoundError, PermissionError):  # the latter: it already had the mode of a read-only target
+            remove(folder, *hidden_names(name))
             return 0
         blocks, journal_end, unsynced = _read_journal(journal, _head(origin, entry))
         if os.fstat(data).st_size < min(blocks * BLOCK_BYTES, entry.size):
@@ -92,25 +95,30 @@ class PartialFile:
         self._names = data, journal = hidden_names(name)
         self._synced, self._synced_at = offset, time.monotonic()
         self._journal: int | None = None
+        self._replaced = status_of(folder, name)
         with contextlib.ExitStack() as stack:
             if offset:
                 self._data = stack.enter_context(closing(open_plain(folder, data, os.O_WRONLY | os.O_APPEND)))
                 self._journal = stack.enter_context(closing(open_plain(folder, journal, os.O_WRONLY | os.O_APPEND)))
             else:
                 remove(folder, journal, data)
-                self._data = stack.enter_context(
-                    closing(os.open(data, _NEW, 0o777 if entry.is_executable else 0o666, dir_fd=folder))
-                )
+                usual_mode = 0o777 if entry.is_executable else 0o666
+                mode = 0o600 if self._replaced else usual_mode  # the old file may be private
+                self._data = stack.enter_context(closing(os.open(data, _NEW, mode, dir_fd=folder)))
                 if entry.size > BLOCK_BYTES:
                     self._journal = stack.enter_context(closing(os.open(journal, _NEW, 0o600, dir_fd=folder)))
                     _write(self._journal, msgpack.packb(_head(origin, entry)))
             self.close = stack.pop_all().close
 
-    def append(self, block: bytes, digest: bytes) -> None:
-        """Add a verified block."""
-        _write(self._data, block)
-        os.posix_fadvise(self._data, self._offset, len(block), os.POSIX_FADV_DONTNEED)  # Linux begins to write it at once
-        self._offset += len(block)
+    def append(self, piece: bytes) -> None:
+        """Add a piece of a block. Until `note_block`, `recover` would cut it off."""
+        _write(self._data, piece)
+        self._offset += len(piece)
+
+    def note_block(self, digest: bytes) -> None:
+        """The pieces since the last call are a verified block."""
+        # Linux begins to write the new pages, so a sync is short. It frees the written ones, so a copy does not fill the cache.
+        os.posix_fadvise(self._data, max(0, self._offset - _CACHED_BYTES), 0, os.POSIX_FADV_DONTNEED)
         if self._journal is None:
             return
         _write(self._journal, msgpack.packb(digest))
@@ -120,17 +128,26 @@ class PartialFile:
             os.fdatasync(self._journal)
             self._synced, self._synced_at = self._offset, time.monotonic()
 
-    def complete(self, replaced: os.stat_result | None) -> None:
+    def complete(self) -> None:
         """Set its time. It keeps the permissions of a file that it replaces, apart from the executable bits."""
-        if replaced is not None:
-            os.fchmod(self._data, replaced.st_mode & 0o666 | ((replaced.st_mode & 0o444) >> 2) * self._entry.is_executable)
+        if self._replaced:
+            mode = self._replaced.st_mode & 0o666
+            readers_execute = (mode & 0o444) >> 2
+            os.fchmod(self._data, mode | readers_execute if self._entry.is_executable else mode)
         os.utime(self._data, ns=(time.time_ns(), self._entry.modified_ns))
 
     def sync(self) -> None:
         os.fsync(self._data)
 
     def rename(self) -> None:
-        """Give it its final name, after `sync`. The caller syncs the folder."""
+        """Give it its final name, after `sync`. The caller syncs the folder.
+
+        Raises:
+            Conflict: another program has replaced or extended it, such as a second node that shares the folder.
+        """
+        named = status_of(self._folder, self._names[0])
+        if named is None or not os.path.samestat(named, os.fstat(self._data)) or named.st_size != self._entry.size:
+            raise Conflict(f"another program has changed the partial file of {shown((self.name,))}")
         os.rename(self._names[0], self.name, src_dir_fd=self._folder, dst_dir_fd=self._folder)
         if self._journal is not None:
             remove(self._folder, self._names[1])

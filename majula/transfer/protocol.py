@@ -35,6 +35,8 @@ from majula.messages.base import DECODE_ERRORS
 from majula.transfer.operations import PathText
 
 BLOCK_BYTES: Final = 1 << 20
+PIECE_BYTES: Final = 256 << 10
+"""Each end handles a block in pieces, so that it holds little memory. The other end does not see them."""
 MOST_FILES: Final = 100_000
 MOST_PATH_BYTES: Final = 16 << 20
 """Of all files of one transfer together."""

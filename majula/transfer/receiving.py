@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from blake3 import blake3
@@ -17,6 +17,7 @@ from majula.transfer.protocol import (
     BLOCK_BYTES,
     MOST_FILES,
     MOST_PATH_BYTES,
+    PIECE_BYTES,
     SKIP,
     Block,
     Done,
@@ -37,12 +38,12 @@ from majula.transfer.targets import Target, Targets
 
 # Small files are synced together, which takes hardly longer than syncing one. A break loses such a batch.
 _BATCH_FILES, _BATCH_BYTES = 128, 2 << 20
-_LEAST_BYTES: Final = 4_096  # that a file takes on a disk
+_LEAST_BYTES: Final = 4_096  # that a file or folder takes on a disk
 _SECOND_NS: Final = 10**9
 
 
 def receive(pipe: Pipe, place: Place, progress: Progress, *, request: Request, owner: str, targets: Targets) -> None:
-    """Receive a file or folder. Everything that can be refused is, before the first byte. Raises MajulaError and OSError."""
+    """Receive a file or folder. Paths and room are checked before the first byte. Raises MajulaError and OSError."""
     offer = expect(pipe, Offer)
     entries = _read_entries(pipe, offer)
     with contextlib.closing(Tree(place.root)) as tree:
@@ -54,16 +55,16 @@ def receive(pipe: Pipe, place: Place, progress: Progress, *, request: Request, o
             files = _Files(tree, target, offer, request)
             offsets = [files.offset_of(entry) for entry in entries]
             wanted = [(entry, offset) for entry, offset in zip(entries, offsets, strict=True) if offset != SKIP]
-            needed = sum(max(entry.size, _LEAST_BYTES) - offset for entry, offset in wanted)
-            room, where = files.room(place.limit_bytes)
-            with targets.admitting:
-                room = max(0, room - (targets.promised_bytes(place.root) if place.limit_bytes else 0))
-                if needed > room:
-                    raise DiskFull(f"{needed:,} bytes are needed, and {where} of the target leaves {room:,}")
-                progress.agree(offer, entries, offsets)
+            needed = _disk_bytes((entry.names, entry.size) for entry, _ in wanted) - sum(offset for _, offset in wanted)
+            folder = target.names if offer.is_folder else target.names[:-1]
+            if place.limit_bytes:
+                targets.reserve(owner, needed, lambda: place.limit_bytes - _used_bytes(tree))
+            if needed > (free := tree.free_bytes(folder)):
+                raise DiskFull(f"{needed:,} bytes are needed, and the disk of the target leaves {free:,}")
             with targets.noted(owner, target):
+                tree.folder(folder, creates=True)
+                progress.agree(offer, entries, offsets)
                 put(pipe, Wanted(offsets))
-                tree.folder(target.names if offer.is_folder else target.names[:-1], creates=True)
                 for batch in _batches(wanted):
                     files.receive(pipe, batch, progress)
     put(pipe, Done())
@@ -84,6 +85,21 @@ def _read_entries(pipe: Pipe, offer: Offer) -> list[Entry]:
     if not len(paths) == len(entries) == offer.files or (b"" in paths if offer.is_folder else paths != {b""}):
         raise ProtocolError("the list of files does not fit its offer")
     return entries
+
+
+def _disk_bytes(files: Iterable[tuple[Names, int]]) -> int:
+    """What files of these paths and sizes take with their folders, if they come folder by folder."""
+    total = 0
+    last: Names = ()
+    for names, size in files:
+        new_folders = sum(names[:level] != last[:level] for level in range(1, len(names)))
+        total += max(size, _LEAST_BYTES) + new_folders * _LEAST_BYTES
+        last = names
+    return total
+
+
+def _used_bytes(tree: Tree) -> int:
+    return _disk_bytes((names, found.st_size) for names, found in tree.walk((), skips_unreadable=True))
 
 
 def _batches(wanted: list[tuple[Entry, int]]) -> Iterator[list[tuple[Entry, int]]]:
@@ -116,38 +132,29 @@ class _Files:
         if found is not None and (self._offer.is_folder or self._request.is_resumed) and _is_copy(found, entry):
             return SKIP
         self._check_replaceable(names, found)
-        if entry.size <= BLOCK_BYTES or self._tree.status(names[:-1]) is None:
+        if (entry.size <= BLOCK_BYTES and not self._request.is_resumed) or self._tree.status(names[:-1]) is None:
             return 0
         return recover(self._tree.folder(names[:-1]), names[-1], self._offer.origin, entry)
 
-    def room(self, limit_bytes: int) -> tuple[int, str]:
-        """How many bytes may be written, and what limits them."""
-        free = (self._tree.free_bytes(self._target.names if self._offer.is_folder else self._target.names[:-1]), "the disk")
-        if not limit_bytes:
-            return free
-        used = sum(max(found.st_size, _LEAST_BYTES) for _, found in self._tree.walk(()))
-        return min(free, (limit_bytes - used, "limit_bytes"))
-
     def receive(self, pipe: Pipe, batch: list[tuple[Entry, int]], progress: Progress) -> None:
-        folder = self._tree.folder((self._target.names + batch[0][0].names)[:-1], creates=True)
+        parent = (self._target.names + batch[0][0].names)[:-1]
+        folder = self._tree.folder(parent, creates=True)
         files: list[PartialFile] = []
         try:
             for entry, offset in batch:
                 names = self._target.names + entry.names
                 files.append(PartialFile(folder, names[-1], self._offer.origin, entry, offset))
                 for at in range(offset, entry.size, BLOCK_BYTES):
-                    digest, block = expect(pipe, Block).digest, pipe.read(min(BLOCK_BYTES, entry.size - at))
-                    if blake3(block).digest() != digest:
+                    size = min(BLOCK_BYTES, entry.size - at)
+                    if not _receive_block(pipe, files[-1], size):
                         raise WrongDigest(f"block {at // BLOCK_BYTES} arrives with a wrong digest: {shown(names)}")
-                    files[-1].append(block, digest)
-                    progress.move(len(block))
+                    progress.move(size)
                 expect(pipe, Unchanged)
-                replaced = status_of(folder, names[-1])
-                self._check_replaceable(names, replaced)  # it may have appeared meanwhile
-                files[-1].complete(replaced)
+                files[-1].complete()
             for file in files:
                 file.sync()
             for file in files:
+                self._check_replaceable((*parent, file.name), status_of(folder, file.name))  # it may have appeared meanwhile
                 file.rename()
             sync_folder(folder)
             progress.files += len(files)
@@ -164,6 +171,19 @@ class _Files:
             raise not_plain(names)
         if not self._request.overwrite:
             raise Conflict(f"the target exists, and overwrite is not given: {shown(names)}")
+
+
+def _receive_block(pipe: Pipe, file: PartialFile, size: int) -> bool:
+    """False: its digest is wrong."""
+    expected, digest = expect(pipe, Block).digest, blake3()
+    for at in range(0, size, PIECE_BYTES):
+        piece = pipe.read(min(PIECE_BYTES, size - at))
+        digest.update(piece)
+        file.append(piece)
+    if digest.digest() != expected:
+        return False
+    file.note_block(expected)
+    return True
 
 
 def _is_copy(found: os.stat_result, entry: Entry) -> bool:

@@ -15,6 +15,7 @@ from majula.transfer.folders import Tree, closing, is_plain, not_plain, open_pla
 from majula.transfer.protocol import (
     BLOCK_BYTES,
     MOST_FILES,
+    PIECE_BYTES,
     SKIP,
     Block,
     Done,
@@ -88,13 +89,19 @@ def _entry(names: Names, found: os.stat_result) -> Entry:
 def _send_file(pipe: Pipe, file: int, entry: Entry, offset: int, progress: Progress) -> bool:
     """False: it is not as it was listed. That is seen at the next block, not only at the end of a long copy."""
     while _entry(entry.names, os.fstat(file)) == entry:
-        block = os.pread(file, min(BLOCK_BYTES, entry.size - offset + 1), offset)
-        if len(block) != min(BLOCK_BYTES, entry.size - offset):
-            return False  # also a file of /proc, whose size says nothing
-        if not block:
-            return True
-        put(pipe, Block(blake3(block).digest()))
-        pipe.write(block)
-        offset += len(block)
-        progress.move(len(block))
+        if offset == entry.size:
+            return not os.pread(file, 1, offset)  # a file of /proc is longer than its size
+        end, digest = min(offset + BLOCK_BYTES, entry.size), blake3()
+        # The block is read twice, the second time from the cache, so that it is not in memory while the pipe has no room.
+        pieces = [(min(PIECE_BYTES, end - at), at) for at in range(offset, end, PIECE_BYTES)]
+        for size, at in pieces:
+            digest.update(os.pread(file, size, at))
+        put(pipe, Block(digest.digest()))
+        for size, at in pieces:
+            piece = os.pread(file, size, at)
+            if len(piece) != size or os.fstat(file).st_mtime_ns != entry.modified_ns:
+                return False
+            pipe.write(piece)
+        progress.move(end - offset)
+        offset = end
     return False

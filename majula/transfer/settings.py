@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -26,6 +27,10 @@ class Share(Struct, frozen=True):
     write: bool = False
     limit_bytes: int = 0
     nodes: tuple[str, ...] = ("*",)
+
+    @property
+    def names(self) -> Names:
+        return names_of(posixpath.normpath(self.path))  # the operator may write `..`
 
 
 class Place(Struct, frozen=True):
@@ -52,8 +57,10 @@ class TransferSettings(Struct, frozen=True, kw_only=True):
     give_up_s: float = 86_400.0
 
     def place(self, path: str, *, node: str, is_target: bool) -> Place:
-        """Where a path leads, for another node; empty: for a client of this one. Entries add up; the innermost sets the limit.
+        """Where a path leads. Entries of `files` add up; the innermost sets the limit.
 
+        Args:
+            node: that names the path; empty: a client of this node.
         Raises:
             InvalidRequest: it is malformed, or `files` does not allow it.
         """
@@ -65,14 +72,14 @@ class TransferSettings(Struct, frozen=True, kw_only=True):
         if not path.startswith("/"):
             if names[:1] == (b"~",) or path[1:3] == ":\\":
                 raise InvalidRequest(f"a path begins with / or at the first entry of `files`, not like {path[:64]!r}")
-            names = names_of(usable[0].path) + names
-        around = [share for share in usable if names[: len(names_of(share.path))] == names_of(share.path)]
+            names = usable[0].names + names
+        around = [share for share in usable if names[: len(share.names)] == share.names]
         allowing = [share for share in around if share.write or not is_target]
         if not allowing:
             what = "has no write: true in" if around else "is outside of"
             raise InvalidRequest(f"the path {what} `files` of node {self.node_id}: {path}")
-        share = max(allowing, key=lambda share: len(share.path))
-        below = names[len(names_of(share.path)) :]
+        share = max(allowing, key=lambda share: len(share.names))
+        below = names[len(share.names) :]
         return Place(share.path, below, is_folder_path(path) or not below, share.limit_bytes)
 
 

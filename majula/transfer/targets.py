@@ -10,14 +10,14 @@ import contextlib
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
 import msgspec
 from msgspec import Struct
 
-from majula.errors import Conflict, MajulaError, Overloaded
+from majula.errors import Conflict, DiskFull, MajulaError, Overloaded
 from majula.storage import read_file, write_file
 from majula.transfer.folders import Tree
 from majula.transfer.partial import hidden_names, remove
@@ -25,6 +25,7 @@ from majula.transfer.protocol import Progress
 from majula.transfer.settings import JOURNAL, PARTIAL, Names, shown
 
 _FORMER_S: Final = 5.0  # for the thread of a former attempt to end
+_OTHER_S: Final = 0.5  # for a transfer that was just cancelled to let go of its target
 
 
 class Target(Struct, frozen=True):
@@ -39,19 +40,33 @@ class Target(Struct, frozen=True):
         """It ends with a slash, so that it is a prefix of exactly the paths below it."""
         return os.path.join(os.fsencode(self.root), *self.names, b"")
 
+    def overlaps(self, other: Target) -> bool:
+        return self.path.startswith(other.path) or other.path.startswith(self.path)
+
+    def remove_partial_files(self) -> None:
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError), contextlib.closing(Tree(self.root)) as tree:
+            if not self.is_folder:
+                remove(tree.folder(self.names[:-1]), *hidden_names(self.names[-1]))
+                return
+            for names, _ in tree.walk(self.names, skips_unreadable=True):
+                if names[-1].endswith((PARTIAL, JOURNAL)):
+                    remove(tree.folder(names[:-1]), names[-1])
+
+
+class _Claim(Struct):
+    target: Target
+    progress: Progress
+    reserved_bytes: int = 0
+
 
 class Targets:
-    """The targets of all transfers to this node. An owner is `NODE.ID`, by the node that was asked.
-
-    Attributes:
-        admitting: hold it from `promised_bytes` until the transfer is agreed on.
-    """
+    """The targets of all transfers to this node. An owner is `NODE.ID`, by the node that was asked."""
 
     def __init__(self, notes: Path) -> None:
         self._notes = notes
-        self._claims: dict[str, tuple[Target, Progress]] = {}
+        self._claims: dict[str, _Claim] = {}
         self._changed = threading.Condition()
-        self.admitting = threading.Lock()
+        self._reserving: dict[str, threading.Lock] = {}  # by root, as a disk may hang
 
     @contextlib.contextmanager
     def claim(self, owner: str, target: Target, progress: Progress) -> Iterator[None]:
@@ -61,14 +76,19 @@ class Targets:
             Conflict: another transfer writes it, or a folder around it, or a file in it.
             Overloaded: a former attempt of this one has not ended.
         """
+
+        def is_free() -> bool:
+            return owner not in self._claims and not any(target.overlaps(other.target) for other in self._claims.values())
+
+        if self._noted_target(owner) not in (None, target):  # `files` has changed, and the path leads elsewhere now
+            with contextlib.suppress(Conflict, OSError):  # the old place is no reason to refuse the new one
+                self.discard(owner)
         with self._changed:
             if not self._changed.wait_for(lambda: owner not in self._claims, _FORMER_S):
                 raise Overloaded("the disk does not answer")
-            if any(
-                other.path.startswith(target.path) or target.path.startswith(other.path) for other, _ in self._claims.values()
-            ):
+            if not self._changed.wait_for(is_free, _OTHER_S):
                 raise Conflict(f"another transfer is writing {shown(target.names)}")
-            self._claims[owner] = (target, progress)
+            self._claims[owner] = _Claim(target, progress)
         try:
             yield
         finally:
@@ -76,37 +96,48 @@ class Targets:
                 del self._claims[owner]
                 self._changed.notify_all()
 
-    def promised_bytes(self, root: str) -> int:
-        """What running transfers will still write below a root."""
-        with self._changed:
-            return sum(progress.total_bytes - progress.bytes for target, progress in self._claims.values() if target.root == root)
+    def reserve(self, owner: str, needed_bytes: int, measure_room: Callable[[], int]) -> None:
+        """Reserve a part of `limit_bytes` for as long as the owner's claim lasts. Raises DiskFull."""
+        claim = self._claims[owner]
+        with self._reserving.setdefault(claim.target.root, threading.Lock()):
+            # First the reservations, then the files: bytes that are written meanwhile count twice, instead of not at all.
+            with self._changed:
+                others = [other for other in self._claims.values() if other.target.root == claim.target.root]
+                reserved = sum(max(0, other.reserved_bytes - other.progress.moved_bytes) for other in others)
+            room = max(0, measure_room() - reserved)
+            if needed_bytes > room:
+                raise DiskFull(f"{needed_bytes:,} bytes are needed, and limit_bytes of the target leaves {room:,}")
+            claim.reserved_bytes = needed_bytes
 
     @contextlib.contextmanager
     def noted(self, owner: str, target: Target) -> Iterator[None]:
-        """If the block fails, the note stays, with that time."""
+        """Note the target while the block writes it. If the block fails, the note stays, with that time."""
         note = self._notes / owner
+        is_resumed = note.exists()
         write_file(note, msgspec.msgpack.encode(target))
         try:
             yield
         except BaseException:
             note.touch()
             raise
+        if is_resumed:
+            target.remove_partial_files()  # of files that the source no longer has
         note.unlink()
 
     def discard(self, owner: str) -> None:
         """Remove the partial files of a transfer. Raises as `claim`, and OSError."""
-        note = self._notes / owner
         with self._changed:
             self._changed.wait_for(lambda: owner not in self._claims, _FORMER_S)  # it may be about to write the note
-        with contextlib.suppress(msgspec.DecodeError, FileNotFoundError, NotADirectoryError):  # there is nothing to remove
-            target = msgspec.msgpack.decode(read_file(note), type=Target)
-            with self.claim(owner, target, Progress()), contextlib.closing(Tree(target.root)) as tree:
-                if not target.is_folder:
-                    remove(tree.folder(target.names[:-1]), *hidden_names(target.names[-1]))
-                for names, _ in tree.walk(target.names) if target.is_folder else ():
-                    if names[-1].endswith((PARTIAL, JOURNAL)):
-                        remove(tree.folder(names[:-1]), names[-1])
-        note.unlink(missing_ok=True)
+        if target := self._noted_target(owner):
+            with self.claim(owner, target, Progress()):
+                target.remove_partial_files()
+        (self._notes / owner).unlink(missing_ok=True)
+
+    def _noted_target(self, owner: str) -> Target | None:
+        try:
+            return msgspec.msgpack.decode(read_file(self._notes / owner), type=Target)
+        except (FileNotFoundError, msgspec.DecodeError):
+            return None
 
     def discard_abandoned(self, age_s: float) -> None:
         """Likewise for all whose last attempt is older than this."""
