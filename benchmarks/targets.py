@@ -160,6 +160,11 @@ TUNNEL_LONG_PATH = Target(title="one connection at a round trip of 100 ms", must
 TUNNEL_SHARE = Target(title="100 busy connections: the slowest / the mean", must=0.5)
 TUNNEL_STALLED = Target(title="what waits for a program that does not read / the window", must=1.0, is_ceiling=True)
 
+TRANSFER_SCP = Target(title="majula / scp: rate of one large file", must=0.3, goal=0.8)
+TRANSFER_RSYNC = Target(title="majula / rsync: rate of one large file", must=1.0)
+TRANSFER_FOLDER = Target(title="majula / scp -r: time for small files", must=2.0, is_ceiling=True)
+TRANSFER_ECHO = Target(title="echo at 20 Mbit/s, p50: beside a copy / beside a download", must=1.2, is_ceiling=True)
+
 
 def _beside_raft(base: str, figure: str, title: str, *, must: float, goal: float | None = None) -> RatioTarget:
     return RatioTarget(

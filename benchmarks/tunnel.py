@@ -138,18 +138,25 @@ def _tunnel(mesh: str) -> Callable[[Scope, int, Path | None], tuple[int, Sequenc
     return start
 
 
-def _ssh(scope: Scope, service: int, path: Path | None) -> tuple[int, Sequence[int]]:
+def start_sshd(scope: Scope, settings: Mapping[str, str]) -> tuple[int, int, str]:
+    """OpenSSH's server: its pid, its port, and the file for `ssh -F`."""
     sshd = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
     if sshd is None:
         raise StartFailed("there is no sshd: install the package openssh-server")
-    port, listening = node.free_port(), node.free_port()
-    of_server, of_client = openssh.configure(scope.directory, listening, {"PermitOpen": f"127.0.0.1:{service}"})
+    port = node.free_port()
+    of_server, of_client = openssh.configure(scope.directory, port, settings)
     server = scope.spawn([sshd, "-D", "-e", "-f", str(of_server)], name="sshd")
-    wait_until(lambda: _listens(listening), server, scope.log("sshd"), timeout_s=_PATIENCE_S)
-    command = ["ssh", "-N", "-F", str(of_client), "-L", f"127.0.0.1:{port}:127.0.0.1:{service}"]
+    wait_until(lambda: _listens(port), server, scope.log("sshd"), timeout_s=_PATIENCE_S)
+    return server.pid, port, str(of_client)
+
+
+def _ssh(scope: Scope, service: int, path: Path | None) -> tuple[int, Sequence[int]]:
+    server, listening, of_client = start_sshd(scope, {"PermitOpen": f"127.0.0.1:{service}"})
+    port = node.free_port()
+    command = ["ssh", "-N", "-F", of_client, "-L", f"127.0.0.1:{port}:127.0.0.1:{service}"]
     client = scope.spawn([*command, "-p", str(_entry(scope, listening, path)), f"{getpass.getuser()}@127.0.0.1"], name="ssh")
     wait_until(lambda: _leads_there(port), client, scope.log("ssh"), timeout_s=_PATIENCE_S, poll_s=0.1)
-    return port, [server.pid, client.pid]
+    return port, [server, client.pid]
 
 
 WAYS: Mapping[str, Callable[[Scope, int, Path | None], tuple[int, Sequence[int]]]] = {

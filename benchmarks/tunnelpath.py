@@ -19,9 +19,9 @@ import msgspec
 from benchmarks import machine, report, targets, tunnel
 from benchmarks.scope import Scope
 
-_SLOW = tunnel.Path(mbit_per_s=20.0)
+SLOW = tunnel.Path(mbit_per_s=20.0)
 _LONG = tunnel.Path(delay_ms=50.0)
-_BEGUN_BYTES = 4 << 20
+BEGUN_BYTES = 4 << 20
 """Then a download has filled all buffers on its way."""
 _ENDLESS_BYTES = 1 << 40
 
@@ -55,8 +55,8 @@ def run(arguments: argparse.Namespace) -> None:
     for number in range(arguments.rounds):
         for way in random.sample([tunnel.SSH, tunnel.TUNNEL], 2):
             with Scope(pinned_cores=arguments.pin) as scope:
-                port, _ = tunnel.WAYS[way](scope, tunnel.start_service(scope), _SLOW)
-                with _downloading(port):
+                port, _ = tunnel.WAYS[way](scope, tunnel.start_service(scope), SLOW)
+                with downloading(port):
                     echo_ms = 1e3 * statistics.median(tunnel.echo(port, arguments.echoes))
             with Scope(pinned_cores=arguments.pin) as scope:
                 port, _ = tunnel.WAYS[way](scope, tunnel.start_service(scope), _LONG)
@@ -90,7 +90,7 @@ def render(record: PathsRun) -> str:
 
 
 @contextmanager
-def _downloading(port: int) -> Iterator[None]:
+def downloading(port: int) -> Iterator[None]:
     """A program downloads meanwhile; it has been at it for a while."""
     has_begun = threading.Event()
     with socket.create_connection(("127.0.0.1", port), 30.0) as connection:
@@ -99,7 +99,7 @@ def _downloading(port: int) -> Iterator[None]:
             got, block = 0, bytearray(65_536)
             while count := connection.recv_into(block):
                 got += count
-                if got > _BEGUN_BYTES:
+                if got > BEGUN_BYTES:
                     has_begun.set()
 
         reader = threading.Thread(target=read)

@@ -35,7 +35,7 @@ class MeshRig:
         more: lines of configuration, by node, or for every node under the name `*`.
         is_encrypted: TLS between nodes.
         protocol: of all channels; relays carry only TCP.
-        gateways: of each node.
+        gateways: of each node. module: that runs a node.
         places: by node, words before its command and the IP address of its server channel: see `tests.netns.test_mesh`.
 
     Attributes:
@@ -52,11 +52,12 @@ class MeshRig:
         is_encrypted: bool = False,
         protocol: str = "tcp",
         gateways: int = 1,
+        module: str = "majula.runner",
         places: Mapping[str, tuple[Sequence[str], str]] | None = None,
     ) -> None:
         self._folder, self.dials, self._through = folder, tuple(dials), frozenset(relays)
         self._more, self._is_encrypted, self._gateways = dict(more or {}), is_encrypted, gateways
-        self._protocol = protocol
+        self._protocol, self._module = protocol, module
         self._places = dict(places or {})
         self.token = secrets.token_hex(32)
         self.nodes: dict[str, NodeRig] = {}
@@ -102,7 +103,7 @@ class MeshRig:
         lines += [self._more[key] for key in ("*", name) if key in self._more]
         return NodeRig(
             path,
-            module="majula.runner",
+            module=self._module,
             node_id=name,
             gateways=self._gateways,
             extra="\n".join(lines),
