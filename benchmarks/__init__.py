@@ -1,7 +1,7 @@
 """How fast, how small, how quickly ready: one command a question, a table and JSON as the answer, nothing asserted.
 
     python -m benchmarks peers|mesh|failover|kcp|actors|path|start|idle|idlemesh|memory|slow|slownode|tunnel|tunnelpath|
-                         tunnelbusy|raft|raftfailover|raftload|election|signaling|before|all|table
+                         tunnelbusy|transfer|raft|raftfailover|raftload|election|signaling|before|all|table
 
 Read in this order:
 
@@ -18,6 +18,7 @@ Read in this order:
 - `failover`    how soon traffic takes another way; through a `relay` that falls silent.
 - `slow`        whether one slow subscriber slows the others; `slownode` whether a linked node does.
 - `tunnel`      a tunnel beside `ssh -L`; `tunnelpath` on slow and long paths (needs the `relay`); `tunnelbusy` under load.
+- `transfer`    file transfer beside `scp` and `rsync`.
 - `raft`        a Raft group beside etcd and PySyncObj, with `raft_clients`; `raftfailover` kills its leader, `raftload` loads it.
 - `election`    how soon the next program is on duty, beside a lease of etcd; it kills `election_holder`.
 - `signaling`   a thousand simulated nodes on one signaling server.

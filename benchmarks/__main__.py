@@ -28,6 +28,7 @@ from benchmarks import (
     slow,
     slownode,
     start,
+    transfer,
     tunnel,
     tunnelbusy,
     tunnelpath,
@@ -52,6 +53,7 @@ _QUESTIONS = {
     "tunnel": tunnel,
     "tunnelbusy": tunnelbusy,
     "tunnelpath": tunnelpath,
+    "transfer": transfer,
     "raft": raft,
     "raftfailover": raftfailover,
     "raftload": raftload,
@@ -117,6 +119,8 @@ def render(file: Path) -> str:
             return tunnelbusy.render(msgspec.json.decode(text, type=tunnelbusy.BusyRun))
         case "tunnelpath":
             return tunnelpath.render(msgspec.json.decode(text, type=tunnelpath.PathsRun))
+        case "transfer":
+            return transfer.render(msgspec.json.decode(text, type=transfer.TransferRun))
         case "raft":
             return raft.render(msgspec.json.decode(text, type=raft.RaftRun))
         case "raftfailover":
