@@ -47,6 +47,7 @@ _LOST_SERVER = f"{_SIGNALING}::test_a54_direct_link_outlasts_the_server_and_node
 _LOST_SIGNALING_LINK = f"{_SIGNALING}::test_links_of_a_lost_link_actor_are_dialed_again"
 _TUNNELS = "tests/cluster/test_tunnels.py"
 _LOST_TUNNEL = f"{_TUNNELS}::test_killed_tunnel_actor_resets_its_connections_and_takes_new_ones"
+_TRANSFERS = "tests/cluster/test_transfer_faults.py"
 _MEMBERS = "tests/cluster/test_raft_members.py"
 _LOST_LEADER = "tests/cluster/test_raft.py::test_writes_go_on_when_the_process_of_the_leader_fails"
 _TRANSIT = f"{_MESH}::test_traffic_through_a_node_goes_on_while_its_control_actors_are_killed"
@@ -282,6 +283,66 @@ MATRIX: dict[str, dict[str, Cell]] = {
         "other": Cell(
             "50 SSH sessions whose link is cut for 5 s lose no output",
             "tests/conformance/clients/test_tunnels.py::test_ssh_sessions_lose_no_output_while_a_link_is_cut",
+        ),
+    },
+    "transfer": {
+        "SIGKILL": Cell(
+            "the copy goes on from its last verified block",
+            f"{_TRANSFERS}::test_copy_goes_on_from_its_last_block_when_an_actor_fails",
+            ("transfer", "SIGKILL"),
+        ),
+        "SIGSTOP": Cell(
+            "detected in 3 s; then as SIGKILL",
+            f"{_TRANSFERS}::test_copy_goes_on_from_its_last_block_when_an_actor_fails",
+            ("transfer", "SIGSTOP"),
+        ),
+        "exception": Cell(
+            "that transfer fails with its reason",
+            f"{_TRANSFERS}::test_exception_fails_that_transfer_only",
+            ("transfer", "exception"),
+        ),
+        "slow consumer": Cell(
+            "a disk that hangs stops only its own transfer",
+            f"{_TRANSFERS}::test_disk_that_hangs_holds_up_no_other_transfer_and_memory_is_bounded",
+        ),
+        "disk full": Cell(
+            "507, nothing under the final name; goes on when there is room",
+            f"{_TRANSFERS}::test_full_disk_leaves_no_final_name_and_the_copy_goes_on_when_there_is_room",
+            ("transfer", "disk full"),
+        ),
+        "other": Cell(
+            "a wrong digest: the block is sent again three times, then the transfer fails",
+            f"{_TRANSFERS}::test_block_with_a_wrong_digest_is_sent_again_three_times",
+            ("transfer", "wrong digest"),
+        ),
+    },
+    "transfer, more": {
+        "SIGKILL": Cell(
+            "at the sender: the same",
+            f"{_TRANSFERS}::test_copy_goes_on_from_its_last_block_when_an_actor_fails",
+            ("transfer at the sender", "SIGKILL"),
+        ),
+        "SIGSTOP": Cell(
+            "likewise",
+            f"{_TRANSFERS}::test_copy_goes_on_from_its_last_block_when_an_actor_fails",
+            ("transfer at the sender", "SIGSTOP"),
+        ),
+        "exception": Cell(
+            "a malformed message ends its own transfer",
+            "tests/unit/transfer/test_refusals.py::test_a46_truncated_or_malformed_stream_leaves_no_file",
+        ),
+        "slow consumer": Cell(
+            "without progress it is given up after a day",
+            f"{_TRANSFERS}::test_transfer_without_progress_is_given_up_and_its_partial_files_are_removed",
+        ),
+        "disk full": Cell(
+            "a new transfer gets 507 before its first byte",
+            f"{_TRANSFERS}::test_full_disk_leaves_no_final_name_and_the_copy_goes_on_when_there_is_room",
+        ),
+        "other": Cell(
+            "the other node restarts: 20 GB go on at 90 %",
+            f"{_TRANSFERS}::test_copy_of_20_gb_goes_on_at_90_percent_when_the_other_node_returns",
+            ("transfer", "node restart"),
         ),
     },
     "raft_group": {

@@ -44,6 +44,11 @@ DUE = {
     35: "a tunnel to the node's own ports",
     36: "a tunnel of a node that may not have it",
     37: "too many connections through a tunnel, and a reader that stops",
+    43: "paths that leave a shared folder",
+    44: "links and special files in a shared folder",
+    45: "a target that exists or is being written, and quota",
+    46: "wrong blocks, and resuming with another file",
+    47: "huge sizes and numbers of files",
     48: "amplification by UDP",
     49: "an id with another key, and a single-use token used at once",
     50: "candidates that are addresses of strangers",
@@ -66,7 +71,7 @@ DUE = {
 
 LATER = {
     "19 and 20": "there is no console yet",
-    "38 to 47": "there are no proxies and files yet",
+    "38 to 42": "there are no proxies yet",
 }
 
 STRANGERS = "cluster/test_mesh_strangers.py"
@@ -160,6 +165,7 @@ ELSEWHERE = {
 }
 """Attacks between nodes are tried where nodes are linked, under names that say what happens."""
 
+TRANSFER = set(range(43, 48))  # in unit/transfer
 SIGNALING = set(range(48, 55))
 """These have their numbers, and stand beside the other tests of signaling."""
 
@@ -185,4 +191,4 @@ def test_the_tests_of_attacks_between_nodes_are_there() -> None:
 
 def test_attacks_on_the_gateway_and_the_host_are_tried_in_this_folder() -> None:
     here = {number for number, names in by_number().items() if any(name.startswith(("security/", "fuzz/")) for name in names)}
-    assert set(DUE) - set(ELSEWHERE) - SIGNALING - here == set()
+    assert set(DUE) - set(ELSEWHERE) - SIGNALING - TRANSFER - here == set()
