@@ -8,7 +8,6 @@ import errno
 import os
 import stat
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
@@ -145,18 +144,19 @@ def own_place(path: str) -> Place:
     return Place("/", names_of(os.path.realpath(path)), is_folder_path(path), is_trusted=True)
 
 
-def shared_place(place: Place, *private: str | Path) -> Place:
+def shared_place(place: Place, *private: str) -> Place:
     """A place of `files` with the real path of its root, so that a target has only one spelling.
 
     Raises:
         InvalidRequest: the root is or contains a private folder of the node. To leave out that folder would not be enough: the
             node's file and the secret of the mesh usually lie beside it.
     """
-    root = Path(os.path.realpath(place.root))
-    for folder in (Path(os.path.realpath(path)) for path in private):
-        if any(root.samefile(around) for around in (folder, *folder.parents)):
+    root = os.path.realpath(place.root)
+    for folder in private:
+        names = os.path.realpath(folder).split("/")
+        if any(os.path.samefile(root, "/".join(names[: level + 1]) or "/") for level in range(len(names))):
             raise InvalidRequest("this entry of `files` contains the node's data_dir or run_dir: share a folder that does not")
-    return replace(place, root=str(root))
+    return replace(place, root=root)
 
 
 def refusal_of(error: OSError, node: str) -> MajulaError:

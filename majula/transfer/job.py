@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pathlib import PurePosixPath
+from posixpath import basename, normpath
 from typing import Final
 
 from msgspec import Struct, field
@@ -44,10 +44,10 @@ class Job(Struct):
         return self.state in FINAL
 
     @property
-    def destination(self) -> tuple[str, PurePosixPath, str]:
+    def destination(self) -> tuple[str, str, str]:
         """Node, path and the source's name. If they are equal, two transfers have one target, be the path a folder or not."""
-        local, remote = PurePosixPath(self.request.local_path), PurePosixPath(self.request.remote_path)
-        return (self.request.peer, remote, local.name) if self.request.direction == "upload" else ("", local, remote.name)
+        local, remote = normpath(self.request.local_path), normpath(self.request.remote_path)
+        return (self.request.peer, remote, basename(local)) if self.request.direction == "upload" else ("", local, basename(remote))
 
     def enter(self, state: State, error: MajulaError | None = None) -> None:
         self.state, self.bytes_per_s = state, 0.0
