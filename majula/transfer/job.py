@@ -47,7 +47,9 @@ class Job(Struct):
     def destination(self) -> tuple[str, str, str]:
         """Node, path and the source's name. If they are equal, two transfers have one target, be the path a folder or not."""
         local, remote = normpath(self.request.local_path), normpath(self.request.remote_path)
-        return (self.request.peer, remote, basename(local)) if self.request.direction == "upload" else ("", local, basename(remote))
+        if self.request.direction == "upload":
+            return self.request.peer, remote, basename(local)
+        return "", local, basename(remote)
 
     def enter(self, state: State, error: MajulaError | None = None) -> None:
         self.state, self.bytes_per_s = state, 0.0
