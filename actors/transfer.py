@@ -164,7 +164,8 @@ class TransferActor(MajulaActor):
         one = self._find(request.id, request.peer) if request.id else None
 
         def lines() -> tuple[TransferLine, ...]:
-            return tuple(job.line() for job in ([one] if one else self._jobs.values()) if request.peer in ("", job.request.peer))
+            jobs = [one] if one else sorted(self._jobs.values(), key=lambda job: job.started)
+            return tuple(job.line() for job in jobs if request.peer in ("", job.request.peer))
 
         before = lines()
         await self._until(lambda: (one is not None and one.has_ended) or lines() != before, request.wait_s)
@@ -265,6 +266,7 @@ class TransferActor(MajulaActor):
 
     async def _ended(self, job: Job) -> None:
         self._tasks.pop(job.id, None)
+        self._jobs[job.id] = self._jobs.pop(job.id, job)  # results are forgotten in the order of their ends
         self._tell()
         self.event(
             "transfer.ended", id=job.id, peer=job.request.peer, state=job.state, bytes=job.progress.bytes, reason=job.error

@@ -16,7 +16,6 @@ from click.core import ParameterSource
 
 from majula.api.cli.output import printable
 from majula.errors import (
-    Cancelled,
     ConfigError,
     Conflict,
     ConnectionLost,
@@ -71,7 +70,6 @@ _CODES: tuple[tuple[type[MajulaError], int], ...] = (
     (RemoteError, REMOTE),
     (ConnectionLost, NO_NODE),
     (DiskFull, FAILED),
-    (Cancelled, FAILED),
     (NotNow, NO_NODE),
 )
 

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from majula.api.cli.exits import exit_code, print_error
+from majula.api.cli.exits import FAILED, exit_code, print_error
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_options, show
-from majula.errors import InvalidRequest, MajulaError
+from majula.errors import Cancelled, InvalidRequest, MajulaError
 from majula.transfer import operations as transfer
 from majula.transfer.operations import TransferLine
 
@@ -138,7 +138,7 @@ async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], 
                 except MajulaError as error:
                     (waiting if waiting and len(started) < _AHEAD else started).popleft()
                     print_error(error)
-                    code = code or exit_code(error)
+                    code = code or (FAILED if isinstance(error, Cancelled) else exit_code(error))
         except asyncio.CancelledError:  # Ctrl-C
             _print_how_to_go_on(options, [line for line, _ in started], len(waiting))
             raise

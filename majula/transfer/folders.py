@@ -141,7 +141,8 @@ def own_place(path: str) -> Place:
     """An absolute path that the node's own user has named. It may lead through links."""
     if "\0" in path:
         raise InvalidRequest("a path cannot contain NUL")
-    return Place("/", names_of(os.path.realpath(path)), is_folder_path(path), is_trusted=True)
+    name = os.fsencode(os.path.basename(os.path.normpath(path)))
+    return Place("/", names_of(os.path.realpath(path)), is_folder_path(path), is_trusted=True, name=name)
 
 
 def shared_place(place: Place, *private: str) -> Place:

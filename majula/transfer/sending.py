@@ -65,7 +65,7 @@ def send(pipe: Pipe, source: Place, progress: Progress) -> None:
 def _list(tree: Tree, source: Place) -> tuple[Offer, list[Entry]]:
     found = tree.status(source.names)
     if found is None:
-        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), shown(source.names))
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), "/" * source.is_trusted + shown(source.names))
     is_folder, left_out = stat.S_ISDIR(found.st_mode), 0
     entries: list[Entry] = []
     for names, status in tree.walk(source.names) if is_folder else [(source.names, found)]:
@@ -79,7 +79,7 @@ def _list(tree: Tree, source: Place) -> tuple[Offer, list[Entry]]:
             raise LimitReached(f"a transfer has at most {MOST_FILES:,} files: copy the folders in it one by one", limit="files")
     path = os.path.join(os.fsencode(source.root), *source.names)
     origin = blake3(b"%d %s" % (found.st_ino, path)).digest(16)
-    return Offer(os.path.basename(path), origin, is_folder, len(entries), left_out), entries
+    return Offer(source.name or os.path.basename(path), origin, is_folder, len(entries), left_out), entries
 
 
 def _entry(names: Names, found: os.stat_result) -> Entry:

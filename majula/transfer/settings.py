@@ -38,6 +38,7 @@ class Place(Struct, frozen=True):
 
     root: a folder that the operator has named. names: from there on; none may be a link. is_inside: as a target, the path is the
     folder in which the copy gets the source's name. is_trusted: the node's own user has named it, so hard links may be read.
+    name: that a copy gets, if the user has named a link; empty: the last of the path.
     """
 
     root: str
@@ -45,6 +46,7 @@ class Place(Struct, frozen=True):
     is_inside: bool = False
     limit_bytes: int = 0
     is_trusted: bool = False
+    name: bytes = b""
 
 
 class TransferSettings(Struct, frozen=True, kw_only=True):

@@ -55,3 +55,10 @@ async def test_folder_is_downloaded_and_the_same_request_copies_only_the_rest(me
         ("done", 2, 1, 1),
     ]
     assert (tmp_path / "copy" / "2026" / "été.jpg").read_bytes() == b"summer"
+
+
+async def test_copy_of_a_link_that_the_user_names_gets_the_name_of_the_link(mesh, shared, tmp_path):
+    (tmp_path / "build-7").write_text("seven")
+    (tmp_path / "latest").symlink_to("build-7")
+    await (await mesh.client("a")).upload("b", str(tmp_path / "latest"), "builds/")
+    assert {path.name: path.read_text() for path in (shared / "builds").iterdir()} == {"latest": "seven"}
