@@ -24,6 +24,11 @@ WORDS = ("secret", "token", "digest", "password", "bearer", "credential", "cooki
 ALLOWED = {
     ("majula/auth/registry.py", "self.token == self.who"),
     ("majula/config/load.py", "token != config.token"),
+    # Fencing tokens, which every list of candidates shows, and the digest of a block on the own disk.
+    ("majula/election/core.py", "token == self._token(candidate)"),
+    ("api/sdk/election.py", "found.token != duty.token"),
+    ("actors/election_group.py", "found.token != request.token"),
+    ("majula/transfer/partial.py", "blake3(os.pread(data, BLOCK_BYTES, blocks * BLOCK_BYTES)).digest() != digest"),
 }
 
 
