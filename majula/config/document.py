@@ -134,7 +134,7 @@ class _Loader(yaml.SafeLoader):
             raise _TooMuch
         super().fetch_flow_collection_start(TokenClass)
 
-    def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
+    def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node:
         event: Any = self.peek_event()  # type: ignore[no-untyped-call] # the stubs leave the parser untyped
         mark = _mark(event.start_mark)
         self._values += 1
@@ -157,6 +157,7 @@ class _Loader(yaml.SafeLoader):
             event.tag = _BROKEN
         self._depth += 1
         node = super().compose_node(parent, index)
+        assert node is not None
         self._depth -= 1
         return node
 

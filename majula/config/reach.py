@@ -36,9 +36,9 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
         nodes = f" and by nodes {', '.join(shared.nodes)}" if shared.nodes else ""
         found.append(f"folder {shared.path}: {'read and written' if shared.write else 'read'} by clients of this node{nodes}")
     if config.signaling_server.enabled:
-        port = config.signaling_server.local_port or "made from the node id"
+        local_port = config.signaling_server.local_port or "made from the node id"
         found.append(f"signaling server {config.signaling_server.url}: connects out; through it {_peers(config)}, encrypted")
-        found.append(f"UDP port {port}: direct ways of the links through the signaling server, encrypted")
+        found.append(f"UDP port {local_port}: direct ways of the links through the signaling server, encrypted")
     if isinstance(config, ServerNode):
         network = config.signaling.network
         where = "this machine only" if _is_here(network.host) else _where(network.host)
