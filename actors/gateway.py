@@ -41,6 +41,7 @@ from majula.gateway.switch import Switch
 from majula.gateway.transport import Transport
 from majula.messages import link, operations, tables, telemetry
 from majula.messages.base import Address, Message, Role
+from majula.proxy.entries import MAPPINGS
 from majula.raft.groups import GROUPS
 from majula.routing.forwarding import FORWARDING
 from majula.routing.presence import PRESENCE
@@ -108,6 +109,7 @@ class GatewayActor(MajulaActor):
         self._exchange.hold(PRESENCE, of="router", is_backup=True)
         self._exchange.hold(RETAINED, of="topic_manager", is_backup=True)
         self._exchange.hold(CANDIDATES, of="election_group", is_backup=True)
+        self._exchange.hold(MAPPINGS, of="proxy_manager")
         self._exchange.hold(TOKENS, of="config")
         self._exchange.hold(FORWARDING, of="router")
         self._exchange.role_changed(self.role, self.address, self.incarnation, now)
@@ -346,9 +348,9 @@ class GatewayActor(MajulaActor):
 
     def session_ended(self, session: Session) -> None:
         self._admission.session_ended(session)
-        if session.is_candidate:
+        for role in session.watched_by:
             self.wake()  # its last requests go first
-            self.loop.call_soon(self.send_role, "election_group", operations.SessionEnded(self.role, session.name))
+            self.loop.call_soon(self.send_role, role, operations.SessionEnded(self.role, session.name))
 
     # --- ClientDirectory
 

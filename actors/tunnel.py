@@ -11,11 +11,12 @@ import asyncio
 import socket
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import assert_never
 
 from majula.actors.remote_listeners import RemoteListening
 from majula.actors.streams import LinkedStreams
-from majula.actors.tunnel_sockets import BROKEN_OFF, ActiveTunnel, TunnelSocket, describe, exposed_addresses, resolve
+from majula.actors.tunnel_sockets import BROKEN_OFF, ActiveTunnel, TunnelSocket, bind_unix, describe, exposed_addresses, resolve
 from majula.actors.udp_tunnels import UdpTunnels
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import keep_freed_memory
@@ -24,6 +25,7 @@ from majula.actorsystem.sockets import MOST_SOCKETS, SocketsRefused, take_socket
 from majula.errors import LimitReached, MajulaError, NotFound
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, OperationResponse
+from majula.messages.proxy import CheckService, OpenSockets, Outcome
 from majula.stream import Closed, Event, Opened, PeerEnded, Received, Requested, Stream, StreamLimits, Writable
 from majula.telemetry.lines import EventThrottle
 from majula.tunnel.expose import why_unreachable
@@ -106,6 +108,7 @@ class TunnelActor(MajulaActor):
         self._checks: dict[Stream, asyncio.Future[str]] = {}
         self._sockets: set[TunnelSocket] = set()
         self._tunnels: dict[str, ActiveTunnel] = {}
+        self._for_proxies: dict[str, ActiveTunnel] = {}
         self._listen_lock = asyncio.Lock()
         self._paths_known = asyncio.Event()
         self._remote = RemoteListening(self)
@@ -139,6 +142,10 @@ class TunnelActor(MajulaActor):
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, OperationResponse):
             self._remote.receive(message)
+        elif isinstance(message, OpenSockets):
+            self.spawn(self._listen_for_proxies(message, sender), name="tunnel.listen")
+        elif isinstance(message, CheckService):
+            self.spawn(self._check_for_proxy(message, sender), name="tunnel.check")
         else:
             self._streams.receive(message, sender)
             if self._streams.knows_paths:
@@ -165,7 +172,7 @@ class TunnelActor(MajulaActor):
         self._end()
 
     def _end(self) -> None:
-        for tunnel in self._tunnels.values():
+        for tunnel in (self._tunnels | self._for_proxies).values():
             tunnel.close()
         for side in list(self._sides.values()):
             side.reset(f"node {self.node_id} stops")
@@ -247,6 +254,39 @@ class TunnelActor(MajulaActor):
             side = StreamSide(self._streams, stream, request, None)
             side.end()  # services log a reset as an error
             self.loop.call_later(_CHECK_END_S, side.reset, BROKEN_OFF)
+
+    # --- for the proxy manager
+
+    async def _listen_for_proxies(self, wanted: OpenSockets, sender: Address) -> None:
+        problem = ""
+        async with self._listen_lock:
+            for name in self._for_proxies.keys() - wanted.sockets:
+                tunnel = self._for_proxies.pop(name)
+                tunnel.close()
+                for sock in self._sockets & tunnel.connections if name in wanted.down else ():
+                    sock.break_off()
+                await asyncio.to_thread(Path(tunnel.rule.listen).unlink, missing_ok=True)
+            for name in wanted.sockets.keys() - self._for_proxies:
+                proxy, node, target = wanted.sockets[name]
+                tunnel = ActiveTunnel(Rule(name=proxy[:128], listen=f"{self.run_dir}/{name}", node=node, target=target))
+                make = partial(TunnelSocket, partial(self._accepted, tunnel), partial(self._closed, tunnel))
+                try:
+                    bound = await asyncio.to_thread(bind_unix, tunnel.rule.listen)
+                    tunnel.port = await self.loop.create_unix_server(make, sock=bound, backlog=_BACKLOG)
+                    self._for_proxies[name] = tunnel
+                except OSError as error:
+                    problem = f"the socket for {target} cannot be opened: {describe(error)}"
+        self.send(sender, Outcome(wanted.number, problem))
+
+    async def _check_for_proxy(self, check: CheckService, sender: Address) -> None:
+        try:
+            async with asyncio.timeout(check.within_s):
+                problem = await self._check_service(Rule(name=check.name[:128], listen="", node=check.node, target=check.target))
+        except TimeoutError:
+            problem = f"{check.target} behind node {check.node} did not answer within {check.within_s:g} s"
+        except MajulaError as error:
+            problem = error.message
+        self.send(sender, Outcome(check.number, problem))
 
     # --- accepting
 
@@ -436,7 +476,7 @@ class TunnelActor(MajulaActor):
         try:
             await asyncio.Event().wait()
         finally:
-            for tunnel in self._tunnels.values():
+            for tunnel in (self._tunnels | self._for_proxies).values():
                 tunnel.close()
             self._udp.services.close()
             for sock in list(self._sockets):

@@ -13,6 +13,7 @@ import socket
 import struct
 from collections.abc import Callable, Sequence
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Any, Protocol, cast
 
 from msgspec import Struct, field
@@ -163,6 +164,11 @@ class TunnelSocket(asyncio.Protocol):
             self._is_held = False
             self._transport.resume_reading()
 
+    def break_off(self) -> None:
+        """Reset this side and the other one."""
+        if self._transport is not None:
+            self._transport.abort()
+
     def close(self) -> None:
         """Write what is left, then close in order."""
         if self._is_over:
@@ -228,13 +234,26 @@ class TunnelSocket(asyncio.Protocol):
 
 
 def _tune(connection: Any) -> None:
-    with contextlib.suppress(OSError):  # it was reset just now
+    with contextlib.suppress(OSError):  # it was reset just now, or is a Unix socket
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option, value in _KEEPALIVE.items():
             connection.setsockopt(socket.IPPROTO_TCP, option, value)
         # Until both directions have ended, the kernel closes by a reset, also if this process is killed.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+
+
+def bind_unix(path: str) -> socket.socket:
+    """A Unix socket for this user only, in place of one that a former process has left. Raises OSError."""
+    Path(path).unlink(missing_ok=True)
+    bound = socket.socket(socket.AF_UNIX)
+    try:
+        bound.bind(path)
+        Path(path).chmod(0o600)
+    except OSError:
+        bound.close()
+        raise
+    return bound
 
 
 async def resolve(loop: asyncio.AbstractEventLoop, host: str, port: int) -> tuple[str, ...]:

@@ -39,6 +39,7 @@ FILES: Final = {
     "auth/tokens.json": "every program needs a new token",
     "auth/audit*.jsonl": "its entries are lost, so rather delete only the damaged line",
     "config/*.revision": "there is no way back to this configuration",
+    "proxies.json": "all proxies and mapped paths are gone",
     "flight/*.json": "nothing is lost for the node",
 }
 """All stored files of a data directory, as patterns, and what follows if one is removed."""

@@ -68,6 +68,7 @@ PACKAGES = (
     "config",
     "tunnel",
     "transfer",
+    "proxy",
     "raft",
     "election",
     "telemetry",

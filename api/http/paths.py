@@ -336,10 +336,7 @@ UNBUILT_GO = (
 UNBUILT_PATHS = ("/majula/map/{action}",)
 """Whole paths."""
 
-UNBUILT_REST = (
-    "certificates",
-    "proxies",
-)
+UNBUILT_REST = ()
 """Below `/majula/v1/`, with everything under them that is not served."""
 
 

@@ -16,6 +16,8 @@ from majula.election import operations as election_operations
 from majula.election.operations import ElectionsAnswer
 from majula.identity import operations as identity_operations
 from majula.identity.operations import IdentityAnswer, InviteAnswer
+from majula.proxy import operations as proxy_operations
+from majula.proxy.operations import CertificatesAnswer, NginxAnswer, ProxiesAnswer
 from majula.raft import operations as raft_operations
 from majula.raft.operations import GroupsAnswer
 from majula.routing import operations as routing_operations
@@ -759,6 +761,63 @@ class Operations(Requests):
             transfer_operations.TransferCancelRequest(id=id, peer=peer),
             node=node,
             timeout_s=timeout_s,
+        )
+        return found
+
+    async def proxies(self, *, node: str = "", timeout_s: float = ASK_S) -> ProxiesAnswer:
+        """List the proxies, with the health and traffic of their targets.
+
+        Args:
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            Ordered by name.
+        """
+        found: ProxiesAnswer = await self.ask(
+            proxy_operations.LIST, proxy_operations.ProxiesRequest(), node=node, timeout_s=timeout_s
+        )
+        return found
+
+    async def remove_proxy(self, name: str, *, node: str = "", timeout_s: float = ASK_S) -> None:
+        """Remove a proxy.
+
+        Args:
+            name: of the proxy.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            DiskFull: the disk of the node is full; nothing was changed.
+        """
+        await self.ask(proxy_operations.REMOVE, proxy_operations.ProxyRemoveRequest(name=name), node=node, timeout_s=timeout_s)
+
+    async def nginx_config(self, *, node: str = "", timeout_s: float = ASK_S) -> NginxAnswer:
+        """Show the configuration of nginx.
+
+        Args:
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
+        """
+        found: NginxAnswer = await self.ask(
+            proxy_operations.CONFIG, proxy_operations.ProxiesRequest(), node=node, timeout_s=timeout_s
+        )
+        return found
+
+    async def certificates(self, *, node: str = "", timeout_s: float = ASK_S) -> CertificatesAnswer:
+        """List the certificates of the proxies.
+
+        Args:
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            In the order of the configuration.
+        """
+        found: CertificatesAnswer = await self.ask(
+            proxy_operations.CERTIFICATES, proxy_operations.ProxiesRequest(), node=node, timeout_s=timeout_s
         )
         return found
 

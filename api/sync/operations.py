@@ -13,6 +13,7 @@ from majula.auth.operations import TokenCreateAnswer, TokenLine, TokensAnswer
 from majula.config.operations import ConfigChangeAnswer, ConfigDocument
 from majula.election.operations import ElectionsAnswer
 from majula.identity.operations import IdentityAnswer, InviteAnswer
+from majula.proxy.operations import CertificatesAnswer, NginxAnswer, ProxiesAnswer
 from majula.raft.operations import GroupsAnswer
 from majula.routing.operations import ClientsAnswer, LinkLine, PingAnswer, TraceAnswer, WhyAnswer
 from majula.signaling.operations import NetcheckAnswer, RegisteredAnswer
@@ -630,6 +631,54 @@ class Operations(Requests):
             NotFound: the name or id in the request does not exist.
         """
         return self._thread.wait(self._async.cancel_transfer(id, peer, node=node, timeout_s=timeout_s))
+
+    def proxies(self, *, node: str = "", timeout_s: float = ASK_S) -> ProxiesAnswer:
+        """List the proxies, with the health and traffic of their targets.
+
+        Args:
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            Ordered by name.
+        """
+        return self._thread.wait(self._async.proxies(node=node, timeout_s=timeout_s))
+
+    def remove_proxy(self, name: str, *, node: str = "", timeout_s: float = ASK_S) -> None:
+        """Remove a proxy.
+
+        Args:
+            name: of the proxy.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            DiskFull: the disk of the node is full; nothing was changed.
+        """
+        self._thread.wait(self._async.remove_proxy(name, node=node, timeout_s=timeout_s))
+
+    def nginx_config(self, *, node: str = "", timeout_s: float = ASK_S) -> NginxAnswer:
+        """Show the configuration of nginx.
+
+        Args:
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
+        """
+        return self._thread.wait(self._async.nginx_config(node=node, timeout_s=timeout_s))
+
+    def certificates(self, *, node: str = "", timeout_s: float = ASK_S) -> CertificatesAnswer:
+        """List the certificates of the proxies.
+
+        Args:
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            In the order of the configuration.
+        """
+        return self._thread.wait(self._async.certificates(node=node, timeout_s=timeout_s))
 
     def raft_groups(self, *, node: str = "", timeout_s: float = ASK_S) -> GroupsAnswer:
         """List the Raft groups of all reachable nodes, with their members and leaders.

@@ -318,6 +318,23 @@ majula_servers:
 ##   31536000.
 #  give_up_s: 86400s
 
+## The reverse proxy.
+#proxy:
+##   Address on which nginx listens for HTTP. `host:port`. Default: none.
+#  http: ""
+##   Likewise, for HTTPS. `host:port`. Default: none.
+#  https: ""
+##   Certificates for HTTPS.
+#  certificates:
+##       The certificate with its chain, PEM. Path.
+#    - cert_file: "./shop.crt"
+##       Its key, PEM. Path.
+#      key_file: "./shop.key"
+##   Web root of certbot or lego. Its `.well-known/acme-challenge/` is served by HTTP. Path. Default: none.
+#  challenge_dir: ""
+##   Authorities that `https` targets are verified with, PEM. Path. Default: those of the system.
+#  ca_file: ""
+
 ## Raft groups of which this node is a member.
 #raft:
 ##     Name of the group. Name.

@@ -213,7 +213,7 @@ def _run_child(main: Callable[[], None], keep: set[int], reason_fd: int, parent_
     status = _CRASHED
     try:
         if parent_pid is not None:
-            _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+            signal_at_end_of_parent(signal.SIGKILL)
             if os.getppid() != parent_pid:  # it ended before the line above
                 os._exit(_CRASHED)
         _forget_parent(keep)
@@ -286,6 +286,11 @@ def freeze() -> None:
     pages."""
     gc.collect()
     gc.freeze()
+
+
+def signal_at_end_of_parent(number: int) -> None:
+    """Let the kernel send this process a signal when the thread that has started it ends."""
+    _prctl(_PR_SET_PDEATHSIG, number, 0, 0, 0)
 
 
 def keep_freed_memory() -> bool:

@@ -19,6 +19,7 @@ from majula.link.settings import SIGNALING, LinkSettings, SignalingClientSetting
 from majula.messages.base import Role
 from majula.messages.config import Listening
 from majula.messages.supervision import Children, ChildSpec
+from majula.proxy.settings import ProxySettings
 from majula.raft.settings import RaftGroupSettings
 from majula.routing.forwarding import GROUPS
 from majula.routing.settings import KnownPeer, RouterSettings
@@ -32,11 +33,12 @@ SIGNALING_SERVER = "majula.actors.signaling.SignalingActor"
 IDENTITY = "majula.actors.identity.IdentityActor"
 TUNNEL = "majula.actors.tunnel.TunnelActor"
 TRANSFER = "majula.actors.transfer.TransferActor"
+PROXY_MANAGER = "majula.actors.proxy_manager.ProxyManagerActor"
 RAFT_GROUP = "majula.actors.raft_group.RaftGroupActor"
 
 VARYING: Mapping[Role, tuple[str, ...]] = {
     "supervisor:control": ("identity",),
-    "supervisor:data": ("signaling", "link", "tunnel", "transfer", "raft_group"),
+    "supervisor:data": ("signaling", "link", "tunnel", "transfer", "raft_group", "proxy_manager"),
 }
 """Kinds of children that start and stop with the configuration, by supervisor. The kind of `link:east` is `link`."""
 
@@ -75,6 +77,7 @@ def mesh_settings(config: NodeConfig, *, boot_epoch: int, version: str) -> dict[
     found: dict[Role, msgspec.Struct] = {"router": _router(config, identity, boot_epoch, version)}
     if has_tunnels(config):
         found["tunnel"] = _tunnel(config, boot_epoch)
+        found["proxy_manager"] = _proxy(config)
     for group in config.raft:
         found[GROUPS + group.group] = _raft_group(group, config, boot_epoch)
     if isinstance(config, ServerNode):
@@ -144,6 +147,11 @@ def children_of(settings: Mapping[Role, msgspec.Struct], *, links: str = "proces
                     ),  # a running member changes these
                 )
             )
+        elif isinstance(found, ProxySettings):
+            encoded = msgspec.msgpack.encode(found)
+            specs["supervisor:data"].append(
+                ChildSpec(role=role, actor=PROXY_MANAGER, config=encoded, shutdown_s=_SHUTDOWN_S, sockets=tuple(found.sockets))
+            )
         elif isinstance(found, TransferSettings):
             encoded = msgspec.msgpack.encode(found)
             specs["supervisor:data"].append(ChildSpec(role=role, actor=TRANSFER, config=encoded, shutdown_s=_SHUTDOWN_S))
@@ -166,8 +174,8 @@ def children_of(settings: Mapping[Role, msgspec.Struct], *, links: str = "proces
 
 
 def has_tunnels(config: NodeConfig) -> bool:
-    """Whether the node needs a tunnel actor."""
-    return bool(config.tunnel.rules or config.tunnel.expose)
+    """Whether the node needs a tunnel actor, and with it a proxy manager."""
+    return has_links(config) or bool(config.tunnel.rules or config.tunnel.expose or config.proxy.http or config.proxy.https)
 
 
 def isolation_of_links(config: NodeConfig) -> str:
@@ -191,6 +199,8 @@ def listening_of(config: NodeConfig) -> tuple[Listening, ...]:
         for at, (name, port) in enumerate(server_settings(config.signaling, _identity(config)).sockets.items()):
             host = config.signaling.network.host
             found.append(Listening(name, SIGNALING, host, port, has_tls=False, protocol="udp" if at else "tcp"))
+    for name, given in _proxy(config).sockets.items():
+        found.append(Listening(name, "proxy_manager", *split_address(given), has_tls=given == config.proxy.https))
     for rule in _rules(config):
         if not rule.at:
             host, port = split_address(rule.listen)
@@ -340,6 +350,19 @@ def _tunnel(config: NodeConfig, boot_epoch: int) -> TunnelSettings:
         total_bytes=tunnel.total_bytes,
         connections=tunnel.connections,
         connect_s=tunnel.connect_s,
+    )
+
+
+def _proxy(config: NodeConfig) -> ProxySettings:
+    proxy = config.proxy
+    return ProxySettings(
+        data_dir=config.data_dir,
+        http=proxy.http,
+        https=proxy.https,
+        certificates=tuple((one.cert_file, one.key_file) for one in proxy.certificates),
+        challenge_dir=proxy.challenge_dir,
+        ca_file=proxy.ca_file,
+        has_open_gateway=any(entry.auth == "none" for entry in config.majula_servers),
     )
 
 

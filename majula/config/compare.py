@@ -48,6 +48,7 @@ def active_config(started: NodeConfig, newest: NodeConfig) -> NodeConfig:
         tunnel=newest.tunnel,
         files=newest.files,
         transfer=newest.transfer,
+        proxy=replace(newest.proxy, http=started.proxy.http, https=started.proxy.https),
         raft=newest.raft,
         mesh=replace(newest.mesh, auth=started.mesh.auth, links_in=started.mesh.links_in),
         majula_servers=tuple(_gateway(entry, entries.get(entry.port, entry)) for entry in started.majula_servers),

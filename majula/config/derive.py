@@ -72,6 +72,7 @@ def _gateway(entry: Gateway, config: NodeConfig, transports: tuple[str, ...], ve
 def _unused_roles(config: NodeConfig) -> tuple[Role, ...]:
     used = {
         "tunnel": has_tunnels(config),
+        "proxy_manager": has_tunnels(config),
         "transfer": has_links(config),
         "link:signaling": config.signaling_server.enabled,
         "signaling": isinstance(config, ServerNode),

@@ -12,6 +12,7 @@ from typing import Annotated, Literal
 from msgspec import Struct
 
 from majula.config.files_schema import SharedFolder, TransferOptions
+from majula.config.proxy_schema import ProxyOptions
 from majula.config.tunnel_schema import Tunnel
 from majula.config.values import GIB, KIB, MIB, meta, split_address
 
@@ -468,6 +469,7 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         tuple[SharedFolder, ...], meta("Folders that file transfers may use. Empty: other nodes reach no file.")
     ] = ()
     transfer: Annotated[TransferOptions, meta("File transfers.")] = TransferOptions()
+    proxy: Annotated[ProxyOptions, meta("The reverse proxy.")] = ProxyOptions()
     raft: Annotated[tuple[RaftGroup, ...], meta("Raft groups of which this node is a member.")] = ()
     signaling_server: Annotated[SignalingClient, meta("Server that helps nodes behind NATs to connect.")] = SignalingClient()
 

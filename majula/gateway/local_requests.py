@@ -30,6 +30,7 @@ from majula.gateway.session import Session
 from majula.messages.base import Role
 from majula.messages.operations import Caller, OperationRequest, OperationResponse
 from majula.operations import Operation, all_operations
+from majula.proxy.operations import MappedPath
 from majula.raft.operations import JoinRequest
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
 from majula.wire.frames import encode_frame
@@ -81,6 +82,7 @@ class _Asked(msgspec.Struct):
 
 _ONLY_SOME = {
     "identity": "; only a node with channels has it",
+    "proxy_manager": "; proxy.http in its file starts it, and so does `majula expose`",
     "transfer": "; only a node with channels has it",
     "link:signaling": "; signaling_server.enabled starts it",
     "signaling": "; ask the gateway of a signaling server, at its monitoring.metrics_port",
@@ -165,8 +167,9 @@ class LocalRequests:
             return
         if len(self._pending) >= _OPEN:
             raise Overloaded("too many requests are under way", retry_after_s=1.0)
-        session.is_candidate |= isinstance(request, ElectionJoinRequest)
-        limit = OF_ONE_CLIENT + (MOST_GROUPS if session.is_candidate else 0)  # a heartbeat waits for each group
+        if isinstance(request, ElectionJoinRequest | MappedPath):
+            session.watched_by |= {role}
+        limit = OF_ONE_CLIENT + (MOST_GROUPS if "election_group" in session.watched_by else 0)  # a heartbeat waits for each group
         if self._pending.count(session) >= limit:
             raise LimitReached("this client has too many requests without an answer", limit="questions")
         self._last += 1

@@ -108,7 +108,6 @@ class Session:
         "functions",
         "grants",
         "identity",
-        "is_candidate",
         "is_claimed",
         "is_dirty",
         "is_open",
@@ -127,6 +126,7 @@ class Session:
         "subscriptions",
         "surface",
         "was_slow",
+        "watched_by",
         "who",
     )
 
@@ -164,7 +164,7 @@ class Session:
         self.on_answer: Callable[[], None] | None = None
         self.outbox = Outbox(limits, now)
         self.is_open = True
-        self.is_candidate = False  # it has joined an election group
+        self.watched_by: frozenset[str] = frozenset()  # roles that are told when it ends
         self.is_dirty = False  # it is in the egress's list
         self.was_slow = False  # the log has named it
         self.ended_by: MajulaError | None = None

@@ -35,7 +35,7 @@ class Caller(Struct, frozen=True, array_like=True):
 
 
 class SessionEnded(Message, frozen=True, array_like=True, tag="operations.SessionEnded"):
-    """A session has ended that had joined an election group. The fields are those of its `Caller`."""
+    """A session has ended that had joined an election group, or mapped a path. The fields are those of its `Caller`."""
 
     gateway: Role
     session: str

@@ -50,6 +50,7 @@ _TEMPORARY = {
     "who": "who has requested it there",
 }
 _CANDIDATE = {"group": "name of the election group", "candidate": "`NODE/NAME`, or `NODE` for the node itself"}
+_TARGET = {"proxy": "its name", "node": "of the service", "url": "of the service"}
 
 EVENTS: Final[Mapping[str, EventType]] = {
     "auth.failed": EventType(
@@ -318,6 +319,27 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "No path leads to a node any more.",
         {"id": "its id", "reason": "the reason, as text"},
     ),
+    "proxy.certificate_expiring": EventType(
+        "warning",
+        "A certificate of the proxy ends within 14 days. It is said once a day.",
+        {"file": "its file", "expires": "RFC 3339"},
+    ),
+    "proxy.certificate_refused": EventType(
+        "warning",
+        "The files of a certificate cannot be used. Their former content stays.",
+        {"file": "its file", "reason": "the reason, as text"},
+    ),
+    "proxy.failed": EventType(
+        "error",
+        "A configuration of the proxy cannot be stored or applied. The former one stays.",
+        {"reason": "the reason, as text"},
+    ),
+    "proxy.reloaded": EventType("info", "nginx has a new configuration.", {"revision": "a hash of it"}),
+    "proxy.started": EventType("info", "nginx was started, or started again.", {"revision": "a hash of its configuration"}),
+    "proxy.target_down": EventType(
+        "warning", "A target has failed two checks, and gets no requests.", {**_TARGET, "reason": "the reason, as text"}
+    ),
+    "proxy.target_up": EventType("info", "A target gets requests again.", _TARGET),
     "raft.disk_full": EventType(
         "error",
         "A member of a Raft group has no room on its disk. Until it has, it neither votes nor acknowledges writes.",

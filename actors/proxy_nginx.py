@@ -1,0 +1,193 @@
+"""The nginx processes of a node. Part of the proxy manager."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import signal
+import socket
+import subprocess
+from functools import partial
+from pathlib import Path
+from typing import BinaryIO
+
+import psutil
+
+from majula.actorsystem.process import signal_at_end_of_parent
+from majula.errors import Unavailable
+from majula.proxy.nginx import ACCESS_LOG, ERROR_LOG, PID_FILE, REVISION_SOCKET
+from majula.storage import read_file, write_file
+
+_FILE, _TRIED = "nginx.conf", "tried.conf"
+_APPLY_S = 5.0
+_POLL_S = 0.01  # nginx tells nobody when it has reloaded
+_LOG_BYTES = 64 << 20
+
+
+class Nginx:
+    """One master with its workers, in a process group of their own.
+
+    Args:
+        sockets: listening; nginx inherits them, so no restart refuses a connection.
+        has_ended: is set when the master ends.
+
+    Attributes:
+        text: the configuration in force; empty: nginx does not run.
+    """
+
+    def __init__(self, run_dir: Path, sockets: list[socket.socket], has_ended: asyncio.Event) -> None:
+        self.folder, self._revision_socket = run_dir / "nginx", run_dir / REVISION_SOCKET
+        self._sockets, self._has_ended = sockets, has_ended
+        self._loop = asyncio.get_running_loop()
+        self._master: subprocess.Popen[bytes] | None = None
+        self._is_gone = asyncio.Event()
+        self._testing = asyncio.Lock()
+        self._logs: dict[BinaryIO, bytes] = {}  # each with its incomplete last line
+        self._tested = self.text = ""
+
+    def end_predecessor(self) -> None:
+        """End what a former manager has left. It blocks."""
+        self.folder.mkdir(mode=0o700, exist_ok=True)
+        group = read_file(self.folder / PID_FILE).strip()
+        for pid in psutil.pids() if group.isdigit() else ():
+            with contextlib.suppress(OSError):  # it has ended, or is of another user
+                if os.getpgid(pid) == int(group) and self.folder.samefile(f"/proc/{pid}/cwd"):
+                    os.killpg(int(group), signal.SIGKILL)
+        (self.folder / ACCESS_LOG).unlink(missing_ok=True)
+
+    async def test(self, text: str) -> str:
+        """What `nginx -t` has against a configuration; empty: nothing. Raises Unavailable."""
+        async with self._testing:
+            problem = "" if text == self._tested else await asyncio.to_thread(self._test, text)
+            self._tested = "" if problem else text
+            return problem
+
+    async def apply(self, text: str, revision: str) -> None:
+        """Start or reload. When this returns, every new connection gets this configuration. Raises Unavailable."""
+        if problem := await self.test(text):
+            raise Unavailable(problem)
+        try:
+            command, workers = await asyncio.to_thread(self._prepare, text)
+            if self._master is None:
+                async with self._testing:  # a test binds the socket for a moment
+                    await asyncio.to_thread(self._revision_socket.unlink, missing_ok=True)
+                    self._start(command)
+                    await self._until_applied(revision, [])
+            else:
+                os.kill(self._master.pid, signal.SIGHUP)
+                await self._until_applied(revision, workers)
+        except OSError as error:  # TimeoutError is one
+            logged = (await asyncio.to_thread(read_file, self.folder / ERROR_LOG)).decode(errors="replace").strip()
+            reason = error.strerror or logged.rpartition("\n")[2] or "it does not answer"
+            raise Unavailable(f"nginx has not taken its configuration: {reason}") from None
+        self.text = text
+
+    async def finish(self) -> None:
+        """Let it finish the requests under way, and end."""
+        if self._master is not None:
+            os.kill(self._master.pid, signal.SIGQUIT)
+            await self._is_gone.wait()
+
+    def kill(self) -> None:
+        """End all its processes. The workers of a dead master would go on serving."""
+        if self._master is not None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self._master.pid, signal.SIGKILL)
+
+    def read_log(self) -> bytes:
+        """New whole lines of the access log. It blocks, and raises OSError."""
+        path, found = self.folder / ACCESS_LOG, b""
+        for file, rest in list(self._logs.items()):
+            lines, end, self._logs[file] = (rest + file.read()).rpartition(b"\n")
+            found += lines + end
+        if len(self._logs) > 1:  # the workers have had the time to open the new one
+            del self._logs[old := next(iter(self._logs))]
+            old.close()
+        if (master := self._master) is not None and all(file.tell() >= _LOG_BYTES for file in self._logs):
+            if self._logs:
+                path.unlink()
+                path.touch()
+                os.kill(master.pid, signal.SIGUSR1)
+            self._logs[path.open("rb")] = b""
+        return found
+
+    def _command(self, file: str) -> list[str]:
+        program = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin:/usr/local/sbin")
+        if program is None:
+            raise Unavailable("there is no nginx on this machine: install the package nginx-light, or nginx")
+        return [program, "-e", ERROR_LOG, "-p", f"{self.folder}/", "-c", file]
+
+    def _test(self, text: str) -> str:
+        try:
+            (self.folder / _TRIED).write_text(text)
+            done = subprocess.run(  # noqa: S603
+                [*self._command(_TRIED), "-t", "-q"], capture_output=True, timeout=_APPLY_S, env={}, check=False
+            )
+        except (OSError, subprocess.TimeoutExpired) as error:
+            raise Unavailable(f"the configuration of nginx cannot be tried: {error}") from None
+        lines = done.stderr.decode(errors="replace").splitlines() or ["nginx -t has failed"]
+        return next((line for line in lines if "[emerg]" in line), lines[-1]) if done.returncode else ""
+
+    def _prepare(self, text: str) -> tuple[list[str], list[psutil.Process]]:
+        """Write the file. Returns the command, and the present workers."""
+        write_file(self.folder / _FILE, text.encode())
+        (self.folder / ERROR_LOG).write_bytes(b"")
+        with contextlib.suppress(psutil.Error):  # it has just ended
+            if (master := self._master) is not None:
+                return self._command(_FILE), psutil.Process(master.pid).children()
+        return self._command(_FILE), []
+
+    def _start(self, command: list[str]) -> None:
+        """Not in a thread: the signal would come when that thread ends."""
+        descriptors = [sock.fileno() for sock in self._sockets]
+        for sock in self._sockets:
+            sock.setblocking(False)
+        self._is_gone.clear()
+        self._master = subprocess.Popen(  # noqa: S603
+            command,
+            cwd=self.folder,
+            env={"NGINX": "".join(f"{descriptor};" for descriptor in descriptors)},
+            pass_fds=descriptors,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            process_group=0,
+            preexec_fn=partial(signal_at_end_of_parent, signal.SIGTERM),  # noqa: PLW1509 - one system call, without locks
+        )
+        watched = os.pidfd_open(self._master.pid)
+        self._loop.add_reader(watched, self._ended, self._master, watched)
+
+    def _ended(self, master: subprocess.Popen[bytes], watched: int) -> None:
+        self._loop.remove_reader(watched)
+        os.close(watched)
+        self.kill()  # before it is reaped, so that its id is nobody else's
+        master.poll()
+        self._master, self.text = None, ""
+        self._is_gone.set()
+        self._has_ended.set()
+
+    async def _until_applied(self, revision: str, workers: list[psutil.Process]) -> None:
+        """Old workers accept connections for a moment beside the new ones."""
+        async with asyncio.timeout(_APPLY_S):
+            while await asyncio.to_thread(any, map(_accepts, workers)) or await self._revision() != revision:
+                if self._master is None:
+                    raise ChildProcessError
+                await asyncio.sleep(_POLL_S)
+
+    async def _revision(self) -> str:
+        try:
+            reader, writer = await asyncio.open_unix_connection(str(self._revision_socket))
+            with contextlib.closing(writer):
+                writer.write(b"GET / HTTP/1.0\r\n\r\n")
+                return (await reader.read()).rpartition(b"\n")[2].decode()
+        except (ConnectionError, FileNotFoundError):
+            return ""
+
+
+def _accepts(worker: psutil.Process) -> bool:
+    try:
+        return " ".join(worker.cmdline()).strip().endswith("worker process")
+    except psutil.Error:
+        return False

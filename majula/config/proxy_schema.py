@@ -1,0 +1,30 @@
+"""The schema of `proxy` in a node's file."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Struct
+
+from majula.config.values import meta
+
+
+class ProxyCertificate(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A certificate for the hosts that it covers. The files may be missing at first; changed ones are used within a minute."""
+
+    cert_file: Annotated[str, meta("The certificate with its chain, PEM.", "path")]
+    key_file: Annotated[str, meta("Its key, PEM.", "path")]
+
+
+class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The reverse proxy. `majula proxies set` adds the services."""
+
+    http: Annotated[str, meta("Address on which nginx listens for HTTP.", "address", shown="none")] = ""
+    https: Annotated[str, meta("Likewise, for HTTPS.", "address", shown="none")] = ""
+    certificates: Annotated[tuple[ProxyCertificate, ...], meta("Certificates for HTTPS.")] = ()
+    challenge_dir: Annotated[
+        str, meta("Web root of certbot or lego. Its `.well-known/acme-challenge/` is served by HTTP.", "path", shown="none")
+    ] = ""
+    ca_file: Annotated[
+        str, meta("Authorities that `https` targets are verified with, PEM.", "path", shown="those of the system")
+    ] = ""

@@ -1,0 +1,39 @@
+"""Messages between the proxy manager and the tunnel actor, which makes every dial.
+
+proxy_manager -> tunnel     OpenSockets, CheckService
+tunnel -> proxy_manager     Outcome, for each of them
+"""
+
+from __future__ import annotations
+
+from majula.messages.base import Message
+
+
+class OpenSockets(Message, frozen=True, array_like=True, tag="proxy.OpenSockets"):
+    """Listen on exactly these Unix sockets of the run directory.
+
+    Args:
+        sockets: by name: the name of the proxy, the node of the service, and its `host:port`.
+        down: sockets whose connections end too. Those of other closed sockets stay.
+    """
+
+    number: int
+    sockets: dict[str, tuple[str, str, str]]
+    down: tuple[str, ...] = ()
+
+
+class CheckService(Message, frozen=True, array_like=True, tag="proxy.CheckService"):
+    """Connect to a service once."""
+
+    number: int
+    name: str
+    node: str
+    target: str
+    within_s: float
+
+
+class Outcome(Message, frozen=True, array_like=True, tag="proxy.Outcome"):
+    """problem: why it has failed; empty: it has not."""
+
+    number: int
+    problem: str

@@ -1,0 +1,12 @@
+"""The reverse proxy: HTTP services anywhere on the mesh, published by host name and path.
+
+The engine is the system's nginx. It connects only to Unix sockets of the tunnel actor, one for each target. So nginx resolves no
+names, health changes without a reload, and `tunnel.expose` alone says what may be dialled.
+
+Read in this order:
+
+- `operations`, `settings`: what a proxy is; where nginx listens.
+- `entries`: which proxies and mapped paths are valid.
+- `nginx`: its configuration, as data. `certificates`: which one a host gets.
+- `traffic`: what the access log says.
+"""

@@ -1,0 +1,177 @@
+"""Proxies and mapped paths, as they are checked and stored.
+
+Every text that reaches nginx's file matches a strict pattern here. Quoting alone would not do: nginx expands `$` within quotes.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from hashlib import blake2s
+from ipaddress import ip_network
+from typing import Final, NamedTuple
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from majula.errors import Conflict, InvalidRequest, LimitReached
+from majula.proxy.operations import MappedPath, Proxy, ProxyTarget
+
+MAPPINGS: Final = "mappings"
+"""The table for the gateways: the name of a socket in the run directory -> its `MappedPath`."""
+
+MOST_ENTRIES: Final = 256
+"""Proxies of one node; likewise, mapped paths."""
+MOST_TARGETS: Final = 1_024
+
+_NAME = r"[a-z0-9_][a-z0-9_-]{0,62}(?:\.[a-z0-9_][a-z0-9_-]{0,62})*"
+_HOST = re.compile(rf"(?=.{{1,253}}$)(?:\*\.)?{_NAME}")
+_URL = re.compile(rf"(https?)://({_NAME}|\[[0-9a-f:.]{{2,45}}\])(?::([0-9]{{1,5}}))?/?")
+_PATH = re.compile(r"(?=.{1,200}$)(?:/(?!\.\.?(?:/|$))[A-Za-z0-9._~@+-]+)*/?")
+_CHECK = re.compile(r"(?:/[A-Za-z0-9._~@+/?=&%-]*)?")
+_NODE = re.compile(r"[A-Za-z0-9._-]{1,128}")
+_OWN_PATHS: Final = ("", "majula", "metrics")
+
+
+class Service(NamedTuple):
+    """The parts of a checked URL."""
+
+    scheme: str
+    host: str
+    port: int
+
+    @property
+    def address(self) -> str:
+        return f"{self.host}:{self.port}"
+
+    @property
+    def url(self) -> str:
+        return f"{self.scheme}://{self.address}"
+
+
+class Mapping(Struct, frozen=True):
+    """gateway, session: it ends some time after them; empty: it lasts until it is stopped."""
+
+    entry: MappedPath
+    gateway: str = ""
+    session: str = ""
+
+
+class Entries(Struct, frozen=True):
+    """The file `proxies.json` of the data directory. proxies: by name. mappings: by `mapping_socket`."""
+
+    proxies: dict[str, Proxy] = {}
+    mappings: dict[str, Mapping] = {}
+    version: int = 1
+
+    def with_proxy(self, new: Proxy) -> Entries:
+        """Raises Conflict if another one has the same host and path, and LimitReached."""
+        for other in self.proxies.values():
+            if other.name != new.name and other.path == new.path and (same := set(other.hosts) & set(new.hosts)):
+                raise Conflict(f"the proxy {other.name} has {min(same)}{new.path} already", name=other.name)
+        proxies = dict(sorted((self.proxies | {new.name: new}).items()))
+        if len(proxies) > MOST_ENTRIES or sum(len(proxy.targets) for proxy in proxies.values()) > MOST_TARGETS:
+            raise LimitReached(f"a node has at most {MOST_ENTRIES} proxies, with {MOST_TARGETS:,} targets", limit="proxies")
+        return replace(self, proxies=proxies)
+
+    def with_mapping(self, new: Mapping) -> Entries:
+        """Raises as `with_proxy`."""
+        for other in (mapping.entry for mapping in self.mappings.values()):
+            if other != new.entry and (other.path, other.args) == (new.entry.path, new.entry.args):
+                raise Conflict(f"{other.path} leads to {other.url} behind node {other.to} already")
+        mappings = self.mappings | {mapping_socket(new.entry): new}
+        if len(mappings) > MOST_ENTRIES:
+            raise LimitReached(f"a node has at most {MOST_ENTRIES} mapped paths", limit="mappings")
+        return replace(self, mappings=mappings)
+
+    def without(self, *, proxy: str = "", mappings: Iterable[str] = ()) -> Entries:
+        kept = {name: self.mappings[name] for name in sorted(self.mappings.keys() - mappings)}
+        return Entries({name: one for name, one in self.proxies.items() if name != proxy}, kept)
+
+
+def checked_proxy(given: Proxy, own_node: str) -> Proxy:
+    """The proxy in its usual spelling. Raises InvalidRequest, naming the field."""
+    targets = tuple(
+        replace(one, url=service_of(one.url, "targets").url, node=_node(one.node or own_node, "targets")) for one in given.targets
+    )
+    services = [service_of(target.url) for target in targets]
+    if len({(target.node, target.url) for target in targets}) < len(targets):
+        raise _invalid("targets", "one is named twice; give it a weight instead")
+    if len({service.scheme for service in services}) > 1:
+        raise _invalid("targets", "all have http, or all https")
+    has_one_name = len({service.host for service in services}) == 1 and re.fullmatch(r"[0-9.]+|\[.*", services[0].host) is None
+    if services[0].scheme == "https" and given.verify and not given.tls_name and not has_one_name:
+        raise _invalid("tls_name", "nginx verifies one host name for all targets, and no IP address: give that name")
+    fields = {name: getattr(given, name) for name in Proxy.__struct_fields__}
+    return replace(
+        Proxy(**fields),
+        hosts=tuple(dict.fromkeys(_host(host, "hosts") for host in given.hosts)),
+        targets=targets,
+        path=_path(given.path),
+        check=_matching(_CHECK, given.check, "check", "a path such as /health"),
+        networks=tuple(map(_network, given.networks)),
+        tls_name=given.tls_name and _host(given.tls_name, "tls_name"),
+    )
+
+
+def checked_mapping(given: MappedPath, own_node: str) -> MappedPath:
+    """Likewise."""
+    path = _path(given.path)
+    if path.split("/")[1] in _OWN_PATHS:
+        raise _invalid("path", f"the gateway serves {path} itself")
+    return MappedPath(path, _node(given.to or own_node, "to"), service_of(given.url).url, dict(sorted(given.args.items())))
+
+
+def service_of(url: str, field: str = "url") -> Service:
+    """Raises InvalidRequest."""
+    found = _URL.fullmatch(url.lower()) if url.isascii() else None
+    port = int(found[3] or (443 if found[1] == "https" else 80)) if found else 0
+    if found is None or not 0 < port <= 65_535:
+        raise _invalid(field, f"expected http://host:port or https://host:port without a path, got {url[:100]!r}")
+    return Service(found[1], found[2], port)
+
+
+def target_socket(proxy: Proxy, target: ProxyTarget) -> str:
+    """The name of its socket in the run directory."""
+    return _socket("t", (proxy.name, target.node, target.url))
+
+
+def mapping_socket(entry: MappedPath) -> str:
+    """Likewise."""
+    return _socket("m", entry)
+
+
+def _socket(kind: str, what: object) -> str:
+    """Paths of sockets are short."""
+    return kind + blake2s(msgspec.msgpack.encode(what), digest_size=8).hexdigest()
+
+
+def _host(text: str, field: str) -> str:
+    expected = "a host name such as shop.example.org, without scheme and port; other letters than ASCII as xn--"
+    return _matching(_HOST, text.lower().removesuffix(".") if text.isascii() else text, field, expected)
+
+
+def _path(text: str) -> str:
+    return _matching(_PATH, text or "/", "path", "a path such as /shop, of letters, digits and ._~@+-").removesuffix("/") or "/"
+
+
+def _node(text: str, field: str) -> str:
+    return _matching(_NODE, text, field, "a node id")
+
+
+def _network(text: str) -> str:
+    try:
+        return str(ip_network(text.replace("%", "!"), strict=False))  # a zone may be any text
+    except ValueError:
+        raise _invalid("networks", f"expected an IP address or a network such as 10.0.0.0/8, got {text[:100]!r}") from None
+
+
+def _matching(pattern: re.Pattern[str], text: str, field: str, expected: str) -> str:
+    if pattern.fullmatch(text) is None:
+        raise _invalid(field, f"expected {expected}; got {text[:100]!r}")
+    return text
+
+
+def _invalid(field: str, reason: str) -> InvalidRequest:
+    return InvalidRequest(f"{field}: {reason}", parameter=field)

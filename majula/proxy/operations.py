@@ -1,0 +1,230 @@
+"""Declare the operations of the reverse proxy."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from majula.errors import Conflict, DiskFull, LimitReached, NotFound, Unavailable
+from majula.operations import END, ClientName, Operation
+
+ROLE: Final = "proxy_manager"
+
+ProxyName = Annotated[str, msgspec.Meta(pattern=f"^[A-Za-z0-9][A-Za-z0-9._-]{{0,63}}{END}")]
+_Text = Annotated[str, msgspec.Meta(max_length=512)]
+
+
+class ProxyTarget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """url: of the service as its node sees it, `http(s)://host:port`. node: its `tunnel.expose` must allow it; empty: this one.
+    weight: its share of the requests."""
+
+    url: _Text
+    node: ClientName = ""
+    weight: Annotated[int, msgspec.Meta(ge=1, le=100)] = 1
+
+
+class Proxy(msgspec.Struct, frozen=True):
+    """name: of the proxy. hosts: its host names; `*.example.org` too. targets: the services. path: it serves this path and those
+    below it. strip: the service gets the path without this prefix. strategy: `client` keeps one address at one target. check: a
+    path that must answer with a status below 400; empty: connecting suffices. timeout_s: silence after which a request or
+    WebSocket is cut. networks: that may use it; empty: all. verify: the certificate of `https` targets. tls_name: the name in
+    that certificate; empty: their host."""
+
+    name: ProxyName
+    hosts: Annotated[tuple[_Text, ...], msgspec.Meta(min_length=1, max_length=32)]
+    targets: Annotated[tuple[ProxyTarget, ...], msgspec.Meta(min_length=1, max_length=16)]
+    path: _Text = "/"
+    strip: bool = False
+    strategy: Literal["least_connections", "round_robin", "client"] = "least_connections"
+    check: _Text = ""
+    timeout_s: Annotated[int, msgspec.Meta(ge=1, le=604_800)] = 600
+    networks: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=64)] = ()
+    verify: bool = True
+    tls_name: _Text = ""
+
+
+class ProxySetRequest(Proxy, frozen=True):
+    __doc__ = f"{Proxy.__doc__} dry_run: check everything, and change nothing."
+
+    dry_run: bool = False
+
+
+class ProxyTraffic(msgspec.Struct):
+    """Since the proxy manager has started. requests: by the class of their status, such as `2xx`. seconds: of all of them
+    together, WebSockets apart. latency_ms: the mean of the last second with requests. error: the last one."""
+
+    requests: dict[str, int] = {}
+    seconds: float = 0.0
+    latency_ms: float = 0.0
+    error: str = ""
+
+
+class ProxyTargetLine(msgspec.Struct, frozen=True):
+    """One target. state: `down` after two failed checks. error: of the last check."""
+
+    node: str
+    url: str
+    state: Literal["up", "down"]
+    error: str
+    traffic: ProxyTraffic
+
+
+class ProxyLine(msgspec.Struct, frozen=True):
+    """One proxy. urls: at which it is served. certificate_expires: the first end of its hosts' certificates, RFC 3339."""
+
+    name: str
+    urls: tuple[str, ...]
+    targets: tuple[ProxyTargetLine, ...]
+    traffic: ProxyTraffic
+    certificate_expires: str
+    entry: Proxy
+
+
+class ProxiesRequest(msgspec.Struct, frozen=True):
+    """No parameters."""
+
+
+class ProxiesAnswer(msgspec.Struct, frozen=True):
+    """Ordered by name. problem: why nginx does not serve them as they are listed; empty: it does."""
+
+    proxies: tuple[ProxyLine, ...]
+    problem: str = ""
+
+
+class ProxyRemoveRequest(msgspec.Struct, frozen=True):
+    """name: of the proxy."""
+
+    name: ProxyName
+
+
+class NginxAnswer(msgspec.Struct, frozen=True):
+    """text: the configuration with which nginx runs."""
+
+    text: str
+
+
+class CertificateLine(msgspec.Struct, frozen=True):
+    """One entry of `proxy.certificates`. names: that it covers. expires: RFC 3339. problem: why its files are not used."""
+
+    file: str
+    names: tuple[str, ...]
+    expires: str
+    problem: str
+
+
+class CertificatesAnswer(msgspec.Struct, frozen=True):
+    """In the order of the configuration."""
+
+    certificates: tuple[CertificateLine, ...]
+
+
+class MappedPath(msgspec.Struct, frozen=True):
+    """path: at the root of this node's gateways; the service gets it unchanged. to: the node of the service. url: of the service,
+    `http(s)://host:port`. args: query parameters that a request must have."""
+
+    path: _Text
+    to: ClientName
+    url: _Text
+    args: Annotated[dict[_Text, _Text], msgspec.Meta(max_length=16)] = {}
+
+
+class MappingsAnswer(msgspec.Struct, frozen=True):
+    """Ordered by path."""
+
+    mappings: tuple[MappedPath, ...]
+
+
+LIST = Operation(
+    name="proxies.list",
+    summary="List the proxies, with the health and traffic of their targets.",
+    request=ProxiesRequest,
+    answer=ProxiesAnswer,
+    method="GET",
+    sdk="proxies",
+    role=ROLE,
+    idle=ProxiesAnswer(()),
+)
+
+SET = Operation(
+    name="proxies.set",
+    summary="Add a proxy, or replace it as a whole.",
+    request=ProxySetRequest,
+    answer=ProxyLine,
+    scope="proxy",
+    scope_field="name",
+    path="/proxies/{name}",
+    method="PUT",
+    errors=(NotFound, Conflict, LimitReached, DiskFull, Unavailable),
+    role=ROLE,
+)
+
+REMOVE = Operation(
+    name="proxies.remove",
+    summary="Remove a proxy.",
+    request=ProxyRemoveRequest,
+    answer=None,
+    scope="proxy",
+    scope_field="name",
+    path="/proxies/{name}",
+    method="DELETE",
+    sdk="remove_proxy",
+    errors=(NotFound, DiskFull),
+    role=ROLE,
+)
+
+CONFIG = Operation(
+    name="proxies.config",
+    summary="Show the configuration of nginx.",
+    request=ProxiesRequest,
+    answer=NginxAnswer,
+    path="/nginx",
+    method="GET",
+    sdk="nginx_config",
+    errors=(NotFound, Unavailable),
+    role=ROLE,
+)
+
+CERTIFICATES = Operation(
+    name="certificates.list",
+    summary="List the certificates of the proxies.",
+    request=ProxiesRequest,
+    answer=CertificatesAnswer,
+    scope_field="=proxies",
+    method="GET",
+    sdk="certificates",
+    role=ROLE,
+    idle=CertificatesAnswer(()),
+)
+
+MAPPINGS = Operation(
+    name="mappings.list",
+    summary="List the paths that programs of the Go API have mapped to services.",
+    request=ProxiesRequest,
+    answer=MappingsAnswer,
+    scope_field="=proxies",
+    method="GET",
+    role=ROLE,
+    idle=MappingsAnswer(()),
+)
+
+MAP = Operation(
+    name="mappings.start",
+    summary="Serve a path of the gateways with `auth: none` from a service, until 30 s after this session. Prefer `proxies.set`.",
+    request=MappedPath,
+    answer=MappedPath,
+    idempotent=True,
+    errors=(NotFound, Conflict, LimitReached, DiskFull),
+    role=ROLE,
+)
+
+UNMAP = Operation(
+    name="mappings.stop",
+    summary="End the mapping of a path.",
+    request=MappedPath,
+    answer=None,
+    errors=(NotFound, DiskFull),
+    role=ROLE,
+)
+
+OPERATIONS = (LIST, SET, REMOVE, CONFIG, CERTIFICATES, MAPPINGS, MAP, UNMAP)

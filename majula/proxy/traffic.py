@@ -1,0 +1,43 @@
+"""Requests of each proxy and target, counted from nginx's access log. The log has nothing that a client wrote."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from majula.proxy.operations import ProxyTraffic
+
+LOG_FORMAT: Final = "$proxy|$status|$request_time|$upstream_status|$upstream_response_time|$upstream_addr"
+
+_SOCKET = re.compile(r"/(t[0-9a-f]{16})(?:,|$)")
+_ERRORS: Final = {"502": "502: no target has answered", "504": "504: no answer within timeout_s"}
+
+
+def count_requests(lines: bytes, proxies: Mapping[str, ProxyTraffic], targets: Mapping[str, ProxyTraffic]) -> None:
+    """Add whole lines of the log. proxies: by name. targets: by socket."""
+    timed: dict[int, tuple[int, float]] = {}
+    # Under load most lines are equal, so each kind is parsed once.
+    for line, count in Counter(lines.splitlines()).items():
+        for traffic, status, time in _requests(line.decode(errors="replace"), proxies, targets):
+            if traffic is None or not status.isdecimal() or not time.replace(".", "", 1).isdecimal():
+                continue
+            traffic.requests[f"{status[0]}xx"] = traffic.requests.get(f"{status[0]}xx", 0) + count
+            if status[0] == "5":
+                traffic.error = _ERRORS.get(status, f"status {status}")
+            if status != "101":
+                requests, seconds = timed.get(id(traffic), (0, 0.0))
+                requests, seconds = timed[id(traffic)] = requests + count, seconds + count * float(time)
+                traffic.seconds = round(traffic.seconds + count * float(time), 3)
+                traffic.latency_ms = round(1e3 * seconds / requests, 2)
+
+
+def _requests(
+    line: str, proxies: Mapping[str, ProxyTraffic], targets: Mapping[str, ProxyTraffic]
+) -> Iterator[tuple[ProxyTraffic | None, str, str]]:
+    """The request at its proxy, and at each target that was tried."""
+    fields = line.split("|", 5)
+    if len(fields) == 6:  # else it was torn by a full disk
+        yield proxies.get(fields[0]), fields[1], fields[2]
+        yield from zip(map(targets.get, _SOCKET.findall(fields[5])), fields[3].split(", "), fields[4].split(", "), strict=False)
