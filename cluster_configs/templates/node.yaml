@@ -322,9 +322,9 @@ majula_servers:
 ## The reverse proxy.
 #proxy:
 ##   Address on which nginx listens for HTTP. `host:port`. Default: none.
-#  http: ""
+#  http: "127.0.0.1:8080"
 ##   Likewise, for HTTPS. `host:port`. Default: none.
-#  https: ""
+#  https: "127.0.0.1:8443"
 ##   Certificates for HTTPS.
 #  certificates:
 ##       The certificate with its chain, PEM. Path.
@@ -332,9 +332,9 @@ majula_servers:
 ##       Its key, PEM. Path.
 #      key_file: "./shop.key"
 ##   Web root of certbot or lego. Its `.well-known/acme-challenge/` is served by HTTP. Path. Default: none.
-#  challenge_dir: ""
+#  challenge_dir: "./acme"
 ##   Authorities that `https` targets are verified with, PEM. Path. Default: those of the system.
-#  ca_file: ""
+#  ca_file: "./ca.crt"
 
 ## Raft groups of which this node is a member.
 #raft:

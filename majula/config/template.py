@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import Struct, inspect
 
 from majula.config.files_schema import SharedFolder
-from majula.config.proxy_schema import ProxyCertificate
+from majula.config.proxy_schema import ProxyCertificate, ProxyOptions
 from majula.config.reference import shown_bytes, shown_number, shown_type, unwrapped
 from majula.config.schema import Channel, Gateway, MeshPeer, NativePort, NodeConfig, RaftGroup, RemoteRule, Tls
 from majula.config.signaling_server import SignalingServerConfig
@@ -67,6 +67,7 @@ _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
         {"type": "client", "protocol": "kcp", "remote_addr": "192.0.2.1:30090", "peer_id": "node2", "kcp": {}},
     ),
     SharedFolder: ({"path": "/srv/files", "write": True},),
+    ProxyOptions: ({"http": "127.0.0.1:8080", "https": "127.0.0.1:8443", "challenge_dir": "./acme", "ca_file": "./ca.crt"},),
     ProxyCertificate: ({"cert_file": "./shop.crt", "key_file": "./shop.key"},),
     RaftGroup: ({"group": "group-1", "peers": [_NODE, "node2", "node3"], "dbpath": "./raft-group-1"},),
     MeshPeer: ({"id": "node2", "key": "00112233445566778899aabbccddeeff" * 2, "addresses": ["192.0.2.2:29090"]},),

@@ -60,8 +60,8 @@ async def is_open(port: int) -> bool:
     return True
 
 
-async def test_port_closes_although_the_tunnel_actor_ends_with_its_last_rule(mesh: MeshRig) -> None:
-    """The first test here: later ones let `b` expose a service, so that its actor stays."""
+async def test_port_closes_with_the_last_rule(mesh: MeshRig) -> None:
+    """The first test here: later ones let `b` expose a service."""
     client, (port,) = await mesh.client("b"), free_ports(1)
     async with asyncio.timeout(PATIENCE_S):
         await client.add_tunnel(str(port), "b:5432", "only", at="a")
@@ -69,7 +69,6 @@ async def test_port_closes_although_the_tunnel_actor_ends_with_its_last_rule(mes
         while not await is_open(port):
             pass
         await client.remove_tunnel("only")
-        assert "tunnel" not in await mesh.nodes["b"].roles()
         while await is_open(port):
             pass
 

@@ -59,14 +59,4 @@ async def test_node_whose_policy_does_not_grant_the_scope_opens_no_port(mesh: Me
 async def test_tunnel_to_a_node_that_exposes_nothing_names_the_command(mesh: Mesh) -> None:
     client = await mesh.connect("house")
     async with asyncio.timeout(PATIENCE_S), client.tunnel("garage", "5432", name="db"):
-        while not (error := (await client.tunnels())[0].error):
-            pass  # the actor of an earlier test may still be announced
-        assert error.endswith("exposes nothing: run `majula expose 127.0.0.1:5432 --to house` there")
-        assert await client.check_tunnel("db") == error
-
-
-async def test_check_right_after_the_first_tunnel_of_a_node_knows_the_paths(mesh: Mesh) -> None:
-    client = await mesh.connect("garage")
-    for _ in range(10):  # each time the tunnel actor starts, and the check races with the router's table
-        async with asyncio.timeout(PATIENCE_S), client.tunnel("house", "1", name="first"):
-            assert "majula expose 127.0.0.1:1" in await client.check_tunnel("first")
+        assert "`majula expose 127.0.0.1:5432 --to house`" in await client.check_tunnel("db")

@@ -47,7 +47,7 @@ def test_node_without_channels_has_neither_links_nor_identity() -> None:
 
 
 def test_every_channel_has_a_link_and_the_node_an_identity() -> None:
-    assert children(LINKED).keys() == {"identity", "transfer", "link:east", "link:west"}
+    assert children(LINKED).keys() == {"identity", "tunnel", "proxy_manager", "transfer", "link:east", "link:west"}
 
 
 def test_channel_over_udp_has_a_link_and_a_socket_of_its_own() -> None:
@@ -133,6 +133,8 @@ def test_groups_start_and_stop_with_their_entries_and_share_a_process() -> None:
 def test_first_channel_brings_identity_and_the_router_begins_anew() -> None:
     assert moved(ALONE, replace(ALONE, channels=(EAST,))) == {
         "identity": "started",
+        "tunnel": "started",
+        "proxy_manager": "started",
         "transfer": "started",
         "router": "restarted",
         "link:east": "started",

@@ -54,8 +54,8 @@ def test_tcp_and_udp_use_the_same_port_by_two_sockets(files: Files) -> None:
     assert len({found.name for found in held}) == 2
 
 
-def test_node_without_rules_and_exposed_services_has_no_tunnel_actor(files: Files) -> None:
-    assert "tunnel" not in settings_of(files.load(NODE).config)
+def test_node_without_channels_rules_and_exposed_services_has_no_tunnel_actor(files: Files) -> None:
+    assert "tunnel" not in settings_of(files.load(NODE.partition("channels:")[0]).config)
 
 
 def test_exposed_ports_are_numbers_and_ranges(files: Files) -> None:

@@ -121,7 +121,7 @@ def linked() -> NodeConfig:
 
 def test_links_start_after_the_gateways_and_stop_before_them() -> None:
     found = below(make_plan(linked()), "supervisor:data")
-    assert [child.role for child in found] == ["gateway:18080", "transfer", "link:east", "link:west"]
+    assert [child.role for child in found] == ["gateway:18080", "tunnel", "proxy_manager", "transfer", "link:east", "link:west"]
 
 
 def test_node_is_ready_when_its_links_and_its_identity_run() -> None:
