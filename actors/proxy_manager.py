@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from hashlib import blake2s
-from itertools import count
+from itertools import count, islice
 from math import inf
 from pathlib import Path
 
@@ -32,7 +32,7 @@ from majula.errors import InvalidRequest, MajulaError, NotFound, Unavailable
 from majula.messages.auth import Audit
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, SessionEnded
-from majula.messages.proxy import Outcome
+from majula.messages.proxy import DialFailed, Outcome
 from majula.operations import rfc3339
 from majula.proxy import operations
 from majula.proxy.certificates import Certificate, covering, read_certificate
@@ -53,7 +53,7 @@ from majula.proxy.operations import (
     ProxyTraffic,
 )
 from majula.proxy.settings import ProxySettings
-from majula.proxy.traffic import count_requests
+from majula.proxy.traffic import count_requests, series
 from majula.routing.forwarding import TUNNEL
 from majula.storage import not_stored, write_file
 from majula.tables import Changed, Effect, TableExchange
@@ -62,8 +62,9 @@ from majula.tunnel.expose import is_not_exposed
 _GATEWAYS = "gateway:"
 _CHANGING = Bound(64, "too many changes of proxies wait")
 _RELOAD_S = 0.2  # between two reloads
-_FILES_S = 10.0  # between two looks at the certificates, or for a missing nginx
+_FILES_S = 5.0  # between two looks at the certificates, or for a missing nginx
 _EXPIRY_S, _DAY_S = 14 * 86_400.0, 86_400.0
+_MOST_SERIES = 2_000  # they travel with each answer to the supervisor
 _LEFT_S = 30.0  # for the client of a mapping to come back
 
 
@@ -84,6 +85,7 @@ class ProxyManagerActor(MajulaActor):
         self._certificates: dict[str, Certificate] = {}  # by file, like the next two
         self._refused: dict[str, str] = {}
         self._warned_at: dict[str, float] = {}
+        self._copies: set[str] | None = None
         self._ca_file: str | None = None
         self._targets = Targets(self)
         self._targets.use(self._entries)
@@ -110,6 +112,7 @@ class ProxyManagerActor(MajulaActor):
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         if role == TUNNEL:
             self._targets.tunnel_changed(is_here=address is not None)
+            self._is_due.set()  # a change may have failed for want of it
         elif role in self._gateways:
             self._gateways.remove(role)
             self._sessions_ended(role)
@@ -120,6 +123,8 @@ class ProxyManagerActor(MajulaActor):
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, Outcome):
             self._targets.receive(message)
+        elif isinstance(message, DialFailed):
+            self._targets.suspect(message)
         elif isinstance(message, SessionEnded):
             self.spawn(self._unmap_later(lambda mapping: mapping.session == message.session), name="proxy.unmap")
         else:
@@ -144,7 +149,17 @@ class ProxyManagerActor(MajulaActor):
     def statistics(self) -> dict[str, int | float | str]:
         down = sum(not one.is_up for one in self._targets.health.values())
         found = {"proxies": len(self._entries.proxies), "targets_down": down, "nginx_runs": int(bool(self._nginx.text))}
-        return {**found, "mapped_paths": len(self._entries.mappings), **self._tables.statistics()}
+        return {**found, "mapped_paths": len(self._entries.mappings), **self._tables.statistics(), **self._series()}
+
+    def _series(self) -> dict[str, float]:
+        """The metrics with labels."""
+        found = {f"certificate_expiry_seconds|{file}": one.expires_at for file, one in self._certificates.items()}
+        for name, traffic in self._traffic.items():
+            found |= series(traffic, name)
+        for one in self._targets.health.values():
+            labels = f"{one.proxy.name}|{one.target.node}|{one.target.url}"
+            found |= {f"target_healthy|{labels}": int(one.is_up), **series(one.traffic, labels, "target_")}
+        return dict(islice(found.items(), _MOST_SERIES), series_left_out=max(0, len(found) - _MOST_SERIES))
 
     # --- proxies
 
@@ -255,7 +270,8 @@ class ProxyManagerActor(MajulaActor):
             applied.set_result(None)
             await asyncio.sleep(began_at + _RELOAD_S - self.loop.time())
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._is_due.wait(), _FILES_S)
+                async with asyncio.timeout(_FILES_S):
+                    await self._is_due.wait()
 
     async def _apply(self, entries: Entries) -> None:
         """New sockets open before nginx uses them, and old ones close after it has stopped to."""
@@ -271,6 +287,10 @@ class ProxyManagerActor(MajulaActor):
         self._traffic = {name: self._traffic.get(name) or ProxyTraffic() for name in entries.proxies}
         self._targets.use(entries, self._entries)
         await self._targets.open()
+        if (copies := {one.copy for one in self._certificates.values()}) != self._copies:
+            async with self._changing:  # a change may be tried with the former ones
+                await asyncio.to_thread(_remove_other_copies, self._nginx.folder, copies)
+            self._copies = copies
 
     async def _read_certificates(self) -> None:
         """Of files that cannot be used, the former content stays."""
@@ -299,9 +319,9 @@ class ProxyManagerActor(MajulaActor):
             await asyncio.sleep(1.0)
             with contextlib.suppress(OSError):  # nginx has not made the file yet
                 lines = await asyncio.to_thread(self._nginx.read_log)
-                count_requests(
-                    lines, self._traffic, {name: one.traffic for name, one in self._targets.health.items() if one.is_up}
-                )
+                health = self._targets.health
+                down = {name for name, one in health.items() if not one.is_up}
+                count_requests(lines, self._traffic, {name: one.traffic for name, one in health.items()}, down)
 
     # --- mapped paths
 
@@ -372,6 +392,17 @@ def _find_machine(run_dir: str) -> Machine:
 def _copy_certificate(file: str, key_file: str, folder: Path) -> Certificate:
     chain, key = Path(file).read_bytes(), Path(key_file).read_bytes()
     found = read_certificate(chain, key)
-    if not (folder / found.copy).exists():
-        write_file(folder / found.copy, chain + b"\n" + key)
+    if not (copy := folder / found.copy).exists():
+        write_file(copy, chain + b"\n" + key)
+        try:  # for one such certificate, nginx would refuse its whole configuration
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(copy, password="")
+        except ssl.SSLError as error:
+            copy.unlink()
+            raise ValueError(f"OpenSSL refuses it: {error.reason}") from None
     return found
+
+
+def _remove_other_copies(folder: Path, used: set[str]) -> None:
+    for copy in folder.glob("*.pem"):
+        if copy.name not in used:
+            copy.unlink(missing_ok=True)

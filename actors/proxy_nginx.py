@@ -82,7 +82,8 @@ class Nginx:
             logged = (await asyncio.to_thread(read_file, self.folder / ERROR_LOG)).decode(errors="replace").strip()
             reason = error.strerror or logged.rpartition("\n")[2] or "it does not answer"
             raise Unavailable(f"nginx has not taken its configuration: {reason}") from None
-        self.text = text
+        if self._master is not None:  # else it has ended after its answer, and must be started again
+            self.text = text
 
     async def finish(self) -> None:
         """Let it finish the requests under way, and end."""
@@ -97,7 +98,7 @@ class Nginx:
                 os.killpg(self._master.pid, signal.SIGKILL)
 
     def read_log(self) -> bytes:
-        """New whole lines of the access log. It blocks, and raises OSError."""
+        """New whole lines of the access log, which is replaced when it is full. It blocks, and raises OSError."""
         path, found = self.folder / ACCESS_LOG, b""
         for file, rest in list(self._logs.items()):
             lines, end, self._logs[file] = (rest + file.read()).rpartition(b"\n")
@@ -140,7 +141,7 @@ class Nginx:
         return self._command(_FILE), []
 
     def _start(self, command: list[str]) -> None:
-        """Not in a thread: the signal would come when that thread ends."""
+        """Not in a thread: the kernel would send the signal for the end of the parent when that thread ends."""
         descriptors = [sock.fileno() for sock in self._sockets]
         for sock in self._sockets:
             sock.setblocking(False)

@@ -14,23 +14,25 @@ from msgspec import Struct, field
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import Unavailable
 from majula.messages.base import Message
-from majula.messages.proxy import CheckService, OpenSockets, Outcome
+from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome
 from majula.proxy.entries import Entries, service_of, target_socket
 from majula.proxy.operations import Proxy, ProxyTarget, ProxyTargetLine, ProxyTraffic
 from majula.routing.forwarding import TUNNEL
 
 CHECK_S = 2.0
 _FAILURES = 2
+_SUSPECT_S = 0.1  # between the checks of a target that passes them while requests do not reach it
 
 
 class Health(Struct):
-    """One target of one proxy. failures: of the last checks in a row."""
+    """One target of one proxy. failures: of the last checks in a row. is_suspect: a request has not reached it."""
 
     proxy: Proxy
     target: ProxyTarget
     error: str = ""
     failures: int = 0
     traffic: ProxyTraffic = field(default_factory=ProxyTraffic)
+    is_suspect: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
     def is_up(self) -> bool:
@@ -71,8 +73,13 @@ class Targets:
         if answer is not None and not answer.done():
             answer.set_result(outcome.problem)
 
+    def suspect(self, failed: DialFailed) -> None:
+        """Check at once. While the socket of a dead service is open, nginx takes a POST for sent, and tries no other target."""
+        if (one := self.health.get(failed.socket)) is not None and one.is_up:
+            one.is_suspect.set()
+
     def use(self, *versions: Entries) -> None:
-        """Have the targets of all these; the last one has the say. `open` tells the tunnel actor."""
+        """Keep the targets of all these versions, with the settings of the last. `open` tells the tunnel actor."""
         wanted = {
             target_socket(proxy, one): (proxy, one)
             for entries in versions
@@ -101,10 +108,14 @@ class Targets:
         return await self._ask(partial(CheckService, name=name, node=node, target=service_of(url).address, within_s=CHECK_S))
 
     def _sockets(self, number: int) -> OpenSockets:
+        """number: 0 if nobody waits for the outcome."""
         sockets = dict(self._mapped)
         for name, one in self.health.items():
-            names = [name] * one.is_up + [_check_socket(name)] * _speaks_in_checks(one)
-            sockets |= dict.fromkeys(names, (one.proxy.name, one.target.node, service_of(one.target.url).address))
+            service = (one.proxy.name, one.target.node, service_of(one.target.url).address)
+            if one.is_up:
+                sockets[name] = service
+            if _speaks_in_checks(one):
+                sockets[_check_socket(name)] = service
         return OpenSockets(number, sockets, tuple(name for name, one in self.health.items() if not one.is_up))
 
     async def _ask(self, message: Callable[[int], Message]) -> str:
@@ -125,7 +136,11 @@ class Targets:
         loop = self._actor.loop
         due = loop.time() + CHECK_S * int(name[-2:], 16) / 256  # not all at once
         while True:
-            await asyncio.sleep(due - loop.time())
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(due):
+                    await asyncio.sleep(0 if one.failures else _SUSPECT_S)
+                    await one.is_suspect.wait()
+            one.is_suspect.clear()
             due, was_up = loop.time() + CHECK_S, one.is_up
             try:
                 one.error = await self._check(name, one)

@@ -25,7 +25,7 @@ from majula.actorsystem.sockets import MOST_SOCKETS, SocketsRefused, take_socket
 from majula.errors import LimitReached, MajulaError, NotFound
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, OperationResponse
-from majula.messages.proxy import CheckService, OpenSockets, Outcome
+from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome
 from majula.stream import Closed, Event, Opened, PeerEnded, Received, Requested, Stream, StreamLimits, Writable
 from majula.telemetry.lines import EventThrottle
 from majula.tunnel.expose import why_unreachable
@@ -465,6 +465,8 @@ class TunnelActor(MajulaActor):
         tunnel = tunnel or self._tunnel_for(node, request)
         if tunnel is not None:
             tunnel.failed = reason
+            if (name := Path(tunnel.rule.listen).name) in self._for_proxies:
+                self.send_role("proxy_manager", DialFailed(name))
         repeated = self._throttle.occurred((request.rule, request.target, node, reason), self.loop.time())
         if repeated:
             self.event("tunnel.failed", rule=request.rule, target=request.target, node=node, reason=reason, repeated=repeated - 1)

@@ -19,7 +19,7 @@ class ProxyCertificate(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The reverse proxy. `majula proxies set` adds the services."""
 
-    http: Annotated[str, meta("Address on which nginx listens for HTTP.", "address", shown="none")] = ""
+    http: Annotated[str, meta("IP address and port on which nginx listens for HTTP.", "address", shown="none")] = ""
     https: Annotated[str, meta("Likewise, for HTTPS.", "address", shown="none")] = ""
     certificates: Annotated[tuple[ProxyCertificate, ...], meta("Certificates for HTTPS.")] = ()
     challenge_dir: Annotated[
@@ -28,3 +28,8 @@ class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     ca_file: Annotated[
         str, meta("Authorities that `https` targets are verified with, PEM.", "path", shown="those of the system")
     ] = ""
+
+    @property
+    def addresses(self) -> dict[str, str]:
+        """Those that are set, by scheme."""
+        return {scheme: address for scheme, address in (("http", self.http), ("https", self.https)) if address}

@@ -27,6 +27,10 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
         where = "programs on this machine" if _is_here(host) else _where(host)
         shown = f"{shown_address(host, port)}{'/udp' if rule.protocol == 'udp' else ''}"
         found.append(f"tunnel {rule.name} {shown}: {where}, to {rule.target} behind node {rule.node}")
+    for scheme, given in config.proxy.addresses.items():
+        host = split_address(given)[0]
+        where = "programs on this machine" if _is_here(host) else _where(host)
+        found.append(f"proxy {scheme}://{given}: {where}, without a token, to the services of `majula proxies list`")
     for exposed in config.tunnel.expose:
         found.append(f"{exposed.address}, ports {', '.join(exposed.ports)}: tunnels of nodes {', '.join(exposed.nodes)}")
     for allowed in config.tunnel.listen:

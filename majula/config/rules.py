@@ -84,6 +84,7 @@ def check_node(config: NodeConfig, places: Places, problems: Problems) -> None:
             listeners.setdefault(address, f"the native port of gateway {gateway.port}")
     listeners_of: _Listeners = {"tcp": listeners, "udp": {}}
     _check_channels(config, listeners_of, places, problems)
+    _check_proxy(config, listeners, places, problems)
     _check_tunnel(config, listeners_of, places, problems)
     _check_mesh(config, places, problems)
     _check_raft(config, places, problems)
@@ -143,6 +144,33 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
             listeners.setdefault(address, f"the channel {quote(name)}")
 
 
+def _check_proxy(config: NodeConfig, listeners: dict[tuple[str, int], str], places: Places, problems: Problems) -> None:
+    """Addresses are unique, and no names: nginx recognises the sockets that it inherits by their IP address."""
+    for key, given in config.proxy.addresses.items():
+        mark, (host, port) = places.mark("proxy", key), split_address(given)
+        try:
+            ip_address(host.replace("%", "!"))  # nginx knows no zones
+        except ValueError:
+            problems.add(mark, f"expected an IP address and a port, such as 127.0.0.1:{port}, got {quote(given)}")
+        for (other_host, other_port), other in listeners.items():
+            if other_port == port and (host == other_host or ("0.0.0.0" in (host, other_host) and ":" not in host + other_host)):  # noqa: S104
+                problems.add(mark, f"{other} listens on {other_host}:{port} too")
+        listeners.setdefault((host, port), f"proxy.{key}")
+
+
+def _check_nginx_paths(config: NodeConfig, places: Places, problems: Problems) -> None:
+    """These paths stand in nginx's file, where no quoting protects `$`."""
+    paths: dict[tuple[str, ...], str] = {
+        ("run_dir",): config.run_dir if config.proxy.addresses else "",
+        ("proxy", "challenge_dir"): config.proxy.challenge_dir,
+        ("proxy", "ca_file"): config.proxy.ca_file,
+    }
+    for key, path in paths.items():
+        if not path.isprintable() or re.search(r"[$\"'\\]", path):
+            text = f"nginx cannot use {quote(path)}: set a {key[-1]} without $, quotes, backslashes and control characters"
+            problems.add(places.mark(*key), text)
+
+
 def _check_tunnel(config: NodeConfig, listeners_of: _Listeners, places: Places, problems: Problems) -> None:
     """Names of rules are unique, and so are their addresses for each protocol. Another node listens only for services of this
     one."""
@@ -186,7 +214,8 @@ def _check_mesh(config: NodeConfig, places: Places, problems: Problems) -> None:
 
 
 def check_sockets(config: NodeConfig, places: Places, problems: Problems) -> None:
-    """Report paths that are too long for Unix sockets, or used twice. Needs the resolved paths, so it runs last."""
+    """Report paths that are too long for Unix sockets, used twice, or unfit for nginx. Needs resolved paths, so it runs last."""
+    _check_nginx_paths(config, places, problems)
     length = _bytes(config.run_dir)
     if length > MAX_RUN_DIR_BYTES:
         is_own = places.is_given("run_dir")

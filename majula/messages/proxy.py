@@ -1,7 +1,7 @@
 """Messages between the proxy manager and the tunnel actor, which makes every dial.
 
 proxy_manager -> tunnel     OpenSockets, CheckService
-tunnel -> proxy_manager     Outcome, for each of them
+tunnel -> proxy_manager     Outcome, for each of them; DialFailed
 """
 
 from __future__ import annotations
@@ -30,6 +30,12 @@ class CheckService(Message, frozen=True, array_like=True, tag="proxy.CheckServic
     node: str
     target: str
     within_s: float
+
+
+class DialFailed(Message, frozen=True, array_like=True, tag="proxy.DialFailed"):
+    """A connection of this socket has not reached its service."""
+
+    socket: str
 
 
 class Outcome(Message, frozen=True, array_like=True, tag="proxy.Outcome"):

@@ -68,9 +68,9 @@ def configuration(
         if all(proxy.path != "/" for proxy in own):
             locations.append(_everything(404))  # without it, nginx would serve files
         http += _servers(host, locations, covering(host, certificates) if settings.https else None, settings)
-    telling = [
+    revision_server = [
         _line("listen", f"unix:{machine.run_dir}/{REVISION_SOCKET}"),
-        _line("set", "$stripped", ""),
+        *(_line("set", name, "") for name in ("$proxy", "$stripped")),  # declares them while there is no proxy
         _line("return", 200, revision),
     ]
     return [
@@ -81,12 +81,12 @@ def configuration(
         _line("worker_processes", "auto"),
         _line("worker_shutdown_timeout", "1h"),  # old workers keep WebSockets alive, but not for ever
         _block("events", of=[_line("worker_connections", 8_192)]),
-        _block("http", of=[*http, _block("server", of=[_line("set", "$proxy", ""), *telling])]),
+        _block("http", of=[*http, _block("server", of=revision_server)]),
     ]
 
 
 def origin(scheme: str, host: str, settings: ProxySettings) -> str:
-    """The begin of a host's URLs."""
+    """Scheme, host and port of a host's URLs."""
     port = (settings.https if scheme == "https" else settings.http).rpartition(":")[2]
     return f"{scheme}://{host}" + ("" if (scheme, port) in (("http", "80"), ("https", "443")) else f":{port}")
 
@@ -95,7 +95,7 @@ def _defaults() -> Iterator[Directive]:
     for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"):
         yield _line(f"{kind}_temp_path", "temp")
     yield _line("log_format", "traffic", LOG_FORMAT)
-    yield _line("access_log", ACCESS_LOG, "traffic", "buffer=64k", "flush=500ms", "if=$proxy")
+    yield _line("access_log", "off")
     yield _line("server_tokens", "off")
     yield _line("server_names_hash_bucket_size", 512)
     yield _line("server_names_hash_max_size", 16_384)
@@ -147,6 +147,7 @@ def _upstream(proxy: Proxy, machine: Machine) -> Directive:
 def _locations(proxy: Proxy, ca_file: str) -> Iterator[Directive]:
     service, strips = service_of(proxy.targets[0].url), proxy.strip and proxy.path != "/"
     inside = [_line("set", "$proxy", proxy.name), _line("set", "$stripped", proxy.path if strips else "")]
+    inside.append(_line("access_log", ACCESS_LOG, "traffic", "buffer=64k", "flush=500ms"))
     if proxy.networks:
         inside += [*(_line("allow", network) for network in proxy.networks), _line("deny", "all")]
     inside += [_line(f"proxy_{kind}_timeout", f"{proxy.timeout_s}s") for kind in ("read", "send")]
@@ -162,7 +163,7 @@ def _locations(proxy: Proxy, ca_file: str) -> Iterator[Directive]:
                 _line("proxy_ssl_verify_depth", 5),
                 _line("proxy_ssl_trusted_certificate", ca_file),
             ]
-    inside.append(_line("proxy_pass", f"{service.scheme}://{_upstream_name(proxy)}" + "/" * strips))
+    inside.append(_line("proxy_pass", f"{service.scheme}://{_upstream_name(proxy)}" + ("/" if strips else "")))
     yield _block("location", proxy.path.removesuffix("/") + "/", of=inside)
     if proxy.path != "/":
         yield _block("location", "=", proxy.path, of=inside)

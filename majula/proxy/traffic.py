@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Final
 
 from majula.proxy.operations import ProxyTraffic
@@ -15,12 +15,14 @@ _SOCKET = re.compile(r"/(t[0-9a-f]{16})(?:,|$)")
 _ERRORS: Final = {"502": "502: no target has answered", "504": "504: no answer within timeout_s"}
 
 
-def count_requests(lines: bytes, proxies: Mapping[str, ProxyTraffic], targets: Mapping[str, ProxyTraffic]) -> None:
-    """Add whole lines of the log. proxies: by name. targets: by socket."""
-    timed: dict[int, tuple[int, float]] = {}
+def count_requests(
+    lines: bytes, proxies: Mapping[str, ProxyTraffic], targets: Mapping[str, ProxyTraffic], down: Container[str] = ()
+) -> None:
+    """Add whole lines of the log. proxies: by name. targets: by socket. down: closed sockets, which nginx tries in vain."""
+    timed: dict[int, tuple[int, float]] = {}  # requests and their seconds in these lines, by the id of the traffic
     # Under load most lines are equal, so each kind is parsed once.
     for line, count in Counter(lines.splitlines()).items():
-        for traffic, status, time in _requests(line.decode(errors="replace"), proxies, targets):
+        for traffic, status, time in _requests(line.decode(errors="replace"), proxies, targets, down):
             if traffic is None or not status.isdecimal() or not time.replace(".", "", 1).isdecimal():
                 continue
             traffic.requests[f"{status[0]}xx"] = traffic.requests.get(f"{status[0]}xx", 0) + count
@@ -34,10 +36,18 @@ def count_requests(lines: bytes, proxies: Mapping[str, ProxyTraffic], targets: M
 
 
 def _requests(
-    line: str, proxies: Mapping[str, ProxyTraffic], targets: Mapping[str, ProxyTraffic]
+    line: str, proxies: Mapping[str, ProxyTraffic], targets: Mapping[str, ProxyTraffic], down: Container[str]
 ) -> Iterator[tuple[ProxyTraffic | None, str, str]]:
     """The request at its proxy, and at each target that was tried."""
     fields = line.split("|", 5)
     if len(fields) == 6:  # else it was torn by a full disk
         yield proxies.get(fields[0]), fields[1], fields[2]
-        yield from zip(map(targets.get, _SOCKET.findall(fields[5])), fields[3].split(", "), fields[4].split(", "), strict=False)
+        for name, status, time in zip(_SOCKET.findall(fields[5]), fields[3].split(", "), fields[4].split(", "), strict=False):
+            if status != "502" or name not in down:
+                yield targets.get(name), status, time
+
+
+def series(traffic: ProxyTraffic, labels: str, prefix: str = "") -> dict[str, float]:
+    """As metrics. labels: their values, with `|` between them."""
+    counts = {f"{prefix}requests_total|{labels}|{status}": count for status, count in traffic.requests.items()}
+    return {**counts, f"{prefix}request_seconds_total|{labels}": traffic.seconds}

@@ -19,6 +19,7 @@ GROUPS: Final[Mapping[str, str]] = {
     "gateway": "gateway",
     "identity": "identity",
     "link": "link",
+    "proxy_manager": "proxy",
     "raft_group": "raft",
     "router": "routing",
     "election_group": "election",
@@ -34,15 +35,18 @@ GROUPS: Final[Mapping[str, str]] = {
 
 
 class Metric(Struct, frozen=True):
-    """What a metric counts or measures."""
+    """What a metric counts or measures. labels: beside `role`; in `statistics()` their values follow the name, each after `|`."""
 
     description: str
     kind: Kind = "gauge"
+    labels: tuple[str, ...] = ()
 
 
-def _count(description: str) -> Metric:
-    return Metric(description, "counter")
+def _count(description: str, *labels: str) -> Metric:
+    return Metric(description, "counter", labels)
 
+
+_TARGET: Final = ("proxy", "node", "url")
 
 ACTOR: Final[Mapping[str, Metric]] = {
     "messages_received": _count("Messages received from other actors."),
@@ -125,6 +129,19 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "no_receiver_total": _count("Messages for a node that is not connected."),
         "refused_total": _count("Nodes that were refused, or sent something invalid."),
         "turned_away_total": _count("Connections that were closed at once, as there were too many handshakes."),
+    },
+    "proxy": {
+        "proxies": Metric("Proxies of the node."),
+        "mapped_paths": Metric("Mapped paths of the Go API."),
+        "nginx_runs": Metric("1 if nginx serves."),
+        "targets_down": Metric("Targets that get no requests."),
+        "certificate_expiry_seconds": Metric("End of a certificate, in seconds since 1970.", labels=("file",)),
+        "requests_total": _count("Requests, by the class of their status, such as 2xx.", "proxy", "status"),
+        "request_seconds_total": _count("Duration of the requests, WebSockets apart.", "proxy"),
+        "target_healthy": Metric("1 if the target gets requests.", labels=_TARGET),
+        "target_requests_total": _count("Requests that were tried at the target.", *_TARGET, "status"),
+        "target_request_seconds_total": _count("Duration of the requests at the target, WebSockets apart.", *_TARGET),
+        "series_left_out": Metric("Series beyond the first 2,000. `proxies.list` has their values."),
     },
     "raft": {
         "keys": Metric("Keys of the group."),

@@ -1,7 +1,8 @@
 """The node's metrics in the Prometheus text format, version 0.0.4.
 
 Labels are `role`; `table` for the metrics of a table; `channel` and `peer` for those of a link. A peer is a node that has
-authenticated itself, and there are 1,024 at most. Nothing that a client chooses becomes a label or a name.
+authenticated itself, and there are 1,024 at most. Proxies declare labels of their own, for a bounded number of series. Nothing
+else that a client chooses becomes a label or a name.
 """
 
 from __future__ import annotations
@@ -96,7 +97,11 @@ def _add_role(page: _Page, line: RoleLine, use: ProcessUse | None) -> None:
         if isinstance(value, str):
             continue
         table, dot, column = name.rpartition(".")  # names of tables have dots
-        if dot and column in TABLE:
+        family, bar, values = name.partition("|")
+        if bar and (declared := metric(group, family)).labels:
+            labels = zip(declared.labels, values.split("|", len(declared.labels) - 1), strict=False)
+            page.add(group, family, declared, value, role=role, **dict(labels))
+        elif dot and column in TABLE:
             page.add("table", column, TABLE[column], value, role=role, table=table)
         elif name in ACTOR:
             page.add("actor", name, ACTOR[name], value, role=role)
@@ -111,7 +116,7 @@ def undeclared(roles: Iterable[RoleLine]) -> list[str]:
         group = _group(line.role)
         for name, value in line.statistics.items():
             is_table = "." in name and name.rpartition(".")[2] in TABLE
-            if not isinstance(value, str) and not is_table and not metric(group, name).description:
+            if not isinstance(value, str) and not is_table and not metric(group, name.partition("|")[0]).description:
                 found.add(f"{group}: {name}")
     return sorted(found)
 

@@ -27,8 +27,8 @@ _METRICS_HEAD = """\
 
 Every gateway serves `GET /metrics` in the Prometheus text format; with authentication it needs the scope `observe:metrics`.
 `majula status --json` shows the same values. Names are `majula_<group>_<name>`; counters end in `_total`. The label `role` names
-the actor, `table` a table, `channel` and `peer` a link (1,024 at most); nothing that a client chooses becomes a label. The values
-are at most a second old.
+the actor, `table` a table, `channel` and `peer` a link (1,024 at most). Apart from proxies and their targets, nothing that a
+client chooses becomes a label. The values are at most a second old.
 
 In addition, every [event](events.md) is a counter since the start of the role `telemetry`: `client.slow` is
 `majula_client_slow_total`. `majula_build_info` is always 1 and has the label `version`.
@@ -60,8 +60,12 @@ def metrics() -> str:
     return "\n".join(lines)
 
 
+def _meaning(one: Metric) -> str:
+    return one.description + (f" Labels: `{'`, `'.join(one.labels)}`." if one.labels else "")
+
+
 def _section(title: str, group: str, declared: Mapping[str, Metric]) -> list[str]:
-    rows = [f"| `{metric_name(group, name, one.kind)}` | {one.kind} | {one.description} |" for name, one in declared.items()]
+    rows = [f"| `{metric_name(group, name, one.kind)}` | {one.kind} | {_meaning(one)} |" for name, one in declared.items()]
     return [f"## {title}\n", "| metric | kind | meaning |", "|---|---|---|", *rows, ""]
 
 

@@ -81,15 +81,16 @@ def allowed_addresses(
 
 
 def why_unreachable(node: str, target: str, *, own_node: str, has_path: bool) -> str:
-    """What to tell the user of a tunnel that finds no tunnel actor at `node`. A node has one if it exposes something."""
+    """What to tell the user of a tunnel that finds no tunnel actor at `node`. Older versions start one only when it is needed."""
     if not has_path:
         return f"no path leads to a node {node!r}: `majula why {node}` says what is missing"
-    return f"node {node!r} has no tunnels and exposes nothing: run `{_expose_command(target, (own_node,))}` there"
+    command = _expose_command(target, (own_node,))
+    return f"node {node!r} has no tunnel actor now. It is starting, or an older version exposes nothing: run `{command}` there"
 
 
 def is_not_exposed(reason: str) -> bool:
     """Whether a connection has failed because `tunnel.expose` refuses it. Between nodes a reason is only its text."""
-    return "`majula expose " in reason or _OWN_PORT in reason
+    return " does not expose " in reason or _OWN_PORT in reason
 
 
 def _expose_command(target: str, nodes: Iterable[str]) -> str:
