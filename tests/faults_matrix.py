@@ -47,6 +47,8 @@ _LOST_SERVER = f"{_SIGNALING}::test_a54_direct_link_outlasts_the_server_and_node
 _LOST_SIGNALING_LINK = f"{_SIGNALING}::test_links_of_a_lost_link_actor_are_dialed_again"
 _TUNNELS = "tests/cluster/test_tunnels.py"
 _LOST_TUNNEL = f"{_TUNNELS}::test_killed_tunnel_actor_resets_its_connections_and_takes_new_ones"
+_PROXIES = "tests/cluster/test_proxies.py"
+_LOST_NGINX = f"{_PROXIES}::test_nginx_is_started_anew_and_no_connection_is_refused"
 _MEMBERS = "tests/cluster/test_raft_members.py"
 _LOST_LEADER = "tests/cluster/test_raft.py::test_writes_go_on_when_the_process_of_the_leader_fails"
 _TRANSIT = f"{_MESH}::test_traffic_through_a_node_goes_on_while_its_control_actors_are_killed"
@@ -241,6 +243,24 @@ MATRIX: dict[str, dict[str, Cell]] = {
             f"{_KCP}::test_node_whose_address_changes_dials_again",
             ("kcp client", "new address"),
         ),
+    },
+    "proxy_manager": {
+        "SIGKILL": Cell(
+            "nginx ends with it; both are back within 2 s, and no connection is refused",
+            _LOST_NGINX,
+            ("proxy_manager", "SIGKILL"),
+        ),
+        "SIGSTOP": Cell("detected in 3 s; then as SIGKILL", _LOST_NGINX, ("proxy_manager", "SIGSTOP")),
+        "exception": Cell(
+            "a change that `nginx -t` refuses causes none; the configuration stays",
+            f"{_PROXIES}::test_refused_changes_and_dry_runs_change_nothing",
+        ),
+        "slow consumer": Cell("nginx buffers no bodies", f"{_PROXIES}::test_event_streams_and_large_bodies_pass_unbuffered"),
+        "disk full": Cell(
+            "a change is refused and reported; the configuration stays",
+            f"{_PROXIES}::test_change_on_a_full_disk_is_refused_and_reported",
+        ),
+        "other": Cell("nginx is killed: back within 2 s, and no old worker is left", _LOST_NGINX, ("nginx", "SIGKILL")),
     },
     "tunnel": {
         "SIGKILL": Cell(

@@ -19,7 +19,7 @@ DUE = {
     8: "cross-site POST",
     9: "GET that changes something",
     10: "a token in a URL",
-    11: "request smuggling; direct, a proxy of our own comes later",
+    11: "request smuggling, direct and through a proxy",
     12: "slow clients",
     13: "bombs",
     14: "broken WebSockets",
@@ -44,6 +44,9 @@ DUE = {
     35: "a tunnel to the node's own ports",
     36: "a tunnel of a node that may not have it",
     37: "too many connections through a tunnel, and a reader that stops",
+    38: "syntax of nginx in the entry of a proxy",
+    39: "paths that leave their prefix, and forged forwarding headers",
+    41: "a proxy with a dead target",
     48: "amplification by UDP",
     49: "an id with another key, and a single-use token used at once",
     50: "candidates that are addresses of strangers",
@@ -66,7 +69,7 @@ DUE = {
 
 LATER = {
     "19 and 20": "there is no console yet",
-    "38 to 47": "there are no proxies and files yet",
+    "42 to 47": "there are no files yet",
 }
 
 STRANGERS = "cluster/test_mesh_strangers.py"
@@ -162,6 +165,8 @@ ELSEWHERE = {
 
 SIGNALING = set(range(48, 55))
 """These have their numbers, and stand beside the other tests of signaling."""
+PROXIES = {38, 39, 41}
+"""Likewise."""
 
 
 def by_number() -> dict[int, list[str]]:
@@ -185,4 +190,4 @@ def test_the_tests_of_attacks_between_nodes_are_there() -> None:
 
 def test_attacks_on_the_gateway_and_the_host_are_tried_in_this_folder() -> None:
     here = {number for number, names in by_number().items() if any(name.startswith(("security/", "fuzz/")) for name in names)}
-    assert set(DUE) - set(ELSEWHERE) - SIGNALING - here == set()
+    assert set(DUE) - set(ELSEWHERE) - SIGNALING - PROXIES - here == set()

@@ -1,0 +1,29 @@
+"""The section `proxy` of a node's file."""
+
+import pytest
+
+from majula.config.reach import reachable
+
+NODE = "node_id: a\nmajula_servers: [{port: 18080}]\n"
+
+
+@pytest.mark.parametrize(
+    ("lines", "problem"),
+    [
+        ("proxy: {http: 'localhost:80'}", "expected an IP address"),
+        ("proxy: {http: '0.0.0.0:18080'}", "gateway 18080 listens on 127.0.0.1:18080 too"),
+        ("proxy: {http: '127.0.0.1:80', https: '127.0.0.1:80'}", "proxy.http listens"),
+        ("proxy: {challenge_dir: '$WEB_ROOT'}", "set a challenge_dir without"),
+        ("proxy: {ca_file: '/a\\b'}", "set a ca_file without"),
+        ("proxy: {http: '127.0.0.1:80'}\nrun_dir: '/a\"b'", "set a run_dir without"),
+    ],
+)
+def test_value_that_nginx_cannot_use_is_refused(files, lines, problem):
+    files.environment["WEB_ROOT"] = "/www/$uri"
+    (found,) = files.problems(NODE + lines)
+    assert problem in found
+
+
+def test_address_is_listed_as_reachable(files):
+    lines = reachable(files.load(NODE + "proxy: {https: '0.0.0.0:443'}").config)
+    assert lines[-1].startswith("proxy https://0.0.0.0:443: every machine")
