@@ -321,7 +321,7 @@ majula_servers:
 
 ## The reverse proxy.
 #proxy:
-##   Address on which nginx listens for HTTP. `host:port`. Default: none.
+##   IP address and port on which nginx listens for HTTP. `host:port`. Default: none.
 #  http: "127.0.0.1:8080"
 ##   Likewise, for HTTPS. `host:port`. Default: none.
 #  https: "127.0.0.1:8443"
