@@ -34,6 +34,7 @@ from majula.errors import (
 from majula.gateway.client_reports import ClientReports
 from majula.gateway.exchange import ActorRequests
 from majula.gateway.load import SAMPLE_S
+from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.peers import Peer
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewaySettings
@@ -82,6 +83,7 @@ class GatewayActor(MajulaActor):
         keep_freed_memory()
         now = self.loop.time()
         self.settings = config
+        self.mapped_paths = MappedPaths(self.run_dir)
         self.switch = Switch(
             node_id=self.node_id,
             role=self.role,
@@ -402,6 +404,8 @@ class GatewayActor(MajulaActor):
                 self._stream_readers.apply(changed.entries, changed.removed)
             case "forwarding":
                 switch.apply_forwarding(changed.entries, changed.removed, self.loop.time())
+            case "mappings":
+                self.mapped_paths.apply(changed.entries, changed.removed)
             case "tokens":
                 switch.end_sessions(switch.accounts.update(changed.entries, changed.removed).ended, self.loop.time())
 

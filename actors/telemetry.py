@@ -54,7 +54,7 @@ from majula.telemetry.operations import (
 )
 from majula.telemetry.operations import StatusRequest as ShowStatus
 from majula.telemetry.prometheus import NodeStatistics, ProcessUse, expose
-from majula.telemetry.roles import GATEWAYS, SUPERVISORS, LoadMeter, RoleStates
+from majula.telemetry.roles import GATEWAYS, SUPERVISORS, LoadMeter, RoleStates, insecure_paths
 from majula.telemetry.settings import TelemetrySettings
 
 T = TypeVar("T")
@@ -318,13 +318,14 @@ class TelemetryActor(MajulaActor):
 
     @serves(operations.STATUS)
     def show_status(self, request: ShowStatus, caller: Caller) -> StatusAnswer:
+        lines = self._lines()
         return StatusAnswer(
             node=self.node_id,
             version=self._facts.version,
             state=self._facts.state,
             uptime_s=round(time.monotonic() - self._facts.began_at, 3),
-            roles=self._lines(),
-            insecure=self._facts.insecure,
+            roles=lines,
+            insecure=self._facts.insecure + insecure_paths(lines),
             slow_clients=self._clients.slow(),
             peers=self._links.peers(self.loop.time()),
             slow_peers=self._links.slow(self.loop.time()),

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from majula.api.http import HttpTransport
 from majula.errors import Conflict
+from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.session import Connection, ConnectRequest, Session
 from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.gateway.switch import Switch
@@ -49,6 +50,7 @@ class LocalGateway:
         self.node_id = node_id
         self.loop = asyncio.get_running_loop()
         self.is_ready = True
+        self.mapped_paths = MappedPaths("")
         self.crashes: list[BaseException] = []
         self.pause_admission: asyncio.Event | None = None
         self._tasks: set[asyncio.Task[None]] = set()

@@ -29,6 +29,7 @@ _MODULES = {
     "node": "node",
     "nodes": "mesh",
     "ping": "ping",
+    "proxies": "proxies",
     "pub": "traffic",
     "raft": "raft",
     "receive": "traffic",

@@ -3,7 +3,7 @@
 Read in the order of a request:
 
 - `majula.wire.http_head`: where a request begins and ends. `rules`: hosts, origins and tokens. `connection`: deadlines, limits,
-upgrade.
+upgrade. `mapped_request`: a request that goes on to a service instead.
 - `parameters`: path, query and body become an operation's typed request. `routes`: the paths of all operations.
 - `messages`, `rpc`, `calls` (results that are fetched later), `sessions` (a whole client over HTTP): the handlers.
 - `request_session`: a short session of the gateway for one request. `events`: event streams. `responses`: values and errors as
@@ -11,8 +11,7 @@ HTTP.
 - `transport`: connects these parts.
 
 `openapi` builds the API document, `documentation` the page that shows it, `reference` the generated pages. `paths` describes what
-does not
-follow from operations: the Go API, and paths that are not built yet.
+does not follow from operations: the Go API.
 """
 
 from majula.api.http.transport import HttpTransport

@@ -9,6 +9,7 @@ connection that has not sent a whole head costs one small object: the framework'
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable
 from typing import Protocol, cast
@@ -18,6 +19,7 @@ from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
 from majula.api.http.events import OpenStream
+from majula.api.http.mapped_request import MappedRequest, mapped_target
 from majula.api.http.parameters import body_limit
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, internal_error, raw_refusal
 from majula.api.http.rules import Rules, bearer_of, cors_headers, refusal
@@ -25,6 +27,7 @@ from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.api.websocket.handshake import Opening, open_websocket, wants_websocket
 from majula.errors import InvalidRequest, MajulaError, Overloaded
 from majula.gateway.accounts import Identity
+from majula.gateway.mapped_paths import MappedTarget, forwarded_head
 from majula.gateway.transport import GatewayContext
 from majula.wire.http_head import Head, RequestReader
 
@@ -97,7 +100,12 @@ class HttpConnection(asyncio.Protocol):
         limits = owner.context.settings.limits
         self._limits = limits
         self._now = owner.context.loop.time
-        self._reader = RequestReader(header_bytes=limits.header_bytes, body_bytes=body_limit(limits))
+        self._reader = RequestReader(
+            header_bytes=limits.header_bytes,
+            body_bytes=body_limit(limits),
+            is_unlimited=lambda head: mapped_target(owner.context, head) is not None,
+        )
+        self._mapped: MappedRequest | None = None  # the last request of this connection
         self._transport: asyncio.Transport | None = None
         self._framework: Answering | None = None
         self._began_at: float | None = None  # since when a head is awaited; None: between requests
@@ -138,6 +146,9 @@ class HttpConnection(asyncio.Protocol):
         self._transport = None
         self._owner.connections.discard(self)
         self._owner.tally.connections = len(self._owner.connections)
+        if self._mapped is not None:
+            self._mapped.close()
+            self._mapped = None
         if self._framework is not None:
             self._framework.connection_lost(error)
             self._framework = None
@@ -158,6 +169,9 @@ class HttpConnection(asyncio.Protocol):
 
     def _receive(self, data: bytes) -> None:
         now = self._progress_at = self._now()
+        if self._mapped is not None:
+            self._mapped.feed(data)
+            return
         self._reader.feed(data)
         body: list[bytes] = []  # passed on together, as each call of the framework is expensive
         while (piece := self._reader.next()) is not None:
@@ -173,7 +187,7 @@ class HttpConnection(asyncio.Protocol):
                 self._refuse_body(piece)
             else:
                 self._refuse(piece)
-            if self._ends_at is not None or self._transport is None:
+            if self._ends_at is not None or self._transport is None or self._mapped is not None:
                 return
         if body:
             self._pass_on(b"".join(body))
@@ -195,16 +209,23 @@ class HttpConnection(asyncio.Protocol):
     def pause_writing(self) -> None:
         if self._framework is not None:
             self._framework.pause_writing()
+        elif self._mapped is not None:
+            self._mapped.is_writable.clear()
 
     def resume_writing(self) -> None:
         self._moved_at = self._now()
         if self._framework is not None:
             self._framework.resume_writing()
+        elif self._mapped is not None:
+            self._mapped.is_writable.set()
 
     # --- requests ----------------------------------------------------------------------------------------------------------
 
     def _begin(self, head: Head) -> None:
         error = refusal(head, self._owner.rules)
+        if error is None and (target := mapped_target(self._owner.context, head)) is not None:
+            self._join(head, target)
+            return
         if error is None and wants_websocket(head):
             self._upgrade(head)
             return
@@ -216,6 +237,23 @@ class HttpConnection(asyncio.Protocol):
         self._probes = PROBES if head.minor else 0
         self._owner.tally.requests += 1
         self._pass_on(head.raw)
+
+    def _join(self, head: Head, target: MappedTarget) -> None:
+        owner, transport = self._owner, self._transport
+        if transport is None or self.started > self.finished or transport.get_write_buffer_size():
+            self._refuse(InvalidRequest("another request is not answered yet"))
+            return
+        try:
+            forwarded = forwarded_head(head, address=self._address, scheme=owner.rules.scheme)
+            owner.context.switch.load.check()
+        except MajulaError as error:
+            self._refuse(error)
+            return
+        self._detach()
+        self._began_at = None
+        owner.tally.requests += 1
+        self._mapped = MappedRequest(owner.context, transport, self._reader, refuse=self._refuse, linger=self._linger)
+        self._mapped.start(target, head, forwarded)
 
     def _upgrade(self, head: Head) -> None:
         opening = open_websocket(head)
@@ -281,7 +319,8 @@ class HttpConnection(asyncio.Protocol):
         self._ends_at = self._now() + LINGER_S
         self._lingers_until = self._now() + LONGEST_LINGER_S
         if self._transport is not None and self._transport.can_write_eof():
-            self._transport.write_eof()
+            with contextlib.suppress(OSError):  # the client has left already
+                self._transport.write_eof()
 
     def _refuse(self, error: MajulaError) -> None:
         if self._transport is None:
@@ -314,8 +353,10 @@ class HttpConnection(asyncio.Protocol):
             self._began_at = None if self._began_at is None else now
         owes_head = self._began_at is not None and now - self._began_at > self._limits.header_s
         owes_body = self._reader.owes_body and now - self._progress_at > self._limits.body_s
-        if owes_head or owes_body or self._is_not_reading(transport, now):
+        if owes_head or owes_body or (self._mapped is None and self._is_not_reading(transport, now)):
             self._late()
+        elif self._mapped is not None:
+            self._mapped.sweep(now)
 
     def _late(self) -> None:
         self._owner.tally.late += 1
@@ -334,7 +375,7 @@ class HttpConnection(asyncio.Protocol):
         """The gateway drains: close an idle connection, and end a stream."""
         if self.stream is not None:
             self.stream.finish()
-        elif self.started <= self.finished and self._transport is not None:
+        elif self.started <= self.finished and self._mapped is None and self._transport is not None:
             self._ends_at = self._now() + LINGER_S
             self._transport.close()
 

@@ -2,7 +2,7 @@
 
     GET /majula/openapi.json
 
-It describes this gateway: its kind of authentication, its paths, and by `x-not-built` those that answer 501. OpenAPI cannot
+It describes this gateway: its kind of authentication and its paths. OpenAPI cannot
 describe WebSockets; the description says where they are opened.
 """
 
@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from majula.api.http import paths
+from majula.api.http import mappings, paths
 from majula.api.http.paths import ANSWERS, GO_PATHS, PRINTABLE
 from majula.errors import (
     CrossSite,
@@ -25,7 +25,6 @@ from majula.errors import (
     LimitReached,
     MajulaError,
     NoSuchNode,
-    NotBuilt,
     NotFound,
     Overloaded,
     PermissionDenied,
@@ -95,26 +94,22 @@ _SECRETS = (
 """Descriptions of the session header: for an open session, and for one to take over."""
 
 
-def build(
-    *, version: str, auth: str, built: Iterable[str], placed: Iterable[str], short_paths: Mapping[str, str]
-) -> dict[str, Any]:
+def build(*, version: str, auth: str, placed: Iterable[str], short_paths: Mapping[str, str]) -> dict[str, Any]:
     """The document.
 
     Args:
         version: of Majula.
         auth: `none` or `token`, of the gateway.
-        built: names of the operations whose paths are served.
         placed: names of the operations that another node can answer, by the parameter `node`.
         short_paths: paths outside `/majula/v1` that serve an operation.
     """
-    return _Document(version=version, auth=auth, built=frozenset(built), placed=frozenset(placed)).build(short_paths)
+    return _Document(version=version, auth=auth, placed=frozenset(placed)).build(short_paths)
 
 
 class _Document:
-    def __init__(self, *, version: str, auth: str, built: frozenset[str], placed: frozenset[str]) -> None:
+    def __init__(self, *, version: str, auth: str, placed: frozenset[str]) -> None:
         self._version = version
         self._auth = auth
-        self._built = built
         self._placed = placed
         self._operations = all_operations()
         types: list[type] = [operation.request for operation in self._operations]
@@ -141,7 +136,7 @@ class _Document:
         for path, name in short_paths.items():
             self._add(path, "GET", self._outer(named[name], "short." + name))
         self._plain()
-        self._not_built()
+        self._map()
         used = self._used()
         return {
             "openapi": "3.1.0",
@@ -168,8 +163,6 @@ class _Document:
     # --- one operation
 
     def _outer(self, operation: Operation, operation_id: str) -> dict[str, Any]:
-        if operation.name not in self._built:
-            return self._unbuilt(operation_id, operation.summary, re.findall(r"\{(\w+)\}", operation.path))
         fields, required = self._fields(operation.request)
         in_path = re.findall(r"\{(\w+)\}", operation.path)
         found = self._start(operation, operation_id)
@@ -227,7 +220,7 @@ class _Document:
         found: dict[str, Any] = {}
         for operation in self._operations if made else ():
             name = re.match(rf"{re.escape(start)}\{{(\w+)\}}", operation.path)
-            if name is not None and operation.name in self._built:
+            if name is not None:
                 value = f"$response.body#/{field.replace('.', '/')}"
                 given = {name[1]: value}
                 if start == "/sessions/":
@@ -250,9 +243,6 @@ class _Document:
             alias = "" if path.removesuffix("/{client}") == f"/majula{operation.go_path}" else ".alias"
             for method in ("GET", "POST"):
                 name = f"inner.{operation.name}{alias}.{method.lower()}{'.labelled' if is_labelled else ''}"
-                if operation.name not in self._built:
-                    self._add(path, method, self._unbuilt(name, operation.summary, ["client"] if is_labelled else []))
-                    continue
                 found = self._start(operation, name)
                 parameters = list(label)
                 if method == "GET":
@@ -312,18 +302,31 @@ class _Document:
             found = {"operationId": path.rpartition("/")[2].replace(".", "-"), "summary": what}
             self._add(path, "GET", found | {"responses": {"200": {"description": what, "content": content}} | self._errors(_ANY)})
 
-    def _not_built(self) -> None:
-        unbuilt = [*paths.UNBUILT_PATHS, *(f"/majula/v1/{path}" for path in paths.UNBUILT_REST)]
-        for path in unbuilt:
-            for method in ("GET", "POST"):
-                name = f"later.{path.strip('/').replace('/', '.').replace('{', '').replace('}', '')}.{method.lower()}"
-                self._add(path, method, self._unbuilt(name, "Not built yet in this version.", re.findall(r"\{(\w+)\}", path)))
-
-    def _unbuilt(self, name: str, summary: str, in_path: list[str]) -> dict[str, Any]:
-        found: dict[str, Any] = {"operationId": name, "summary": summary, "x-not-built": True}
-        if in_path:
-            found["parameters"] = [_parameter(one, "path", {"type": "string"}) for one in in_path]
-        return found | {"responses": self._errors([*_ANY, NotBuilt])}
+    def _map(self) -> None:
+        """One path of the Go API for three operations."""
+        url = {"type": "string", "description": "Scheme, host and port of the service; its path is the mapped one."}
+        parameters = [
+            _parameter("action", "path", {"type": "string", "enum": list(mappings.ACTIONS)}),
+            _parameter("remote_node", "query", {"type": "string", "description": "The node of the service."}),
+            _parameter("url", "query", url),
+        ]
+        answers = {
+            "200": "`{ok, local}` of start, `{ok}` of stop, `[{schema, host_addr, local_addr, mapped_addr, args}]` of list.",
+            "400": "The reason as a JSON string; the usual object if the parameters cannot be read.",
+        }
+        responses = {
+            status: {"description": text, "content": {"application/json": {"schema": {}}}} for status, text in answers.items()
+        }
+        for method in ("GET", "POST"):
+            found = {
+                "operationId": f"inner.mappings.{method.lower()}",
+                "summary": "Start, stop or list mapped paths. Further parameters must be in the query of a mapped request.",
+                "description": "Needs the scope `admin:mappings`, or `observe:proxies` to list.",
+                "tags": ["mappings"],
+                "parameters": parameters,
+                "responses": dict(sorted((self._errors([*_ANY, NotFound, DeadlineExceeded]) | responses).items())),
+            }
+            self._add(mappings.PATH, method, found)
 
     # --- parts
 

@@ -1,4 +1,4 @@
-"""Paths that do not follow from operations: those of the Go API, and those that are not built in this version.
+"""Paths that do not follow from operations: those of the Go API.
 
 The Go API is wider than the operations behind it. Every path takes GET and POST, parameters come by query, form or JSON, and text
 is accepted for a number or an object, because programs written for Majula for Go send it. The types below describe this for the
@@ -19,7 +19,6 @@ from majula.errors import (
     MajulaError,
     NoRoute,
     NoSuchNode,
-    NotBuilt,
     NotFound,
     Overloaded,
     Unavailable,
@@ -338,15 +337,3 @@ def go_paths(operation: Operation) -> list[str]:
     """All paths of the Go API that serve an operation."""
     found = [operation.go_path, *(path for path, same in GO_ALIASES.items() if same == operation.go_path)]
     return [f"/majula{path}{ending}" for path in found for ending in ("", "/{client}")]
-
-
-UNBUILT_PATHS = ("/majula/map/{action}",)
-"""Whole paths."""
-
-UNBUILT_REST = ()
-"""Below `/majula/v1/`, with everything under them that is not served."""
-
-
-def not_built(path: str) -> NotBuilt:
-    """The error for such a path."""
-    return NotBuilt(f"{path[:200]} belongs to the API, but is not built in this version")

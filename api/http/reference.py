@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from majula.api.http.openapi import build
-from majula.api.http.routes import SHORT_PATHS, is_built, is_remote
+from majula.api.http.routes import SHORT_PATHS, is_remote
 from majula.api.websocket.connection import close_code
 from majula.errors import BY_CODE, MajulaError
 from majula.operations import all_operations
@@ -74,30 +74,23 @@ _METHODS = ("get", "post", "put", "patch", "delete")
 
 def paths() -> str:
     """`docs/reference/http.md`."""
-    built = [operation.name for operation in all_operations() if is_built(operation)]
     placed = [operation.name for operation in all_operations() if is_remote(operation)]
-    found = build(version="", auth="token", built=built, placed=placed, short_paths=SHORT_PATHS)
+    found = build(version="", auth="token", placed=placed, short_paths=SHORT_PATHS)
     document: dict[str, Any] = json.loads(msgspec.json.encode(found))
     parts = [_PATHS]
     groups: dict[str, list[str]] = {}
-    later: dict[str, set[str]] = {}
     for path, methods in document["paths"].items():
         for method in (one for one in _METHODS if one in methods):
             operation = methods[method]
-            if operation.get("x-not-built"):
-                later.setdefault(path, set()).add(method.upper())
-            elif path.endswith("/{client}") and operation["operationId"].startswith("inner."):
+            if path.endswith("/{client}") and operation["operationId"].startswith("inner."):
                 continue  # the same with a label
-            else:
-                group = operation.get("tags", ["node"])[0] if path.startswith("/majula/v1/") else "Outside /majula/v1"
-                groups.setdefault(group, []).append(_section(document, path, method, operation))
+            group = operation.get("tags", ["node"])[0] if path.startswith("/majula/v1/") else "Outside /majula/v1"
+            groups.setdefault(group, []).append(_section(document, path, method, operation))
     for group in sorted(groups, key=lambda one: (one[0].isupper(), one)):
         parts.append(f"\n## {group}\n")
         if group[0].isupper():
-            parts.append("\nThe Go API. A path may end in `/{client}`, a label for answers and logs.\n")
+            parts.append("\nThe Go API. A path other than `/majula/map` may end in `/{client}`, a label for answers and logs.\n")
         parts += groups[group]
-    parts.append("\n## Not built yet\n\nThese answer 501 `not_built`, for any method.\n\n")
-    parts += [f"- `{path}`\n" for path in later if not path.endswith("/{client}")]
     return "".join(parts)
 
 

@@ -1,7 +1,7 @@
 """All HTTP paths, derived from the declarations of the operations.
 
 An operation below `/majula/v1` has a handler of its own if HTTP adds something to it. All others are sent to the gateway by name
-(`_requested`). An operation with a declared path that neither serves is not built yet, and answers 501.
+(`_requested`).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from majula.api.http import calls, election, messages, openapi, paths, raft, rpc, sessions, signaling, transfer
+from majula.api.http import calls, election, mappings, messages, openapi, paths, raft, rpc, sessions, signaling, transfer
 from majula.api.http.documentation import POLICY, page_files
 from majula.api.http.frp import frp
 from majula.api.http.parameters import path_texts, read_parameters, read_parts, typed_request, without_node
@@ -91,11 +91,6 @@ PAGES = frozenset({HEALTH, DOCUMENT_PATH, METRICS_PATH, *SHORT_PATHS, page_files
 """Paths that a link on another site may open, such as the list of targets in Prometheus. They only show something."""
 
 
-def is_built(operation: Operation) -> bool:
-    """Whether the operation's path below `/majula/v1` is served."""
-    return operation.name in REST_HANDLERS or operation.frame is WireRequest
-
-
 def is_remote(operation: Operation) -> bool:
     """Whether another node can answer the operation, named by the parameter `node`."""
     return operation.name not in REST_HANDLERS and operation.frame is WireRequest
@@ -115,7 +110,7 @@ def make_routes(context: GatewayContext) -> list[web.RouteDef]:
     routes.append(web.get(METRICS_PATH, _rest_route(context, operations["metrics.show"], _metrics)))
     for operation in operations.values():
         if operation.go_path:
-            inner = _go_route(context, GO_HANDLERS.get(operation.name, _unbuilt))
+            inner = _go_route(context, GO_HANDLERS[operation.name])
             for path in paths.go_paths(operation):
                 # HEAD would have the effect of GET.
                 routes += [web.get(path, inner, allow_head=False), web.post(path, inner)]
@@ -125,9 +120,8 @@ def make_routes(context: GatewayContext) -> list[web.RouteDef]:
             more = {"allow_head": not operation.streams} if operation.method == "GET" else {}
             routes.append(web.route(operation.method, template(operation), _rest_route(context, operation), **more))
     routes += _documents(context)
-    routes += [web.route("*", path, _unbuilt_path) for path in paths.UNBUILT_PATHS]
-    for path in paths.UNBUILT_REST:
-        routes += [web.route("*", f"{OUTER}/{path}{ending}", _unbuilt_path) for ending in ("", "/{rest:.*}")]
+    mapping = _go_route(context, mappings.map_action)
+    routes += [web.get(mappings.PATH, mapping, allow_head=False), web.post(mappings.PATH, mapping)]
     return routes
 
 
@@ -141,7 +135,7 @@ def _go_route(context: GatewayContext, handler: GoHandler) -> Handler:
 
 def _rest_route(context: GatewayContext, operation: Operation, handler: RestHandler | None = None) -> Handler:
     takes_node = handler is None and is_remote(operation) and "node" not in operation.request.__struct_encode_fields__
-    handler = handler or REST_HANDLERS.get(operation.name) or (_requested(operation) if is_built(operation) else _unbuilt)
+    handler = handler or REST_HANDLERS.get(operation.name) or _requested(operation)
 
     async def handle(request: web.Request) -> web.StreamResponse:
         path = path_texts(request)
@@ -182,10 +176,6 @@ def _node_of(http: web.Request, request: Any) -> str:
     return str(http.get(_NODE) or getattr(request, "node", ""))
 
 
-async def _unbuilt(context: GatewayContext, http: web.Request, request: Any) -> web.StreamResponse:
-    raise paths.not_built(http.path)
-
-
 def _documents(context: GatewayContext) -> list[web.RouteDef]:
     """The API document and the page that shows it."""
     routes = [web.get(DOCUMENT_PATH, _document(context))]
@@ -196,16 +186,13 @@ def _documents(context: GatewayContext) -> list[web.RouteDef]:
 
 
 def _document(context: GatewayContext) -> Handler:
-    built = [operation.name for operation in all_operations() if is_built(operation)]
     placed = [operation.name for operation in all_operations() if is_remote(operation)]
     made: dict[str, bytes] = {}  # by the kind of authentication, which may change
 
     async def handle(request: web.Request) -> web.StreamResponse:
         settings = context.settings
         if settings.auth not in made:
-            document = openapi.build(
-                version=settings.version, auth=settings.auth, built=built, placed=placed, short_paths=SHORT_PATHS
-            )
+            document = openapi.build(version=settings.version, auth=settings.auth, placed=placed, short_paths=SHORT_PATHS)
             made[settings.auth] = msgspec.json.encode(document)
         return web.Response(body=made[settings.auth], headers={"Content-Type": JSON_TYPE})
 
@@ -239,7 +226,3 @@ def _health(context: GatewayContext) -> Handler:
         )
 
     return handle
-
-
-async def _unbuilt_path(request: web.Request) -> web.StreamResponse:
-    raise paths.not_built(request.path)

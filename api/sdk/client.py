@@ -21,6 +21,7 @@ from majula.api.sdk.outbox import BUFFER_BYTES
 from majula.api.sdk.payloads import Codec
 from majula.api.sdk.private_messages import PrivateMessages
 from majula.api.sdk.raft_group import RaftGroup
+from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.state import State, StateCallback, Statistics
 from majula.api.sdk.subscription import DRAIN_S
@@ -30,6 +31,8 @@ from majula.api.sdk.transport import CONNECT_S
 from majula.api.sdk.trust import Trust, check_plaintext, read_token
 from majula.election.operations import OVERTIME_MS, ElectionJoinRequest
 from majula.errors import Conflict, DeadlineExceeded, InvalidRequest, MajulaError
+from majula.proxy import operations as proxy
+from majula.proxy.operations import ProxyLine, ProxyTarget
 from majula.transfer import operations as transfer
 from majula.tunnel.operations import OPEN, TunnelOpenAnswer, TunnelOpenRequest
 from majula.wire.headers import check_name
@@ -165,6 +168,66 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         request = ElectionJoinRequest(check_name(group, what="group"), candidate or self.client_id, base_overtime_ms, backed_by)
         async with Candidate(request, ask=self.ask, until_connected=self._until_connected).on_duty() as duty:
             yield duty
+
+    async def set_proxy(
+        self,
+        name: str,
+        hosts: str | Sequence[str],
+        targets: str | ProxyTarget | Sequence[str | ProxyTarget],
+        *,
+        path: str = "/",
+        strip: bool = False,
+        strategy: Literal["least_connections", "round_robin", "client"] = "least_connections",
+        check: str = "",
+        idle_timeout_s: int = 600,
+        networks: str | Sequence[str] = (),
+        verify: bool = True,
+        tls_name: str = "",
+        dry_run: bool = False,
+        node: str = "",
+        timeout_s: float = ASK_S,
+    ) -> ProxyLine:
+        """Add a proxy, or replace it as a whole. Returns when it is served.
+
+        Args:
+            name: of the proxy.
+            hosts: its host names; `*.example.org` too.
+            targets: the services: `http(s)://host:port` at the node of the proxy, or `ProxyTarget(url, node, weight)` of
+                `majula.proxy.operations`.
+            path: it serves this path and those below it.
+            strip: the service gets the path without this prefix.
+            strategy: how a target is chosen; `client` keeps one address at one target.
+            check: a path that must answer with a status below 400; empty: connecting suffices.
+            idle_timeout_s: silence after which a request or WebSocket is cut; `timeout_s` of the entry.
+            networks: that may use it; empty: all.
+            verify: the certificate of `https` targets.
+            tls_name: the name in that certificate; empty: their host.
+            dry_run: check everything, and change nothing.
+            node: the node of the proxy; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            InvalidRequest: a value is malformed, or a service is not exposed.
+            Conflict: another proxy has the same host and path.
+            NotFound: the node has neither `proxy.http` nor `proxy.https`.
+            Unavailable: nginx is not installed, or does not run.
+        """
+        services = (targets,) if isinstance(targets, str | ProxyTarget) else targets
+        request = proxy.ProxySetRequest(
+            name=name,
+            hosts=(hosts,) if isinstance(hosts, str) else tuple(hosts),
+            targets=tuple(ProxyTarget(one) if isinstance(one, str) else one for one in services),
+            path=path,
+            strip=strip,
+            strategy=strategy,
+            check=check,
+            timeout_s=idle_timeout_s,
+            networks=(networks,) if isinstance(networks, str) else tuple(networks),
+            verify=verify,
+            tls_name=tls_name,
+            dry_run=dry_run,
+        )
+        line: ProxyLine = await self.ask(proxy.SET, request, node=node, timeout_s=timeout_s)
+        return line
 
     def upload(self, peer: str, local_path: str | os.PathLike[str], remote_path: str, *, overwrite: bool = False) -> Transfer:
         """Copy a file or folder to another node. Use the result with `await` or `async for`.

@@ -4,12 +4,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Literal
+
+from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.state import State, Statistics
 from majula.api.sync.operations import Operations
 from majula.api.sync.private_messages import PrivateMessages
 from majula.api.sync.raft_group import RaftGroup
 from majula.api.sync.rpc import Rpc
 from majula.api.sync.topics import Topics
+from majula.proxy.operations import ProxyLine, ProxyTarget
 
 
 class Client(Topics, Rpc, PrivateMessages, Operations):
@@ -18,6 +23,67 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
     It reconnects by itself, and restores subscriptions and functions before it reports `connected`. Any thread may
     use it.
     """
+
+    def set_proxy(
+        self,
+        name: str,
+        hosts: str | Sequence[str],
+        targets: str | ProxyTarget | Sequence[str | ProxyTarget],
+        *,
+        path: str = "/",
+        strip: bool = False,
+        strategy: Literal["least_connections", "round_robin", "client"] = "least_connections",
+        check: str = "",
+        idle_timeout_s: int = 600,
+        networks: str | Sequence[str] = (),
+        verify: bool = True,
+        tls_name: str = "",
+        dry_run: bool = False,
+        node: str = "",
+        timeout_s: float = ASK_S,
+    ) -> ProxyLine:
+        """Add a proxy, or replace it as a whole. Returns when it is served.
+
+        Args:
+            name: of the proxy.
+            hosts: its host names; `*.example.org` too.
+            targets: the services: `http(s)://host:port` at the node of the proxy, or `ProxyTarget(url, node, weight)` of
+                `majula.proxy.operations`.
+            path: it serves this path and those below it.
+            strip: the service gets the path without this prefix.
+            strategy: how a target is chosen; `client` keeps one address at one target.
+            check: a path that must answer with a status below 400; empty: connecting suffices.
+            idle_timeout_s: silence after which a request or WebSocket is cut; `timeout_s` of the entry.
+            networks: that may use it; empty: all.
+            verify: the certificate of `https` targets.
+            tls_name: the name in that certificate; empty: their host.
+            dry_run: check everything, and change nothing.
+            node: the node of the proxy; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            InvalidRequest: a value is malformed, or a service is not exposed.
+            Conflict: another proxy has the same host and path.
+            NotFound: the node has neither `proxy.http` nor `proxy.https`.
+            Unavailable: nginx is not installed, or does not run.
+        """
+        return self._thread.wait(
+            self._async.set_proxy(
+                name,
+                hosts,
+                targets,
+                path=path,
+                strip=strip,
+                strategy=strategy,
+                check=check,
+                idle_timeout_s=idle_timeout_s,
+                networks=networks,
+                verify=verify,
+                tls_name=tls_name,
+                dry_run=dry_run,
+                node=node,
+                timeout_s=timeout_s,
+            )
+        )
 
     def raft(self, group: str) -> RaftGroup:
         """The keys and values of a Raft group. `raft_groups` lists the groups.

@@ -51,6 +51,7 @@ def _gateway(entry: Gateway, config: NodeConfig, transports: tuple[str, ...], ve
         port=entry.port,
         bind=entry.bind,
         transports=transports,
+        proxy_ca_file=config.proxy.ca_file,
         http_socket=f"http-{entry.port}",
         native_socket=f"native-unix-{entry.port}" if entry.native.unix_path is not None else "",
         native_tcp_socket=f"native-tcp-{entry.port}" if entry.native.tcp_address is not None else "",

@@ -15,7 +15,7 @@ Read in this order:
 for clients that have only HTTP.
 - `accounts`: tokens and users. `permissions`: what a session may do. `rates`: how much it may send. `load`: when the gateway
 accepts no more clients.
-- `client_reports`: figures of the clients for telemetry.
+- `client_reports`: figures of the clients for telemetry. `mapped_paths`: HTTP requests that go on to a service.
 - `transport`: the interface between a gateway and its transports (HTTP, native port). `exchange`: request and answer over a
 session.
 """

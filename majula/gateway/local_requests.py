@@ -82,7 +82,7 @@ class _Asked(msgspec.Struct):
 
 _ONLY_SOME = {
     "identity": "; only a node with channels has it",
-    "proxy_manager": "; proxy.http in its file starts it, and so does `majula expose`",
+    "proxy_manager": "; proxy.http in its file starts it for proxies.set, and `majula expose` for mapped paths",
     "transfer": "; only a node with channels has it",
     "link:signaling": "; signaling_server.enabled starts it",
     "signaling": "; ask the gateway of a signaling server, at its monitoring.metrics_port",

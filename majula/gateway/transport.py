@@ -7,6 +7,7 @@ import socket
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Protocol
 
+from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.session import Connection, ConnectRequest, Session
 from majula.gateway.settings import GatewaySettings
 
@@ -19,6 +20,7 @@ class GatewayContext(Protocol):
 
     settings: GatewaySettings
     switch: Switch
+    mapped_paths: MappedPaths
     node_id: str
 
     @property

@@ -142,6 +142,7 @@ LIST = Operation(
     answer=ProxiesAnswer,
     method="GET",
     sdk="proxies",
+    cli="proxies list",
     role=ROLE,
     idle=ProxiesAnswer(()),
 )
@@ -155,6 +156,8 @@ SET = Operation(
     scope_field="name",
     path="/proxies/{name}",
     method="PUT",
+    sdk="set_proxy",
+    cli="proxies set",
     errors=(NotFound, Conflict, LimitReached, DiskFull, Unavailable),
     role=ROLE,
 )
@@ -169,6 +172,7 @@ REMOVE = Operation(
     path="/proxies/{name}",
     method="DELETE",
     sdk="remove_proxy",
+    cli="proxies remove",
     errors=(NotFound, DiskFull),
     role=ROLE,
 )
@@ -181,6 +185,7 @@ CONFIG = Operation(
     path="/nginx",
     method="GET",
     sdk="nginx_config",
+    cli="proxies config",
     errors=(NotFound, Unavailable),
     role=ROLE,
 )
@@ -193,6 +198,7 @@ CERTIFICATES = Operation(
     scope_field="=proxies",
     method="GET",
     sdk="certificates",
+    cli="proxies certificates",
     role=ROLE,
     idle=CertificatesAnswer(()),
 )
@@ -210,10 +216,11 @@ MAPPINGS = Operation(
 
 MAP = Operation(
     name="mappings.start",
-    summary="Serve a path of the gateways with `auth: none` from a service, until 30 s after this session. Prefer `proxies.set`.",
+    summary="Serve a path of the gateways with `auth: none` from a service; a session's mapping ends 30 s after it.",
     request=MappedPath,
     answer=MappedPath,
     idempotent=True,
+    websocket="REGISTER_NGINX_FRP_AND_RUN",
     errors=(NotFound, Conflict, LimitReached, DiskFull),
     role=ROLE,
 )
@@ -223,6 +230,7 @@ UNMAP = Operation(
     summary="End the mapping of a path.",
     request=MappedPath,
     answer=None,
+    websocket="UNREGISTER_NGINX_FRP",
     errors=(NotFound, DiskFull),
     role=ROLE,
 )

@@ -24,7 +24,8 @@ from majula.runner.plan import ROOT
 from majula.runner.telemetry_reports import insecure_listeners
 from majula.runner.tree import Tree
 from majula.supervision import kind_of
-from majula.telemetry.roles import role_line
+from majula.telemetry.operations import RoleLine
+from majula.telemetry.roles import insecure_paths, role_line
 
 State = Literal["starting", "serving", "degraded", "recovering", "draining", "stopping"]
 """`degraded`: a role is in quarantine, the others work. `recovering`: a role is down and restarts."""
@@ -60,6 +61,7 @@ class StatusBoard:
             tree: the running one; None: it restarts.
             trees: the number of trees since the start of the node.
         """
+        lines = [] if tree is None else await self._roles(tree, trees)
         return {
             "node_id": self._config.node_id,
             "version": majula.__version__,
@@ -71,13 +73,13 @@ class StatusBoard:
             "addresses": [
                 {"name": listener.name, "role": listener.role, "address": address_of(listener)} for listener in self.listeners
             ],
-            "insecure": list(insecure_listeners(self._config)),
+            "insecure": [*insecure_listeners(self._config), *insecure_paths(lines)],
             "damaged": await asyncio.to_thread(find_damage, Path(self._config.data_dir)),
             "admin_pid": 0 if tree is None else tree.admin_pid,
-            "roles": [] if tree is None else await self._roles(tree, trees),
+            "roles": msgspec.to_builtins(lines),
         }
 
-    async def _roles(self, tree: Tree, trees: int) -> list[dict[str, object]]:
+    async def _roles(self, tree: Tree, trees: int) -> list[RoleLine]:
         """Every role, below its supervisor. Lines of a supervisor that does not answer are its last ones, marked as not fresh."""
         names = {entry.address: role for role, entry in tree.roles.items()}
         answers = await tree.statuses()
@@ -88,8 +90,7 @@ class StatusBoard:
             known = self._known.get(supervisor)
             children = known.children if known is not None else ()
             found += [role_line(child, supervisor=supervisor, names=names, is_fresh=answer is not None) for child in children]
-        plain: list[dict[str, object]] = msgspec.to_builtins(found)
-        return plain
+        return found
 
     def _root(self, tree: Tree, trees: int) -> ChildStatus:
         entry = tree.roles.get(ROOT)

@@ -20,6 +20,15 @@ GATEWAYS = "gateway:"
 _FULL_LAG_MS = 100.0
 
 
+def insecure_paths(lines: Iterable[RoleLine]) -> tuple[str, ...]:
+    """The sentence for `insecure` in a status, if the node has mapped paths."""
+    return tuple(
+        f"mapped paths ({count}): their pages can use the API of the gateways with auth: none; prefer `majula proxies set`"
+        for line in lines
+        if (count := line.statistics.get("mapped_paths"))
+    )
+
+
 def role_line(child: ChildStatus, *, supervisor: Role, names: Mapping[Address, Role], is_fresh: bool) -> RoleLine:
     """One role.
 

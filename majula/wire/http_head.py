@@ -9,6 +9,7 @@ also knows whether a header or a body is incomplete, which deadlines need and fr
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 import msgspec
 
@@ -115,12 +116,15 @@ class RequestReader:
     Args:
         header_bytes: the largest head.
         body_bytes: the largest body, as sent.
+        is_unlimited: whether a request may have a larger one.
     """
 
-    def __init__(self, *, header_bytes: int, body_bytes: int) -> None:
+    def __init__(self, *, header_bytes: int, body_bytes: int, is_unlimited: Callable[[Head], bool] = lambda head: False) -> None:
         self.origin = ""  # of the last request, also of a refused one; empty: it had none
         self._header_bytes = header_bytes
         self._body_bytes = body_bytes
+        self._is_unlimited = is_unlimited
+        self._has_limit = True  # the body under way
         self._held = b""
         # Start of the unread bytes in `_held`. Removing each piece from it would take seconds for 256 KiB of small chunks.
         self._at = 0
@@ -187,6 +191,7 @@ class RequestReader:
         self.origin = ""
         head = parse_head(held[at : end + 4])
         self.origin = head.get("origin")
+        self._has_limit = head.body_bytes == 0 or not self._is_unlimited(head)
         self._check_body(head.body_bytes or 0)
         if head.body_bytes is None:
             self._total = 0
@@ -197,7 +202,7 @@ class RequestReader:
         return head
 
     def _check_body(self, size: int) -> None:
-        if size > self._body_bytes:
+        if size > self._body_bytes and self._has_limit:
             raise TooLarge(f"a body is at most {self._body_bytes} bytes", limit_bytes=self._body_bytes)
 
     def _cut(self) -> bytes:

@@ -10,14 +10,6 @@ from majula.errors import InvalidRequest, MajulaError
 from majula.wire import headers, jsontext
 from majula.wire.headers import Fault
 
-NOT_BUILT = frozenset(
-    {
-        "REGISTER_NGINX_FRP_AND_RUN",
-        "UNREGISTER_NGINX_FRP",
-    }
-)
-"""Methods that are not built in this version. They are answered by ERROR `not_built`."""
-
 _MAX_ID_BYTES = 256
 _SPACES = frozenset({b" ", b"\t", b"\r", b"\n"})
 ABSENT = msgspec.Raw(b"")

@@ -18,13 +18,12 @@ from typing import Any
 
 import msgspec
 
-from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, NotBuilt, TooLarge
-from majula.wire import election, frp, headers, jsontext, private, raft, signaling, transfer
+from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, TooLarge
+from majula.wire import election, frp, headers, jsontext, mappings, private, raft, signaling, transfer
 from majula.wire.frames import encode_frame, encode_run, split_run
 from majula.wire.headers import JSON, RETAIN, RETAINED, AnyHeader, Encoding, Fault
 from majula.wire.package import (
     ABSENT,
-    NOT_BUILT,
     Failure,
     Package,
     check_id,
@@ -131,6 +130,8 @@ class Packages:
             "START_FRP_LISTENER_WITH_REGISTRATION": self._forward_port,
             "START_FRP_LISTENER_WITHOUT_REGISTRATION": self._forward_port,
             "START_FRP_LISTENER_WITH_LOCAL_ADDR": self._forward_port,
+            "REGISTER_NGINX_FRP_AND_RUN": self._map_path,
+            "UNREGISTER_NGINX_FRP": self._map_path,
             **dict.fromkeys((*raft.FUNCTIONS, *raft.LEARNERS), self._group),
             "JOIN_ELECTION": self._election,
             "GIVEUP_ELECTION": self._election,
@@ -228,8 +229,6 @@ class Packages:
                 id = bytes(package.id)
             if take is not None:
                 take(package, taken)
-            elif package.method in NOT_BUILT:
-                raise NotBuilt(f"{package.method} is not built yet in this version")
             else:
                 raise InvalidRequest(f"there is no method {package.method[:64]!r}")
         except MajulaError as error:
@@ -375,6 +374,9 @@ class Packages:
     def _forward_port(self, package: Package, taken: Taken) -> None:
         frame, taken.warning = frp.request_of(package, self._ask(package))
         taken.frames.append(frame)
+
+    def _map_path(self, package: Package, taken: Taken) -> None:
+        taken.frames.append(mappings.frame_of(package, self._ask(package)))
 
     def _copy_file(self, package: Package, taken: Taken) -> None:
         taken.frames.append(transfer.frame_of(package, self._ask(package)))

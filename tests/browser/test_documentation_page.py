@@ -67,9 +67,8 @@ async def test_every_operation_is_shown_and_nothing_is_complained_of(served: Ser
         paths = (await response.json())["paths"]
     operations = [one for methods in paths.values() for one in methods.values()]
     assert await shown.page.locator("details").count() == len(operations)
-    built = [one for one in operations if not one.get("x-not-built")]
-    assert await shown.page.locator("details:visible").count() == len(built)
-    assert await shown.page.inner_text("#state") == f"{len(built)} operations"
+    assert await shown.page.locator("details:visible").count() == len(operations)
+    assert await shown.page.inner_text("#state") == f"{len(operations)} operations"
     assert shown.complaints == []
 
 
@@ -86,13 +85,6 @@ async def test_nothing_is_asked_of_anybody_else(served: Served, shown: Shown) ->
 async def test_words_narrow_the_list(shown: Shown) -> None:
     await shown.page.fill("#search", "tokens post")
     assert await shown.page.locator("details:visible .path").all_inner_texts() == ["/majula/v1/tokens"]
-
-
-async def test_what_is_not_built_is_shown_when_it_is_asked_for(shown: Shown) -> None:
-    await shown.page.fill("#search", "/majula/v1/proxies")
-    assert await shown.page.locator("details:visible").count() == 0
-    await shown.page.check("#later")
-    assert await shown.page.locator("details:visible .tag").first.inner_text() == "not built yet"
 
 
 async def test_an_operation_is_opened_by_the_keyboard_and_gives_a_line_to_try(served: Served, shown: Shown) -> None:

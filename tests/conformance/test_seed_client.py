@@ -13,8 +13,6 @@ from majula.testing import SyncNode
 from tests.cluster.shared_node import until_deserted
 from tests.conformance.seed_client import SeedClient, as_go_reads
 
-NOT_BUILT = ("REGISTER_NGINX_FRP_AND_RUN", "UNREGISTER_NGINX_FRP")
-
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[SyncNode]:
@@ -141,14 +139,6 @@ async def test_http_reaches_a_client_by_send(clients: list[SeedClient], node: Sy
             answer = await response.json()
     assert (answer["status"], answer["source_client"], answer["state"]) == ("sent", "me", "written")
     assert json.loads((await clients[1].expect("PRIVATE_MESSAGE"))["args"]["message"]) == {"payload": 1}
-
-
-async def test_what_is_not_built_is_refused_and_the_connection_goes_on(clients: list[SeedClient]) -> None:
-    alpha = clients[0]
-    for method in NOT_BUILT:
-        alpha.send(method, args={"group": "g", "key": "k"})
-        assert (await alpha.expect("ERROR"))["code"] == "not_built"
-    await alpha.settled()
 
 
 async def test_a_newer_connection_of_the_same_name_wins(clients: list[SeedClient], node: SyncNode) -> None:

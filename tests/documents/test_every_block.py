@@ -31,6 +31,7 @@ RUN_BY = {
     "docs/guides/messages.md": ("documents/test_guides.py", "python text"),
     "docs/guides/operations.md": ("documents/test_guides.py", "console yaml"),
     "docs/guides/presence.md": ("documents/test_guides.py", "python text"),
+    "docs/guides/proxies.md": ("documents/test_from_nothing.py", "console python text yaml"),
     "docs/guides/raft.md": ("documents/test_from_nothing.py", "console python text yaml"),
     "docs/guides/rpc.md": ("documents/test_guides.py", "python text"),
     "docs/guides/sdk.md": ("documents/test_guides.py", "python text"),

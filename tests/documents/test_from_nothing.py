@@ -16,6 +16,7 @@ from tests.named import REPOSITORY
 PORTS = ("18080", "18081", "29090", "18088", "18090", "18091", "18092")
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the documents is curl")
+NEEDS_NGINX = pytest.mark.skipif(not (shutil.which("nginx") and shutil.which("openssl")), reason="needs nginx and openssl")
 
 
 @pytest.fixture
@@ -30,7 +31,7 @@ def ports() -> dict[str, str]:
     return dict(zip(PORTS, map(str, free_ports(len(PORTS))), strict=True))
 
 
-@pytest.mark.parametrize("guide", ["files", "identity", "mesh", "tunnels"])
+@pytest.mark.parametrize("guide", ["files", "identity", "mesh", "tunnels", pytest.param("proxies", marks=NEEDS_NGINX)])
 async def test_the_guide_is_true(tmp_path: Path, here: Path, ports: dict[str, str], guide: str) -> None:
     await walk(document(f"docs/guides/{guide}.md"), here, environment_of(put_commands(tmp_path / "bin")), ports)
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from majula.api.http.paths import UNBUILT_REST
 from majula.auth import make_token
 from majula.auth.book import LEEWAY_S
 from majula.operations import all_operations
@@ -32,7 +31,7 @@ async def guarded(tmp_path: Path) -> AsyncIterator[Guarded]:
 def every_path() -> list[tuple[str, str]]:
     """Method and path of everything that a gateway serves or knows of, but its health."""
     found = [("GET", "/majula/info"), ("GET", "/metrics"), ("GET", "/majula/openapi.json"), ("GET", "/nope"), ("GET", "/")]
-    found += [("GET", f"/majula/v1/{path}") for path in UNBUILT_REST]
+    found += [("GET", "/majula/map/list"), ("POST", "/majula/map/start")]
     for operation in all_operations():
         if operation.go_path:
             found += [("GET", f"/majula{operation.go_path}/me"), ("POST", f"/majula{operation.go_path}")]

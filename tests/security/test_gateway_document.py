@@ -54,7 +54,7 @@ async def generated(node: SyncNode, token: str, folder: Path, *options: str) -> 
     shutil.copytree(FOLDER, folder)
     url = f"http://127.0.0.1:{node.ports[0]}"
     arguments = ["--url", url, "--seed", "1", *options, "--no-color", "--workers", "1"]
-    arguments += ["--exclude-by", "/x-not-built == true", "--exclude-operation-id-regex", STREAMS]
+    arguments += ["--exclude-operation-id-regex", STREAMS]
     arguments += ["-H", f"Authorization: Bearer {token}"]
     process = await asyncio.create_subprocess_exec(
         str(TOOL),
@@ -87,15 +87,6 @@ async def test_without_a_token_only_health_answers_and_a_node_with_an_invite(nod
             for method in methods:
                 async with stranger.request(method, path.replace("{", "").replace("}", "")) as response:
                     assert (response.status == 401) == (path not in anybody), (method, path, response.status)
-
-
-async def test_what_is_not_built_answers_501(node: SyncNode, web: aiohttp.ClientSession) -> None:
-    paths = (await document(web))["paths"]
-    marked = [(path, method) for path, methods in paths.items() for method in methods if methods[method].get("x-not-built")]
-    assert marked
-    for path, method in marked:
-        async with web.request(method, path.replace("{", "").replace("}", "")) as response:
-            assert (response.status, (await response.json())["code"]) == (501, "not_built"), path
 
 
 async def test_streams_answer_what_the_document_says(node: SyncNode, web: aiohttp.ClientSession) -> None:

@@ -59,6 +59,8 @@ SHORTEST: dict[str, Any] = {
     "change": {},
     "changes": [{"key": "a"}],
     "after": 0,
+    "hosts": ["a"],
+    "targets": [{"url": "a"}],
     "direction": "upload",
 }
 """Of what is no name."""

@@ -174,11 +174,9 @@ function shown(spec, path, method, operation) {
     element("code", { class: "path" }, path),
     element("span", { class: "what" }, operation.summary || ""),
   );
-  if (operation["x-not-built"]) head.append(element("span", { class: "tag" }, "not built yet"));
   const details = element("details", { id: operation.operationId }, head, body);
   details.dataset.text = `${method} ${path} ${operation.operationId} ${operation.summary} ${[...parameters, ...bodyFields(spec, operation)]
     .map((one) => one.name).join(" ")}`.toLowerCase();
-  details.dataset.later = operation["x-not-built"] ? "yes" : "no";
   return details;
 }
 
@@ -192,26 +190,25 @@ function show(spec) {
     for (const method of METHODS.filter((one) => methods[one])) {
       const operation = methods[method];
       const circle = path.startsWith("/majula/v1/") ? "" : "inner circle";
-      const name = operation["x-not-built"] ? "later" : circle || (operation.tags || ["node"])[0];
+      const name = circle || (operation.tags || ["node"])[0];
       if (!groups.has(name)) groups.set(name, []);
       groups.get(name).push(shown(spec, path, method, operation));
     }
   }
   const rooms = document.getElementById("rooms");
   const operations = document.getElementById("operations");
-  const order = [...groups.keys()].sort((a, b) => ["inner circle", "later"].indexOf(a) - ["inner circle", "later"].indexOf(b) || a.localeCompare(b));
+  const order = [...groups.keys()].sort((a, b) => (a === "inner circle") - (b === "inner circle") || a.localeCompare(b));
   for (const name of order) {
     const id = `room-${name.replaceAll(" ", "-")}`;
     rooms.append(element("a", { href: `#${id}` }, name));
     operations.append(element("section", { id }, element("h2", {}, name), ...groups.get(name)));
   }
   const search = document.getElementById("search");
-  const later = document.getElementById("later");
   const narrow = () => {
     const words = search.value.toLowerCase().split(/\s+/).filter(Boolean);
     let count = 0;
     for (const one of operations.querySelectorAll("details")) {
-      one.hidden = (one.dataset.later === "yes" && !later.checked) || !words.every((word) => one.dataset.text.includes(word));
+      one.hidden = !words.every((word) => one.dataset.text.includes(word));
       count += one.hidden ? 0 : 1;
     }
     for (const section of operations.querySelectorAll("section")) {
@@ -220,7 +217,6 @@ function show(spec) {
     document.getElementById("state").textContent = `${count} operations`;
   };
   search.addEventListener("input", narrow);
-  later.addEventListener("change", narrow);
   narrow();
   const open = () => {
     const wanted = document.getElementById(decodeURIComponent(location.hash.slice(1)));

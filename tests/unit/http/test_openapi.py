@@ -9,7 +9,7 @@ import msgspec
 
 from majula.api.http.openapi import build, field_notes
 from majula.api.http.paths import GO_PATHS
-from majula.api.http.routes import SHORT_PATHS, is_built, is_remote
+from majula.api.http.routes import SHORT_PATHS, is_remote
 from majula.errors import BY_CODE
 from majula.operations import all_operations
 from tests.local_gateway import body_of, exchange, request, serve_http, status_of
@@ -18,9 +18,8 @@ OPERATIONS = [operation for operation in all_operations() if operation.path]
 
 
 def document(*, auth: str = "token") -> dict[str, Any]:
-    built = [operation.name for operation in OPERATIONS if is_built(operation)]
     placed = [operation.name for operation in OPERATIONS if is_remote(operation)]
-    found = build(version="1.2.3", auth=auth, built=built, placed=placed, short_paths=SHORT_PATHS)
+    found = build(version="1.2.3", auth=auth, placed=placed, short_paths=SHORT_PATHS)
     as_sent: dict[str, Any] = json.loads(msgspec.json.encode(found))
     return as_sent
 
@@ -72,15 +71,6 @@ def test_every_path_of_the_inner_circle_has_get_and_post_with_and_without_a_labe
     for path in paths:
         for ending in ("", "/{client}"):
             assert set(DOCUMENT["paths"][f"/majula{path}{ending}"]) == {"get", "post"}
-
-
-def test_what_is_not_built_says_so_and_answers_501() -> None:
-    marked = [
-        (path, method) for path, methods in DOCUMENT["paths"].items() for method, one in methods.items() if one.get("x-not-built")
-    ]
-    assert ("/majula/map/{action}", "post") in marked and ("/majula/v1/proxies", "get") in marked
-    for path, method in marked:
-        assert "501" in DOCUMENT["paths"][path][method]["responses"]
 
 
 def test_every_refusal_names_codes_that_there_are() -> None:

@@ -17,7 +17,7 @@ from majula.api.http.routes import (
     OUTER,
     REST_HANDLERS,
     SHORT_PATHS,
-    is_built,
+    is_remote,
     make_routes,
 )
 from majula.gateway.transport import GatewayContext
@@ -25,7 +25,6 @@ from majula.operations import all_operations
 from majula.wire.packages import Packages
 
 ROUTES = {(route.method, re.sub(r":\[\^/\]\+", "", route.path)) for route in make_routes(cast(GatewayContext, None))}
-PLANNED = set(paths.UNBUILT_PATHS)
 OUTER_OPERATIONS = [operation for operation in all_operations() if operation.path]
 
 API_PATHS: tuple[str, ...] = (
@@ -48,15 +47,15 @@ INFORMATION: tuple[str, ...] = ("/majula/health", "/majula/info", "/majula/v1/no
 INFORMATION += ("/majula/v1/topics", "/majula/v1/config", "/metrics", DOCUMENT_PATH)
 
 
-def test_every_path_of_the_inner_circle_is_served_or_planned() -> None:
+def test_every_path_of_the_inner_circle_is_served() -> None:
     for path in API_PATHS:
         found = [m for m, p in ROUTES if p in (BASE + path, BASE + path + "/{client}")]
-        assert sorted(found) in (["GET", "GET", "POST", "POST"], ["*", "*"])
+        assert sorted(found) == ["GET", "GET", "POST", "POST"]
 
 
 def test_every_path_of_information_is_served_for_get() -> None:
     for path in INFORMATION:
-        assert {method for method, found in ROUTES if found == path} & {"GET", "*"}
+        assert ("GET", path) in ROUTES
 
 
 def test_every_go_path_is_served_for_get_and_post_with_and_without_a_client() -> None:
@@ -66,12 +65,12 @@ def test_every_go_path_is_served_for_get_and_post_with_and_without_a_client() ->
 
 def test_every_outer_path_is_served_for_its_method_alone() -> None:
     declared = {(operation.method, OUTER + operation.path) for operation in OUTER_OPERATIONS}
-    assert declared == {(m, path) for m, path in ROUTES if path.startswith(OUTER) and m != "*"}
+    assert declared == {(m, path) for m, path in ROUTES if path.startswith(OUTER)}
 
 
 def test_every_declared_operation_is_built() -> None:
     for operation in OUTER_OPERATIONS:
-        assert is_built(operation)
+        assert operation.name in REST_HANDLERS or is_remote(operation)
         assert not operation.go_path or operation.name in GO_HANDLERS
 
 
@@ -79,7 +78,7 @@ def test_nothing_is_served_that_no_operation_declares() -> None:
     declared = {operation.name for operation in all_operations()}
     assert set(GO_HANDLERS) | set(REST_HANDLERS) | set(SHORT_PATHS.values()) <= declared
     inner = {path for operation in all_operations() if operation.go_path for path in paths.go_paths(operation)}
-    rest = {path for _, path in ROUTES if not path.startswith(OUTER)} - inner - PLANNED - set(SHORT_PATHS)
+    rest = {path for _, path in ROUTES if not path.startswith(OUTER)} - inner - {"/majula/map/{action}"} - set(SHORT_PATHS)
     assert rest <= {f"{BASE}/health", "/metrics", DOCUMENT_PATH, *(file.path for file in page_files())}
 
 
@@ -109,12 +108,7 @@ def answered(method: str) -> str:
 
 def test_every_operation_with_a_websocket_method_is_served_there() -> None:
     words = [operation.websocket for operation in all_operations() if operation.websocket]
-    assert words and [word for word in words if "no method" in answered(word) or "not built" in answered(word)] == []
-
-
-def test_a_path_that_is_served_is_not_called_planned() -> None:
-    served = {path for method, path in ROUTES if method != "*"}
-    assert not served & (PLANNED | {f"{OUTER}/{path}" for path in paths.UNBUILT_REST})
+    assert words and [word for word in words if "no method" in answered(word)] == []
 
 
 def test_routes_can_be_added_to_an_application() -> None:

@@ -15,7 +15,7 @@ import pytest
 import uvloop
 from yarl import URL
 
-from majula.api.http import paths, routes
+from majula.api.http import routes
 from majula.api.http.connection import PROBES
 from majula.gateway.settings import GatewayLimits
 from tests.local_gateway import Served, body_of, client_frame, exchange, request, serve_http, status_of
@@ -251,17 +251,6 @@ async def test_health_says_live_and_ready_to_anyone(served: Served, web: aiohttp
     assert await answer(web.get("/majula/health")) == (200, {"live": True, "ready": True})
     served.gateway.is_ready = False
     assert await answer(web.get("/majula/health")) == (503, {"live": True, "ready": False})
-
-
-@pytest.mark.parametrize("path", ["/majula/map/add", "/majula/map/list"])
-async def test_planned_paths_of_the_inner_circle_say_so(web: aiohttp.ClientSession, path: str) -> None:
-    assert (await answer(web.post(path)))[1]["code"] == "not_built"
-
-
-@pytest.mark.parametrize("path", [*(path.format(id=7) for path in paths.UNBUILT_REST), "proxies/7/parts"])
-async def test_planned_resources_say_so(web: aiohttp.ClientSession, path: str) -> None:
-    status, body = await answer(web.put(f"/majula/v1/{path}"))
-    assert (status, body["code"]) == (501, "not_built")
 
 
 @pytest.mark.parametrize("path", ["/", "/majula", "/majula/nope", "/majula/v1/nope", "/majula/pub/a/b", "/..%2f..%2fetc/passwd"])

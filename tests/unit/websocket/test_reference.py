@@ -7,7 +7,6 @@ from pathlib import Path
 
 import msgspec
 
-from majula.wire.package import NOT_BUILT
 from majula.wire.packages import Packages
 
 WIRE = Path(__file__).parents[3] / "majula" / "wire"
@@ -29,10 +28,6 @@ def test_every_method_of_the_reference_is_known() -> None:
 def test_every_method_that_is_served_is_in_the_reference() -> None:
     served = set(re.findall(r'"([A-Z_]+)": self\._', SOURCE))
     assert len(served) > 10 and served | {"BATCH"} == methods(FROM_CLIENT)
-
-
-def test_no_method_of_the_reference_is_one_that_is_not_built() -> None:
-    assert not methods(FROM_CLIENT) & NOT_BUILT
 
 
 def test_the_reference_names_all_that_a_gateway_says() -> None:

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from majula.wire import headers
 from majula.wire.frames import PREFIX_BYTES, decode_header, encode_run, split_run
 from majula.wire.headers import JSON, MSGPACK, RAW, RETAIN, RETAINED, AnyHeader, Encoding, Fault
-from majula.wire.package import NOT_BUILT, client_named
+from majula.wire.package import client_named
 from majula.wire.packages import Packages
 
 
@@ -410,12 +410,6 @@ def test_slow_and_reconnect_are_told() -> None:
 
 
 # --- bad input
-
-
-@pytest.mark.parametrize("method", sorted(NOT_BUILT))
-def test_what_is_not_built_says_so(method: str) -> None:
-    answer = refused(packages(), {"method": method, "id": 1})
-    assert (answer["method"], answer["code"], answer["id"], answer["refused"]) == ("ERROR", "not_built", 1, method)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,127 @@
+"""`majula proxies`: HTTP services of the mesh, published by host name and path."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.output import milliseconds, named_values, print_table, printable
+from majula.api.cli.requests import NodeOptions, mesh_options, show
+from majula.api.cli.values import Duration
+from majula.proxy import operations as proxy
+from majula.proxy.operations import ProxiesAnswer, ProxyLine, ProxyTarget, ProxyTargetLine, ProxyTraffic
+
+_TARGET = "URL[,node=NODE][,weight=N]"
+
+
+@click.group(cls=LazyGroup, words="proxies")
+def proxies() -> None:
+    """Publish HTTP services by host name and path."""
+
+
+def _target(text: str) -> ProxyTarget:
+    url, *parts = (part.strip() for part in text.split(","))
+    given = {name: value for name, _, value in (part.partition("=") for part in parts) if name in ("node", "weight") and value}
+    if len(given) < len(parts) or "://" not in url:
+        raise click.BadParameter(f"expected {_TARGET}, such as http://127.0.0.1:3000,node=garage; got {text!r}")
+    return ProxyTarget(url, given.get("node", ""), click.IntRange(1, 100).convert(given.get("weight", "1"), None, None))
+
+
+@proxies.command("set")
+@click.argument("name")
+@click.option("--host", "hosts", multiple=True, required=True, help="A host name, or *.example.org. May be repeated.")
+@click.option(
+    "--to",
+    "targets",
+    type=_target,
+    multiple=True,
+    required=True,
+    metavar=_TARGET,
+    help="A service, as its node sees it; default: this node, weight 1. May be repeated.",
+)
+@click.option("--path", default="/", help="Serve only this path and those below it.")
+@click.option("--strip", is_flag=True, help="The service gets the path without --path.")
+@click.option(
+    "--strategy",
+    type=click.Choice(("least_connections", "round_robin", "client")),
+    default="least_connections",
+    show_default=True,
+    help="How a target is chosen. client: one address stays at one target.",
+)
+@click.option("--check", default="", metavar="PATH", help="A healthy target answers it below 400. Default: connecting suffices.")
+@click.option(
+    "--idle-timeout",
+    type=Duration(at_least_s=1, at_most_s=604_800),
+    default="10m",
+    show_default=True,
+    help="Silence after which a request or WebSocket is cut.",
+)
+@click.option("--network", "networks", multiple=True, help="Serve only this network, such as 10.0.0.0/8. May be repeated.")
+@click.option("--verify/--no-verify", default=True, help="Whether the certificate of https targets is verified. Default: it is.")
+@click.option("--tls-name", default="", help="The name in that certificate. Default: the host of the targets.")
+@click.option("--dry-run", is_flag=True, help="Check everything, and change nothing.")
+@mesh_options
+def set_proxy(options: NodeOptions, idle_timeout: float, **fields: Any) -> None:
+    """Add the proxy NAME, or replace it as a whole. Prints its URLs when it is served.
+
+    The node needs proxy.http or proxy.https in its file, and `majula expose` must allow each service at its node.
+    """
+    request = proxy.ProxySetRequest(timeout_s=round(idle_timeout), **fields)
+
+    def render(line: ProxyLine) -> None:
+        for url in line.urls:
+            click.echo(printable(url))
+        if len(line.urls) < len(line.entry.hosts):
+            click.echo("A host without a certificate is not served: add one to proxy.certificates, or set proxy.http.", err=True)
+        for target in line.targets:
+            if target.error:
+                click.echo(printable(f"{target.url} at {target.node} cannot be reached now: {target.error}"), err=True)
+        if request.dry_run:
+            click.echo("dry run: nothing was changed")
+
+    show(options, proxy.SET, request, render)
+
+
+@proxies.command("list")
+@click.option("--watch", is_flag=True, help="Repeat each second until Ctrl-C.")
+@mesh_options
+def list_proxies(options: NodeOptions, watch: bool) -> None:
+    """List the proxies, then their targets with health and traffic. --json has the whole entries."""
+    show(options, proxy.LIST, proxy.ProxiesRequest(), _print_proxies, watch=watch)
+
+
+def _print_proxies(answer: ProxiesAnswer) -> None:
+    print_table(
+        ("proxy", "urls", "requests", "latency", "certificate expires", "last error"),
+        ((one.name, one.urls, *_traffic(one.traffic), one.certificate_expires, one.traffic.error) for one in answer.proxies),
+    )
+    if answer.proxies:
+        click.echo()
+        print_table(
+            ("proxy", "node", "target", "state", "requests", "latency", "last error"),
+            ((one.name, *_target_row(target)) for one in answer.proxies for target in one.targets),
+        )
+    if answer.problem:
+        click.echo(f"not served as listed: {printable(answer.problem)}", err=True)
+
+
+def _target_row(target: ProxyTargetLine) -> tuple[str, ...]:
+    return target.node, target.url, target.state, *_traffic(target.traffic), target.error or target.traffic.error
+
+
+def _traffic(traffic: ProxyTraffic) -> tuple[str, str]:
+    return named_values(dict(sorted(traffic.requests.items()))), milliseconds(traffic.latency_ms) if traffic.requests else ""
+
+
+@proxies.command("config")
+@mesh_options
+def show_configuration(options: NodeOptions) -> None:
+    """Print the configuration with which nginx runs."""
+    show(
+        options,
+        proxy.CONFIG,
+        proxy.ProxiesRequest(),
+        lambda answer: click.echo("\n".join(map(printable, answer.text.splitlines()))),
+    )

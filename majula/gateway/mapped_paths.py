@@ -1,0 +1,96 @@
+"""Mapped paths of the Go API: which service gets a request, and the heads that the service and the client get."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+from urllib.parse import parse_qsl
+
+import msgspec
+
+from majula.errors import InvalidRequest
+from majula.proxy.entries import Service, service_of
+from majula.proxy.operations import MappedPath
+from majula.wire.http_head import Head
+
+_ENCODED = re.compile(r"%(?:25)*(2e|2f|3b|5c)", re.IGNORECASE)  # of `./;\`, however often
+_SEPARATOR = re.compile(r"[/\\;#]")
+# CGI and WSGI read `_` in a name as `-`.
+_NOT_FORWARDED = re.compile(
+    rb"(?:connection|keep-alive|upgrade|te|http2-settings|proxy(?:-[^:]*)?|forwarded|x[-_]forwarded[^:]*|x[-_]real[-_]ip"
+    rb"|content_length|transfer_encoding):",
+    re.IGNORECASE,
+)
+_STATUS = re.compile(rb"HTTP/1\.[01] ([1-9][0-9]{2})[ \r]")
+_PERSISTENCE = re.compile(rb"\r\n(?:connection|keep-alive):[^\r\n]*", re.IGNORECASE)
+
+
+class MappedTarget(NamedTuple):
+    """socket: path of the tunnel actor's Unix socket that leads to the service."""
+
+    entry: MappedPath
+    service: Service
+    socket: str
+
+
+class MappedPaths:
+    """The gateway's copy of the table `mappings`."""
+
+    def __init__(self, run_dir: str) -> None:
+        self._run_dir = run_dir
+        self._targets: dict[str, MappedTarget] = {}
+        self._by_segment: dict[str, list[MappedTarget]] = {}  # by the first one, so that requests of the API search nothing
+
+    def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> None:
+        """Take a change of the table."""
+        for name in removed:
+            self._targets.pop(name, None)
+        for name, row in entries.items():
+            entry = msgspec.msgpack.decode(row, type=MappedPath)
+            self._targets[name] = MappedTarget(entry, service_of(entry.url), f"{self._run_dir}/{name}")
+        self._by_segment = {}
+        for target in sorted(self._targets.values(), key=lambda one: (-len(one.entry.path), -len(one.entry.args), one.socket)):
+            self._by_segment.setdefault(target.entry.path.split("/", 2)[1], []).append(target)
+
+    def find(self, head: Head) -> MappedTarget | None:
+        """The longest matching path wins, then the one with the most arguments."""
+        if targets := self._by_segment.get(head.path.split("/", 2)[1]):
+            path, query = f"{head.path}/", set(parse_qsl(head.query, keep_blank_values=True))
+            for target in targets:
+                if path.startswith(f"{target.entry.path}/") and query.issuperset(target.entry.args.items()):
+                    return target
+        return None
+
+
+def may_switch(head: Head) -> bool:
+    """Whether the request asks for a WebSocket. By another protocol, such as `h2c`, a client would reach all paths of the
+    service; and a service that declines could take a body for a second request."""
+    return head.method == "GET" and head.body_bytes == 0 and head.get("upgrade").lower() == "websocket"
+
+
+def forwarded_head(head: Head, *, address: str, scheme: str) -> bytes:
+    """The request's head for the service.
+
+    Raises:
+        InvalidRequest: the path has a segment `..`, by which it could leave the mapped one.
+    """
+    if ".." in _SEPARATOR.split(_ENCODED.sub(lambda found: chr(int(found[1], 16)), head.path)):
+        raise InvalidRequest("a mapped path cannot have a segment `..`")
+    kept = [line for line in head.raw[:-4].split(b"\r\n") if not _NOT_FORWARDED.match(line)]
+    own = [f"X-Forwarded-For: {address}", f"X-Forwarded-Proto: {scheme}", f"X-Forwarded-Host: {head.get('host')}"]
+    own += ["Connection: Upgrade", "Upgrade: websocket"] if may_switch(head) else ["Connection: close"]
+    return b"\r\n".join([*kept, *(line.encode("latin-1") for line in own), b"\r\n"])
+
+
+def returned_head(raw: bytes) -> tuple[int, bytes]:
+    """The status of a response's head, and that head for the client, which must not use the connection again.
+
+    Raises:
+        ValueError: this is not HTTP/1.
+    """
+    found = _STATUS.match(raw)
+    if found is None:
+        raise ValueError("no status line")
+    status = int(found[1])
+    return status, raw if status < 200 else _PERSISTENCE.sub(b"", raw)[:-2] + b"Connection: close\r\n\r\n"
