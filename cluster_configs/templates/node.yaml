@@ -226,12 +226,13 @@ majula_servers:
 ##   `host:port`.
 #  advertise: []
 ##   Permissions of clients of other nodes. The first rule with a matching entry in `nodes` applies; without one,
-##   such a client may do nothing. Without rules, they may do everything but `admin`, `tunnel` and `file`.
+##   such a client may do nothing. Without rules, they may do everything but `admin`, `tunnel`, `proxy` and
+##   `file`.
 #  remote_policy:
 ##       Node ids to which the rule applies; `*` matches any text, as in `garage-*`. List of node id with `*`.
 #    - nodes: ["*"]
-##       Allowed scopes, `verb:pattern` as in tokens. List of scope. Default: all but `admin`, `tunnel` and
-##       `file`.
+##       Allowed scopes, `verb:pattern` as in tokens. List of scope. Default: all but `admin`, `tunnel`, `proxy`
+##       and `file`.
 #      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*"]
 ##       Denied scopes. They override `allow`. List of scope.
 #      deny: []

@@ -308,7 +308,7 @@ class RemoteRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ("*",)
     allow: Annotated[
         tuple[Annotated[str, meta("", "scope")], ...],
-        meta("Allowed scopes, `verb:pattern` as in tokens.", shown="all but `admin`, `tunnel` and `file`"),
+        meta("Allowed scopes, `verb:pattern` as in tokens.", shown="all but `admin`, `tunnel`, `proxy` and `file`"),
     ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*")
     deny: Annotated[tuple[Annotated[str, meta("", "scope")], ...], meta("Denied scopes. They override `allow`.")] = ()
 
@@ -340,7 +340,7 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
         tuple[RemoteRule, ...],
         meta(
             "Permissions of clients of other nodes. The first rule with a matching entry in `nodes` applies; without one, such"
-            " a client may do nothing. Without rules, they may do everything but `admin`, `tunnel` and `file`.",
+            " a client may do nothing. Without rules, they may do everything but `admin`, `tunnel`, `proxy` and `file`.",
         ),
     ] = ()
     heartbeat_s: Annotated[float, meta("Default of `heartbeat_s` of channels.", "duration", ge=0.01, le=60)] = 0.33

@@ -67,8 +67,8 @@ def check_subscribe(grants: Grants, topic: str, *, pattern: bool) -> None:
 
 
 DEFAULT = (RemoteRule(("*",), ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*")),)
-"""The rules of a node without `mesh.remote_policy`: everything but `admin`, `tunnel` and `file`. Clients of a group's members
-need no rule for this group, see `GroupRequests.ask`."""
+"""The rules of a node without `mesh.remote_policy`: everything but `admin`, `tunnel`, `proxy` and `file`. Clients of a group's
+members need no rule for this group, see `GroupRequests.ask`."""
 
 # Nodes whose rights are cached. Beyond this number the cache starts empty.
 _NODES = 10_000

@@ -23,6 +23,8 @@ async def mesh():
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def service(mesh):
     async def echo(request):
+        if "Expect" in request.headers:
+            request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         if "Upgrade" not in request.headers:
             return web.Response(body=await request.content.read() or request.raw_path.encode())
         socket = web.WebSocketResponse()
