@@ -34,6 +34,7 @@ from majula.errors import (
 from majula.gateway.client_reports import ClientReports
 from majula.gateway.exchange import ActorRequests
 from majula.gateway.load import SAMPLE_S
+from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.peers import Peer
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewaySettings
@@ -41,6 +42,7 @@ from majula.gateway.switch import Switch
 from majula.gateway.transport import Transport
 from majula.messages import link, operations, tables, telemetry
 from majula.messages.base import Address, Message, Role
+from majula.proxy.entries import MAPPINGS
 from majula.raft.groups import GROUPS
 from majula.routing.forwarding import FORWARDING
 from majula.routing.presence import PRESENCE
@@ -81,6 +83,7 @@ class GatewayActor(MajulaActor):
         keep_freed_memory()
         now = self.loop.time()
         self.settings = config
+        self.mapped_paths = MappedPaths(self.run_dir)
         self.switch = Switch(
             node_id=self.node_id,
             role=self.role,
@@ -108,6 +111,7 @@ class GatewayActor(MajulaActor):
         self._exchange.hold(PRESENCE, of="router", is_backup=True)
         self._exchange.hold(RETAINED, of="topic_manager", is_backup=True)
         self._exchange.hold(CANDIDATES, of="election_group", is_backup=True)
+        self._exchange.hold(MAPPINGS, of="proxy_manager")
         self._exchange.hold(TOKENS, of="config")
         self._exchange.hold(FORWARDING, of="router")
         self._exchange.role_changed(self.role, self.address, self.incarnation, now)
@@ -346,9 +350,9 @@ class GatewayActor(MajulaActor):
 
     def session_ended(self, session: Session) -> None:
         self._admission.session_ended(session)
-        if session.is_candidate:
+        for role in session.watched_by:
             self.wake()  # its last requests go first
-            self.loop.call_soon(self.send_role, "election_group", operations.SessionEnded(self.role, session.name))
+            self.loop.call_soon(self.send_role, role, operations.SessionEnded(self.role, session.name))
 
     # --- ClientDirectory
 
@@ -400,6 +404,8 @@ class GatewayActor(MajulaActor):
                 self._stream_readers.apply(changed.entries, changed.removed)
             case "forwarding":
                 switch.apply_forwarding(changed.entries, changed.removed, self.loop.time())
+            case "mappings":
+                self.mapped_paths.apply(changed.entries, changed.removed)
             case "tokens":
                 switch.end_sessions(switch.accounts.update(changed.entries, changed.removed).ended, self.loop.time())
 

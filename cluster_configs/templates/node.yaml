@@ -226,12 +226,13 @@ majula_servers:
 ##   `host:port`.
 #  advertise: []
 ##   Permissions of clients of other nodes. The first rule with a matching entry in `nodes` applies; without one,
-##   such a client may do nothing. Without rules, they may do everything but `admin`, `tunnel` and `file`.
+##   such a client may do nothing. Without rules, they may do everything but `admin`, `tunnel`, `proxy` and
+##   `file`.
 #  remote_policy:
 ##       Node ids to which the rule applies; `*` matches any text, as in `garage-*`. List of node id with `*`.
 #    - nodes: ["*"]
-##       Allowed scopes, `verb:pattern` as in tokens. List of scope. Default: all but `admin`, `tunnel` and
-##       `file`.
+##       Allowed scopes, `verb:pattern` as in tokens. List of scope. Default: all but `admin`, `tunnel`, `proxy`
+##       and `file`.
 #      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*"]
 ##       Denied scopes. They override `allow`. List of scope.
 #      deny: []
@@ -318,6 +319,23 @@ majula_servers:
 ##   Time without progress after which a transfer fails and its partial files are removed. Duration, 1 to
 ##   31536000.
 #  give_up_s: 86400s
+
+## The reverse proxy.
+#proxy:
+##   IP address and port on which nginx listens for HTTP. `host:port`. Default: none.
+#  http: "127.0.0.1:8080"
+##   Likewise, for HTTPS. `host:port`. Default: none.
+#  https: "127.0.0.1:8443"
+##   Certificates for HTTPS.
+#  certificates:
+##       The certificate with its chain, PEM. Path.
+#    - cert_file: "./shop.crt"
+##       Its key, PEM. Path.
+#      key_file: "./shop.key"
+##   Web root of certbot or lego. Its `.well-known/acme-challenge/` is served by HTTP. Path. Default: none.
+#  challenge_dir: "./acme"
+##   Authorities that `https` targets are verified with, PEM. Path. Default: those of the system.
+#  ca_file: "./ca.crt"
 
 ## Raft groups of which this node is a member.
 #raft:
