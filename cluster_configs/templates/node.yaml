@@ -231,9 +231,9 @@ majula_servers:
 #  remote_policy:
 ##       Node ids to which the rule applies; `*` matches any text, as in `garage-*`. List of node id with `*`.
 #    - nodes: ["*"]
-##       Allowed scopes, `verb:pattern` as in tokens. List of scope. Default: all but `admin`, `tunnel`, `proxy`
-##       and `file`.
-#      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*"]
+##       Allowed scopes, `verb:pattern` as in tokens. A rule grants `raft` and `elect` only if it names them.
+##       List of scope.
+#      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*"]
 ##       Denied scopes. They override `allow`. List of scope.
 #      deny: []
 ##   Default of `heartbeat_s` of channels. Duration, 0.01 to 60.

@@ -308,8 +308,8 @@ class RemoteRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ("*",)
     allow: Annotated[
         tuple[Annotated[str, meta("", "scope")], ...],
-        meta("Allowed scopes, `verb:pattern` as in tokens.", shown="all but `admin`, `tunnel`, `proxy` and `file`"),
-    ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*", "raft:*", "elect:*")
+        meta("Allowed scopes, `verb:pattern` as in tokens. A rule grants `raft` and `elect` only if it names them."),
+    ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*")
     deny: Annotated[tuple[Annotated[str, meta("", "scope")], ...], meta("Denied scopes. They override `allow`.")] = ()
 
 

@@ -109,6 +109,9 @@ EVENTS: Final[Mapping[str, EventType]] = {
             "restart": "the keys that need a restart",
         },
     ),
+    "config.inactive": EventType(
+        "warning", "Parts of the configuration have no effect. Only nodes of earlier versions report it.", {"reason": "the parts"}
+    ),
     "config.refused": EventType(
         "error",
         "A changed configuration is invalid; the old one stays in use.",
