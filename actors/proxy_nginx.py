@@ -24,6 +24,8 @@ _FILE, _TRIED = "nginx.conf", "tried.conf"
 _APPLY_S = 5.0
 _POLL_S = 0.01  # nginx tells nobody when it has reloaded
 _LOG_BYTES = 64 << 20
+# Else glibc returns the buffers of each burst of requests to the kernel, and the next burst faults them in again.
+_KEEP_MEMORY = {"MALLOC_TRIM_THRESHOLD_": str(16 << 20)}
 
 
 class Nginx:
@@ -149,7 +151,7 @@ class Nginx:
         self._master = subprocess.Popen(  # noqa: S603
             command,
             cwd=self.folder,
-            env={"NGINX": "".join(f"{descriptor};" for descriptor in descriptors)},
+            env={"NGINX": "".join(f"{descriptor};" for descriptor in descriptors), **_KEEP_MEMORY},
             pass_fds=descriptors,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,

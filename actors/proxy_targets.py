@@ -15,12 +15,13 @@ from majula.actorsystem.actor import MajulaActor
 from majula.errors import Unavailable
 from majula.messages.base import Message
 from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome
-from majula.proxy.entries import Entries, service_of, target_socket
+from majula.proxy.entries import MOST_TARGETS, Entries, service_of, target_socket
 from majula.proxy.operations import Proxy, ProxyTarget, ProxyTargetLine, ProxyTraffic
 from majula.routing.forwarding import TUNNEL
 
 CHECK_S = 2.0
 _FAILURES = 2
+_RETIRED_S = 60.0  # an old worker of nginx waits so long for the request of a connection that it has accepted
 _SUSPECT_S = 0.1  # between the checks of a target that passes them while requests do not reach it
 
 
@@ -37,6 +38,11 @@ class Health(Struct):
     @property
     def is_up(self) -> bool:
         return self.failures < _FAILURES
+
+    @property
+    def service(self) -> tuple[str, str, str]:
+        """As in `OpenSockets`."""
+        return self.proxy.name, self.target.node, service_of(self.target.url).address
 
     def line(self) -> ProxyTargetLine:
         return ProxyTargetLine(self.target.node, self.target.url, "up" if self.is_up else "down", self.error, self.traffic)
@@ -57,6 +63,7 @@ class Targets:
         self._trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._trusting.check_hostname, self._trusting.verify_mode = False, ssl.CERT_NONE
         self._mapped: dict[str, tuple[str, str, str]] = {}
+        self._retired: dict[str, tuple[Health, asyncio.Task[None]]] = {}
         self._checking: dict[str, asyncio.Task[None]] = {}
         self._numbers = count(1)
         self._asked: dict[int, asyncio.Future[str]] = {}
@@ -87,9 +94,12 @@ class Targets:
             for one in proxy.targets
         }
         for name in self.health.keys() - wanted:
-            del self.health[name]
+            if (old := self.health.pop(name)).is_up and len(self._retired) < MOST_TARGETS:
+                self._retired[name] = old, self._actor.spawn(self._close_later(name), name="proxy.retire")
             self._checking.pop(name).cancel()
         for name, (proxy, target) in wanted.items():
+            if name in self._retired:
+                self._retired.pop(name)[1].cancel()
             if name not in self.health:
                 self.health[name] = Health(proxy, target)
                 self._checking[name] = self._actor.spawn(self._keep_checking(name, self.health[name]), name="proxy.check")
@@ -107,15 +117,19 @@ class Targets:
         """Connect to a service once. Returns why that has failed. Raises Unavailable if the tunnel actor does not answer."""
         return await self._ask(partial(CheckService, name=name, node=node, target=service_of(url).address, within_s=CHECK_S))
 
+    async def _close_later(self, name: str) -> None:
+        await asyncio.sleep(_RETIRED_S)
+        del self._retired[name]
+        self._actor.send_role(TUNNEL, self._sockets(0))
+
     def _sockets(self, number: int) -> OpenSockets:
         """number: 0 if nobody waits for the outcome."""
-        sockets = dict(self._mapped)
+        sockets = self._mapped | {name: one.service for name, (one, _) in self._retired.items()}
         for name, one in self.health.items():
-            service = (one.proxy.name, one.target.node, service_of(one.target.url).address)
             if one.is_up:
-                sockets[name] = service
+                sockets[name] = one.service
             if _speaks_in_checks(one):
-                sockets[_check_socket(name)] = service
+                sockets[_check_socket(name)] = one.service
         return OpenSockets(number, sockets, tuple(name for name, one in self.health.items() if not one.is_up))
 
     async def _ask(self, message: Callable[[int], Message]) -> str:

@@ -20,6 +20,7 @@ from benchmarks import (
     memory,
     mesh,
     path,
+    proxy,
     raft,
     raftfailover,
     raftload,
@@ -52,6 +53,7 @@ _QUESTIONS = {
     "tunnel": tunnel,
     "tunnelbusy": tunnelbusy,
     "tunnelpath": tunnelpath,
+    "proxy": proxy,
     "raft": raft,
     "raftfailover": raftfailover,
     "raftload": raftload,
@@ -117,6 +119,8 @@ def render(file: Path) -> str:
             return tunnelbusy.render(msgspec.json.decode(text, type=tunnelbusy.BusyRun))
         case "tunnelpath":
             return tunnelpath.render(msgspec.json.decode(text, type=tunnelpath.PathsRun))
+        case "proxy":
+            return proxy.render(msgspec.json.decode(text, type=proxy.ProxyRun))
         case "raft":
             return raft.render(msgspec.json.decode(text, type=raft.RaftRun))
         case "raftfailover":

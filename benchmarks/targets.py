@@ -203,3 +203,15 @@ KCP_NO_LOSS = Target(title="throughput / the better TCP's", must=0.8)
 KCP_HEARTBEAT = Target(title="longest round trip in the control lane", must=150.0, is_ceiling=True, unit=" ms")
 KCP_SHARED = Target(title="CUBIC's share of the bottleneck", must=0.25)
 KCP_CPU = Target(title="bytes per CPU second / the better TCP's", must=0.2)
+
+PROXY = (
+    Target(title="requests/s: ours / plain nginx", must=0.5),
+    Target(title="requests/s: ours / plain nginx before the tunnel socket", must=0.9),
+    Target(title="ours: slowest change, s", must=1.0, is_ceiling=True),
+    Target(title="least_connections: slow target / its equal", must=0.4, is_ceiling=True),
+    *(Target(title=f"target killed: {what} after, s", must=4.0, is_ceiling=True) for what in ("out", "back")),
+    *(
+        Target(title=f"{who} killed: longest time without an answer, s", must=2.0, is_ceiling=True)
+        for who in ("proxy_manager", "nginx master", "tunnel")
+    ),
+)

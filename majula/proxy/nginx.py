@@ -78,6 +78,7 @@ def configuration(
         _line("daemon", "off"),
         _line("pid", PID_FILE),
         _line("error_log", ERROR_LOG, "alert"),  # each request past a closed socket is `crit`
+        _line("pcre_jit", "on"),
         _line("worker_processes", "auto"),
         _line("worker_shutdown_timeout", "1h"),  # old workers keep WebSockets alive, but not for ever
         _block("events", of=[_line("worker_connections", 8_192)]),
@@ -132,16 +133,13 @@ def _upstream(proxy: Proxy, machine: Machine) -> Directive:
         "round_robin": [],
         "client": [_line("hash", "$remote_addr", "consistent")],
     }
-    # max_fails: the checks decide about health. zone: the workers count connections together.
+    # max_fails: the checks decide about health. zone: the workers count connections together, under a lock.
     servers = (
         _line("server", f"unix:{machine.run_dir}/{target_socket(proxy, one)}", f"weight={one.weight}", "max_fails=0")
         for one in proxy.targets
     )
-    return _block(
-        "upstream",
-        _upstream_name(proxy),
-        of=[_line("zone", "targets", "4m"), *strategies[proxy.strategy], *servers, _line("keepalive", 64)],
-    )
+    balancing = [_line("zone", "targets", "4m"), *strategies[proxy.strategy]] if len(proxy.targets) > 1 else []
+    return _block("upstream", _upstream_name(proxy), of=[*balancing, *servers, _line("keepalive", 64)])
 
 
 def _locations(proxy: Proxy, ca_file: str) -> Iterator[Directive]:

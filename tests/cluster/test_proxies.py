@@ -80,6 +80,16 @@ async def test_removed_host_is_not_answered_but_its_websocket_stays(rig):
         assert await echoes(socket)
 
 
+async def test_connection_from_before_a_change_still_reaches_the_former_target(rig):
+    await rig.set("moved", rig.target)
+    reader, writer = await asyncio.open_connection("127.0.0.1", rig.http)
+    with contextlib.closing(writer):
+        writer.write(b"GET / HTTP/1.1\r\n")
+        await rig.set("moved", ProxyTarget(rig.service.url, "b"))
+        writer.write(b"Host: moved.test\r\n\r\n")
+        assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
+
+
 async def test_changes_that_come_together_are_all_in_force(rig):
     await asyncio.gather(*(rig.set(name, rig.target) for name in "wxyz"))
     assert [(await rig.get(name))["Host"] for name in "wxyz"] == [f"{name}.test" for name in "wxyz"]

@@ -1,0 +1,331 @@
+"""What does the reverse proxy cost beside an nginx with a hand-written file, and what do changes and faults cost its clients?
+
+Without options: requests a second by wrk, before a service that is itself an nginx with a fixed answer. CPU is that of the
+proxy: nginx, and the nodes on the way. Each option asks another question instead. Needs the packages nginx-light and wrk.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import os
+import random
+import re
+import shutil
+import signal
+import statistics
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import AsyncIterator
+from itertools import pairwise
+from typing import Any
+
+import aiohttp
+import msgspec
+import psutil
+from aiohttp import web
+
+import majula
+from benchmarks import linked_nodes, machine, node, report, targets
+from benchmarks.scope import Scope, StartFailed, python, wait_until
+from majula.proxy import operations
+from majula.proxy.entries import target_socket
+from majula.proxy.operations import Proxy, ProxySetRequest, ProxyTarget
+from majula.testing.processes import is_alive
+
+Figures = dict[str, float]
+
+_PATIENCE_S = 30.0
+_NGINX = """{user} daemon off; pid nginx.pid; worker_processes auto; events {{ worker_connections 8192; }}
+http {{ access_log off; client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
+    map $http_upgrade $upgrading {{ websocket upgrade; }}
+    {upstream}
+    server {{ listen 127.0.0.1:{port}; location / {{ {location} }} }}
+}}"""
+_PASS = """proxy_pass http://service; proxy_http_version 1.1; proxy_set_header Host $host;
+    proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection $upgrading;
+    proxy_set_header X-Forwarded-For $remote_addr; proxy_set_header X-Forwarded-Proto $scheme;"""
+
+
+class ProxyRun(msgspec.Struct, kw_only=True):
+    """One run of `python -m benchmarks proxy`. figures: by their titles."""
+
+    benchmark: str = "proxy"
+    machine: machine.Machine
+    began: str
+    figures: Figures = {}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--rounds", type=int, default=5, help="how often each way is measured (default 5)")
+    parser.add_argument("--secs", type=int, default=2, help="of one measurement (default 2)")
+    parser.add_argument("--changes", type=int, default=0, help="make so many changes under load, with 100 WebSockets")
+    parser.add_argument("--shares", action="store_true", help="how each strategy divides requests")
+    parser.add_argument("--faults", action="store_true", help="kill a target, the manager, nginx and the tunnel actor under load")
+
+
+def run(arguments: argparse.Namespace) -> None:
+    if not (shutil.which("nginx") and shutil.which("wrk")):
+        raise StartFailed("nginx and wrk must be in PATH: install the packages nginx-light and wrk")
+    record = ProxyRun(machine=machine.describe(), began=report.now())
+    with Scope(pinned_cores=arguments.pin) as scope:
+        record.figures = asyncio.run(_measure(Rig(scope), arguments))
+    path = arguments.out or report.RESULTS / f"proxy-{record.began}.json"
+    report.write(record, path)
+    print(f"{render(record)}\nRecord: {path}")
+
+
+def render(record: ProxyRun) -> str:
+    """The figures without a target, then those with one."""
+    others = dict(record.figures)
+    compared = [target.row(others.pop(target.title)) for target in targets.PROXY if target.title in others]
+    rows = [[title, f"{round(value, 2):g}"] for title, value in others.items()]
+    return report.table("proxy", ["figure", "measured"], rows) + "\n" + report.table("targets", targets.HEAD, compared)
+
+
+class Rig:
+    """Two linked nodes. The first has the proxy, at `port`."""
+
+    client: majula.Client
+
+    def __init__(self, scope: Scope) -> None:
+        self.scope, self.port, self.run_dir = scope, node.free_port(), scope.directory / "n0/run"
+        expose = "tunnel: {expose: [{address: 127.0.0.1, ports: ['1024-65535']}]}\n"
+        own = {0: f"proxy: {{http: '127.0.0.1:{self.port}'}}\n"}
+        self.nodes = linked_nodes.start(scope, 2, linked_nodes.line(2), is_encrypted=True, more=expose, own=own)
+
+    async def publish(self, weights: dict[int, int], at: str = "n0", **options: Any) -> Proxy:
+        """Replace the one proxy. weights: by the port of the service."""
+        services = tuple(ProxyTarget(f"http://127.0.0.1:{port}", at, weight) for port, weight in weights.items())
+        return (await self.client.ask(operations.SET, ProxySetRequest("bench", ("127.0.0.1",), services, **options))).entry
+
+    async def until_first_target_is(self, state: str) -> float:
+        """Returns the seconds that it took."""
+        began = time.monotonic()
+        async with asyncio.timeout(_PATIENCE_S):
+            while (await self.client.ask(operations.LIST, operations.ProxiesRequest())).proxies[0].targets[0].state != state:
+                await asyncio.sleep(0.01)
+        return time.monotonic() - began
+
+    def nginx(self, before: str = "") -> tuple[int, int]:
+        """Port and pid of a plain nginx before this address; without one it answers by itself."""
+        port = node.free_port()
+        (folder := self.scope.directory / str(port)).mkdir()
+        upstream = before and f"upstream service {{ server {before}; keepalive 64; }}"
+        location, user = _PASS if before else f"return 200 {'x' * 128};", "" if os.geteuid() else "user root;"
+        (folder / "conf").write_text(_NGINX.format(user=user, upstream=upstream, port=port, location=location))
+        process = self.scope.spawn(["nginx", "-e", "stderr", "-p", str(folder), "-c", "conf"], name="nginx")
+        wait_until((folder / "nginx.pid").exists, process, self.scope.log("nginx"), timeout_s=_PATIENCE_S)
+        return port, process.pid
+
+    def service(self, delay_s: float = 0.0, port: int = 0) -> tuple[int, int]:
+        """Port and pid of a service in Python. It answers with its port, and echoes on WebSockets."""
+        port = port or node.free_port()
+        worker = self.scope.worker(python("benchmarks.proxy", str(port), str(delay_s)), name="service")
+        worker.line(_PATIENCE_S)
+        return port, worker.pid
+
+
+async def _measure(rig: Rig, arguments: argparse.Namespace) -> Figures:
+    figures: Figures = {}
+    async with majula.connect(rig.nodes[0].unix) as rig.client:
+        if arguments.changes:
+            figures |= await _changes(rig, arguments.changes)
+        if arguments.shares:
+            figures |= await _shares(rig, arguments.secs)
+        if arguments.faults:
+            figures |= await _killed_target(rig) | await _killed_processes(rig)
+        return figures or await _speed(rig, arguments.rounds, arguments.secs)
+
+
+# --- speed
+
+
+async def _speed(rig: Rig, rounds: int, seconds: int) -> Figures:
+    service, _ = rig.nginx()
+    entry = await rig.publish({service: 1})
+    here, there = (one.process.pid for one in rig.nodes)
+    ways = {  # node of the service, port, processes
+        "plain nginx": ("n0", *rig.nginx(f"127.0.0.1:{service}")),
+        "plain nginx before the tunnel socket": (
+            "n0",
+            *rig.nginx(f"unix:{rig.run_dir / target_socket(entry, entry.targets[0])}"),
+            here,
+        ),
+        "ours": ("n0", rig.port, here),
+        "ours, service at a linked node": ("n1", rig.port, here, there),
+    }
+    samples: dict[str, list[Figures]] = {way: [] for way in ways}
+    for _ in range(rounds):
+        for way, (at, port, *processes) in random.sample(list(ways.items()), len(ways)):
+            await rig.publish({service: 1}, at)
+            pids = {pid for process in processes for pid in rig.scope.tree(process)}
+            samples[way].append(await asyncio.to_thread(_wrk, port, seconds, pids))
+    figures = {
+        f"{name}: {way}": statistics.median(one[name] for one in samples[way]) for name in samples["ours"][0] for way in ways
+    }
+    for base in list(ways)[:2]:
+        figures[f"requests/s: ours / {base}"] = figures["requests/s: ours"] / figures[f"requests/s: {base}"]
+    return figures
+
+
+def _wrk(port: int, seconds: int, pids: set[int]) -> Figures:
+    before_s = {pid: machine.cpu_s([pid]) for pid in pids}
+    text = subprocess.check_output(["wrk", "-t1", "-c32", f"-d{seconds}", "--latency", f"http://127.0.0.1:{port}/"], text=True)
+    used_s = sum(max(0.0, machine.cpu_s([pid]) - before_s[pid]) for pid in pids)  # an old worker may have ended
+    found = re.search(r" 99%\s+([\d.]+)(\w+)\s+(\d+) requests.*Requests/sec:\s+([\d.]+)", text, re.DOTALL)
+    if found is None or "Non-2xx" in text or "Socket errors" in text:
+        raise StartFailed(f"requests have failed:\n{text}")
+    p99_ms = float(found[1]) * {"us": 1e-3, "ms": 1.0, "s": 1e3}[found[2]]
+    return {"requests/s": float(found[4]), "p99, ms": p99_ms, "CPU a request, us": 1e6 * used_s / int(found[3])}
+
+
+# --- changes, shares and faults
+
+
+class Load(msgspec.Struct):
+    """answers: by the port of the service. failed: the refused ones too. times: begin, each answer, end."""
+
+    answers: Counter[int] = msgspec.field(default_factory=Counter)
+    failed: int = 0
+    refused: int = 0
+    times: list[float] = []
+
+
+@contextlib.asynccontextmanager
+async def _load(port: int, clients: int, *, keeps: bool = False, method: str = "GET") -> AsyncIterator[Load]:
+    """Each client has its own address. No HTTP library: it would repeat a failed request by itself."""
+    load, is_over = Load(times=[time.monotonic()]), False
+    request = f"{method} / HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: {'keep-alive' if keeps else 'close'}\r\n\r\n".encode()
+
+    async def use_connection(source: str) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=(source, 0))
+        with contextlib.closing(writer):
+            head = b""
+            while not is_over and b"Connection: close" not in head:
+                writer.write(request)
+                head = await reader.readuntil(b"\r\n\r\n")
+                if not head.startswith(b"HTTP/1.1 200"):
+                    raise ConnectionError
+                load.answers[int(await reader.readuntil(b"\n"))] += 1
+                load.times.append(time.monotonic())
+
+    async def client(source: str) -> None:
+        while not is_over:
+            try:
+                await use_connection(source)
+            except (OSError, EOFError) as error:
+                load.failed += 1
+                load.refused += isinstance(error, ConnectionRefusedError)
+
+    running = asyncio.gather(*(client(f"127.0.0.{number + 1}") for number in range(clients)))
+    try:
+        yield load
+    finally:
+        is_over = True
+        await asyncio.wait_for(running, _PATIENCE_S)
+        load.times.append(time.monotonic())
+
+
+async def _changes(rig: Rig, changes: int) -> Figures:
+    services = [rig.service()[0] for _ in range(2)]
+    await rig.publish({services[1]: 1})
+    plain_port, plain_pid = rig.nginx(f"127.0.0.1:{services[0]}")
+    figures: Figures = {}
+    took_s, stale = [], 0
+    for way, port in (("ours", rig.port), ("plain nginx", plain_port)):
+        url = f"http://127.0.0.1:{port}/"
+        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, force_close=True)) as session:
+            sockets = [await session.ws_connect(url) for _ in range(100)]
+            async with _load(port, 8) as new, _load(port, 8, keeps=True) as kept:
+                for number in range(changes):
+                    if way == "ours":
+                        began = time.monotonic()
+                        await rig.publish({services[number % 2]: 1})
+                        took_s.append(time.monotonic() - began)
+                        stale += await (await session.get(url)).text() != f"{services[number % 2]}\n"
+                    else:
+                        os.kill(plain_pid, signal.SIGHUP)
+                        await asyncio.sleep(took_s[number])
+            figures[f"{way}: WebSockets lost"] = sum([not await _echoes(one) for one in sockets])
+        for kind, load in (("new", new), ("kept", kept)):
+            figures[f"{way}: answered on {kind} connections"] = load.answers.total()
+            figures[f"{way}: failed on {kind} connections"] = load.failed
+    times = {"ours: median change, s": statistics.median(took_s), "ours: slowest change, s": max(took_s)}
+    return {**figures, **times, "ours: changes not in force when answered": stale}
+
+
+async def _echoes(socket: aiohttp.ClientWebSocketResponse) -> bool:
+    try:
+        await socket.send_str("x")
+        return bool((await socket.receive(_PATIENCE_S)).data == "x")
+    except OSError:
+        return False
+
+
+async def _shares(rig: Rig, seconds: int) -> Figures:
+    first, equal, slow = (rig.service(delay_s)[0] for delay_s in (0.02, 0.02, 0.08))
+    cases = {"equal targets": (equal, 1), "weight 3 / weight 1": (equal, 3), "slow target / its equal": (slow, 1)}
+    figures = {}
+    for strategy in ("least_connections", "round_robin", "client"):
+        for case, (other, weight) in cases.items():
+            await rig.publish({first: 1, other: weight}, strategy=strategy)
+            async with _load(rig.port, 64, keeps=True) as load:
+                await asyncio.sleep(seconds)
+            figures[f"{strategy}: {case}"] = load.answers[other] / load.answers[first]
+    return figures
+
+
+async def _killed_target(rig: Rig) -> Figures:
+    (port, pid), (other, _) = rig.service(0.02), rig.service(0.02)
+    await rig.publish({port: 1, other: 1})
+    async with _load(rig.port, 8) as gets, _load(rig.port, 8, method="POST") as posts:
+        await asyncio.sleep(0.5)
+        os.kill(pid, signal.SIGKILL)
+        found = {"out after, s": await rig.until_first_target_is("down")}
+        rig.service(0.02, port)
+        found["back after, s"] = await rig.until_first_target_is("up")
+    found |= {"GETs failed, of 8 clients": gets.failed, "POSTs failed, of 8 clients": posts.failed}
+    return {f"target killed: {title}": value for title, value in found.items()}
+
+
+async def _killed_processes(rig: Rig) -> Figures:
+    figures: Figures = {}
+    pids = {line.role: line.pid for line in (await rig.client.status()).roles}
+    for who in ("proxy_manager", "nginx master", "tunnel"):
+        pids["nginx master"] = int((rig.run_dir / "nginx/nginx.pid").read_text())
+        workers = psutil.Process(pids["nginx master"]).children()
+        async with _load(rig.port, 8) as load:
+            os.kill(pids[who], signal.SIGKILL)
+            await asyncio.sleep(3.0)
+        figures[f"{who} killed: longest time without an answer, s"] = max(later - at for at, later in pairwise(load.times))
+        figures[f"{who} killed: connections refused"] = load.refused
+        if who != "tunnel":
+            figures[f"{who} killed: old workers left"] = sum(is_alive(worker.pid) for worker in workers)
+    return figures
+
+
+# --- the service, in a process of its own
+
+
+async def _serve(port: int, delay_s: float) -> None:
+    async def answer(request: web.BaseRequest) -> web.StreamResponse:
+        if "Upgrade" not in request.headers:
+            await asyncio.sleep(delay_s)
+            return web.Response(text=f"{port}\n")
+        socket = web.WebSocketResponse()
+        await socket.prepare(request)
+        async for message in socket:
+            await socket.send_str(message.data)
+        return socket
+
+    server = await asyncio.get_running_loop().create_server(web.Server(answer), "127.0.0.1", port)
+    print("listening", flush=True)
+    await server.serve_forever()
+
+
+if __name__ == "__main__":
+    asyncio.run(_serve(int(sys.argv[1]), float(sys.argv[2])))
