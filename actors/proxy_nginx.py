@@ -24,8 +24,6 @@ _FILE, _TRIED = "nginx.conf", "tried.conf"
 _APPLY_S = 5.0
 _POLL_S = 0.01  # nginx tells nobody when it has reloaded
 _LOG_BYTES = 64 << 20
-# Else glibc returns the buffers of each burst of requests to the kernel, and the next burst faults them in again.
-_KEEP_MEMORY = {"MALLOC_TRIM_THRESHOLD_": str(16 << 20)}
 
 
 class Nginx:
@@ -151,12 +149,12 @@ class Nginx:
         self._master = subprocess.Popen(  # noqa: S603
             command,
             cwd=self.folder,
-            env={"NGINX": "".join(f"{descriptor};" for descriptor in descriptors), **_KEEP_MEMORY},
+            env={"NGINX": "".join(f"{descriptor};" for descriptor in descriptors)},
             pass_fds=descriptors,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
-            process_group=0,
+            start_new_session=True,  # also a group of its own for the scheduler, beside that of the tunnel actor
             preexec_fn=partial(signal_at_end_of_parent, signal.SIGTERM),  # noqa: PLW1509 - one system call, without locks
         )
         watched = os.pidfd_open(self._master.pid)
