@@ -60,6 +60,8 @@ GATE = {
 }  # fmt: skip
 
 PASSED = {
+    ("actors/proxy_targets.py", "CERT_NONE"): "health checks of targets with `verify: false`; they send no secret",
+    ("actors/proxy_targets.py", "check_hostname"): "the same",
     ("majula/actorsystem/pickling.py", "import pickle"): "see above",
     ("majula/actorsystem/pickling.py", "pickle.loads"): "see above",
     ("api/websocket/handshake.py", "hashlib.sha1"): "RFC 6455 wants it; it protects nothing there",
