@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import click
@@ -21,6 +22,12 @@ def proxies() -> None:
     """Publish HTTP services by host name and path."""
 
 
+def _name(text: str) -> str:
+    if not re.fullmatch(proxy.NAME, text):
+        raise click.BadParameter(f"expected a name {proxy.NAME_IN_WORDS}; got {text!r}")
+    return text
+
+
 def _target(text: str) -> ProxyTarget:
     url, *parts = (part.strip() for part in text.split(","))
     given = {name: value for name, _, value in (part.partition("=") for part in parts) if name in ("node", "weight") and value}
@@ -30,7 +37,7 @@ def _target(text: str) -> ProxyTarget:
 
 
 @proxies.command("set")
-@click.argument("name")
+@click.argument("name", type=_name)
 @click.option("--host", "hosts", multiple=True, required=True, help="A host name, or *.example.org. May be repeated.")
 @click.option(
     "--to",

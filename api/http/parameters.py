@@ -25,6 +25,7 @@ from aiohttp.multipart import BodyPartReader
 from majula.errors import InvalidRequest, TooLarge, UnsupportedMedia
 from majula.gateway.settings import GatewayLimits
 from majula.operations import PATTERN, Operation
+from majula.proxy import operations as proxy
 from majula.wire import jsontext
 from majula.wire.headers import check_name
 
@@ -241,6 +242,8 @@ def _in_words(error: msgspec.ValidationError) -> str:
     wanted = (
         "whose `*` and last `>` are whole levels" if PATTERN in str(error).replace("\\\\", "\\") else "without control characters"
     )
+    if proxy.NAME in str(error):
+        wanted = proxy.NAME_IN_WORDS
     return re.sub(r"matching regex '.*'", wanted, str(error))
 
 

@@ -11,7 +11,10 @@ from majula.operations import END, ClientName, Operation
 
 ROLE: Final = "proxy_manager"
 
-ProxyName = Annotated[str, msgspec.Meta(pattern=f"^[A-Za-z0-9][A-Za-z0-9._-]{{0,63}}{END}")]
+NAME: Final = "[A-Za-z0-9][A-Za-z0-9._-]{0,63}"
+NAME_IN_WORDS: Final = "of up to 64 letters, digits and ._-, the first a letter or digit"
+
+ProxyName = Annotated[str, msgspec.Meta(pattern=f"^{NAME}{END}")]
 _Text = Annotated[str, msgspec.Meta(max_length=512)]
 
 

@@ -30,7 +30,7 @@ from majula.telemetry.roles import insecure_paths, role_line
 State = Literal["starting", "serving", "degraded", "recovering", "draining", "stopping"]
 """`degraded`: a role is in quarantine, the others work. `recovering`: a role is down and restarts."""
 
-_WHAT = {"link": "link", "signaling": "signaling", "tunnel": "tunnel"}
+_WHAT = {"link": "link", "signaling": "signaling", "tunnel": "tunnel", "proxy_manager": "proxy"}
 """Roles, by kind, whose listeners are not for clients, and their name in the summary."""
 
 

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from majula.auth.operations import AuditRequest, TokenCreateRequest
@@ -20,6 +21,7 @@ from majula.errors import ConfigError
 from majula.identity.boot_epoch import count_boot
 from majula.identity.files import KNOWN, init_authority
 from majula.identity.known import KnownKeys
+from majula.proxy.entries import Entries
 from majula.storage import write_beside
 from majula.telemetry.flight import write_recording
 
@@ -39,6 +41,7 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
     known = KnownKeys("ann")
     known.seen("bob", bytes(32), "127.0.0.1:1", NOW)
     store_file(path / KNOWN, known.encode())
+    store_file(path / "proxies.json", msgspec.json.encode(Entries()))
     store = TokenStore(path, secrets.token_bytes)
     store.commit([Create(TokenCreateRequest(scopes=("publish:a",)), "uid:1")], NOW)
     store.note([AuditNote("uid:1", "config.change", {"revision": 1})], NOW)

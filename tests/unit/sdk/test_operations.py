@@ -19,6 +19,8 @@ from tests.unit.sdk.gateway import FakeGateway
 DECLARED = [operation for operation in all_operations() if operation.sdk]
 ASKED = [operation for operation in DECLARED if operation.frame is Request and operation.name != "messages.broadcast"]
 REQUIRED = {
+    "hosts": "shop.test",
+    "targets": "http://127.0.0.1:3000",
     "role": "router",
     "level": "debug",
     "client": "c1",
