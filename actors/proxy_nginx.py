@@ -154,7 +154,7 @@ class Nginx:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
-            process_group=0,
+            start_new_session=True,  # also a group of its own for the scheduler, beside that of the tunnel actor
             preexec_fn=partial(signal_at_end_of_parent, signal.SIGTERM),  # noqa: PLW1509 - one system call, without locks
         )
         watched = os.pidfd_open(self._master.pid)

@@ -20,6 +20,7 @@ from benchmarks import (
     memory,
     mesh,
     path,
+    proxy,
     raft,
     raftfailover,
     raftload,
@@ -54,6 +55,7 @@ _QUESTIONS = {
     "tunnelbusy": tunnelbusy,
     "tunnelpath": tunnelpath,
     "transfer": transfer,
+    "proxy": proxy,
     "raft": raft,
     "raftfailover": raftfailover,
     "raftload": raftload,
@@ -121,6 +123,8 @@ def render(file: Path) -> str:
             return tunnelpath.render(msgspec.json.decode(text, type=tunnelpath.PathsRun))
         case "transfer":
             return transfer.render(msgspec.json.decode(text, type=transfer.TransferRun))
+        case "proxy":
+            return proxy.render(msgspec.json.decode(text, type=proxy.ProxyRun))
         case "raft":
             return raft.render(msgspec.json.decode(text, type=raft.RaftRun))
         case "raftfailover":
