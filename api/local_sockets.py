@@ -9,7 +9,7 @@ from pathlib import Path
 _CONNECT_S = 1.0
 
 SERVICE_ROOT = Path("/run/majula/majula")
-"""Where the systemd service of docs/guides/operations.md has its nodes. Only root can have made it."""
+"""Where the systemd service of `majula node unit` has its nodes. Only root can have made it."""
 
 
 def run_roots(environment: Mapping[str, str], uid: int, *, temporary: Path = Path("/tmp")) -> list[Path]:  # noqa: S108  # `find_sockets` checks the owner

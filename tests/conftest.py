@@ -25,6 +25,8 @@ if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
+os.environ.pop("NOTIFY_SOCKET", None)  # if a service runs the tests, their nodes must not speak for it
+
 # `--hypothesis-profile=long` looks further. How long an example takes depends on what else runs, so no time is judged.
 settings.register_profile("short", max_examples=25, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("long", settings.get_profile("short"), max_examples=1_000)

@@ -17,6 +17,7 @@ from majula.api.cli.exits import exit_on_error
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options
 from majula.api.cli.start import held_interrupts
+from majula.api.cli.unit import unit_text
 from majula.errors import NoSuchNode
 from majula.identity import operations as identity
 
@@ -58,6 +59,18 @@ def stop_node(run_dir: Path | None, now: bool) -> None:
         if socket is None:
             raise NoSuchNode(f"{os.environ['MAJULA_ADDRESS']}, named by MAJULA_ADDRESS, is no node that you run on this machine")
         control.ask(socket, {"command": "stop", "now": now})
+
+
+@node.command("unit")
+@click.argument("config", type=click.Path(exists=True, dir_okay=False, readable=False, path_type=Path))
+@click.option("--user", default="majula", show_default=True, metavar="NAME", help="User who runs the node.")
+def print_unit(config: Path, user: str) -> None:
+    """Print a systemd unit for the node of CONFIG. It runs this installation of Majula in the folder of CONFIG.
+
+    Save it as /etc/systemd/system/majula.service, then run `systemctl enable --now majula`.
+    """
+    # Links to files stay: that of the interpreter selects its virtual environment.
+    click.echo(unit_text(Path(os.path.abspath(sys.executable)), config.parent.resolve() / config.name, user), nl=False)
 
 
 @node.command("join")

@@ -31,7 +31,7 @@ from majula.runner.listeners import ConnectionRefuser, Listener, Listeners
 from majula.runner.lock import DirectoryLock
 from majula.runner.node_log import LogBridge, LogDescriptor, NodeLog
 from majula.runner.plan import Plan, listener_of
-from majula.runner.process import adopt_orphans, has_terminal, process_age_s, raise_descriptor_limit
+from majula.runner.process import adopt_orphans, has_terminal, notify_systemd, process_age_s, raise_descriptor_limit
 from majula.runner.readiness import Readiness
 from majula.runner.reloading import ConfigReloader
 from majula.runner.socket_passing import SocketPassing
@@ -262,6 +262,7 @@ class Node:
 
     async def _end_in_order(self, tree: Tree) -> None:
         """Drain, then stop. A second signal skips the rest."""
+        notify_systemd("STOPPING=1")
         drain_s = self._reloader.drain_s
         if self._signals < 2 and not self._stop_now and self._is_ready and drain_s > 0:
             self._state = "draining"
@@ -351,6 +352,7 @@ class Node:
         self._state = verdict
         if not self._is_ready:
             self._is_ready = True
+            notify_systemd("READY=1")
             ready_s = time.monotonic() - self._started_at
             self._say("node.ready", "info", after_s=round(ready_s, 3))
             self._print_summary(ready_s)

@@ -1,15 +1,19 @@
-"""Linux calls for the node's main process: environment, limits, age, terminal, children."""
+"""Linux calls for the node's main process: environment, limits, age, terminal, children, systemd."""
 
 from __future__ import annotations
 
 import ctypes
+import logging
 import os
 import resource
+import socket
 import sys
 import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
+
+_log = logging.getLogger(__name__)
 
 _PR_SET_CHILD_SUBREAPER: Final = 36
 
@@ -51,6 +55,18 @@ def forget_variables(names: Iterable[str]) -> None:
         if entry.partition(b"=")[0] in wanted:
             ctypes.memset(at, 0, len(entry))
         at += len(entry) + 1
+
+
+def notify_systemd(state: str) -> None:
+    """Send a line of sd_notify(3), if systemd has started this process. It never waits; a failure is logged."""
+    address = os.environ.get("NOTIFY_SOCKET", "")
+    if not address:
+        return
+    try:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
+            sender.sendto(state.encode(), "\0" + address[1:] if address.startswith("@") else address)
+    except OSError as error:
+        _log.warning("%s cannot be sent to NOTIFY_SOCKET (%s): %s", state, address, error)
 
 
 def raise_descriptor_limit(wanted: int) -> int:

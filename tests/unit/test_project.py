@@ -110,7 +110,7 @@ def test_built_package_holds_every_module_of_the_tree_and_needs_no_warning(tmp_p
     for name in ("pyproject.toml", "README.md", "LICENSE"):
         if (ROOT / name).exists():
             shutil.copy(ROOT / name, tmp_path)
-    # What the wheel packs is what build_py lays out; building the wheel itself needs a package that not every installation has.
+    # What the wheel packs is what build_py lays out; tests/installed builds the wheel itself.
     command = [sys.executable, "-c", "import setuptools; setuptools.setup()", "-q", "build_py", "--build-lib", "built"]
     environment = os.environ | {"PYTHONDONTWRITEBYTECODE": ""}  # setuptools would warn that it compiles nothing
     result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60)

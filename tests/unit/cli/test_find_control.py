@@ -18,11 +18,11 @@ from click.testing import CliRunner
 from majula.api import local_sockets
 from majula.api.cli.control import find_control_socket
 from majula.api.cli.main import main
+from majula.api.cli.unit import unit_text
 from majula.api.local_sockets import SERVICE_ROOT, run_roots
 from majula.config.rundir import run_root
 from majula.errors import Conflict, NotFound
 from majula.runner.exits import CANNOT_BIND
-from tests.named import REPOSITORY
 
 
 class Nodes:
@@ -173,9 +173,9 @@ def test_root_finds_the_node_of_the_service_unless_it_runs_one_itself(nodes: Nod
     assert find_control_socket(None, roots=[own, service], environment={}) == found
 
 
-def test_service_of_the_guide_has_its_nodes_where_commands_look() -> None:
+def test_service_has_its_nodes_where_commands_look() -> None:
     unit = configparser.ConfigParser(strict=False, interpolation=None)
-    unit.read_string((REPOSITORY / "docs/guides/operations.md").read_text().partition("```ini\n")[2].partition("```")[0])
+    unit.read_string(unit_text(Path("/opt/majula/bin/python"), Path("/etc/majula/node.yaml"), "majula"))
     name, _, value = unit["Service"]["Environment"].partition("=")
     assert run_root({name: value}, 990) == str(SERVICE_ROOT)
     assert value == f"/run/{unit['Service']['RuntimeDirectory']}"

@@ -1,0 +1,1 @@
+"""Majula as it is installed: wheel, sdist, systemd unit and container."""

@@ -1,0 +1,200 @@
+"""Sdist and wheel, built from the files that the Dockerfile copies; and the container files, with an engine and without."""
+
+import json
+import os
+import re
+import secrets
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tarfile
+import time
+import venv
+import zipfile
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+import yaml
+
+from majula.runner.commands import check
+from tests.cluster.node_rig import PATIENCE_S, REPOSITORY, free_ports
+
+PACKAGING = REPOSITORY / "packaging"
+DOCKERFILE = (PACKAGING / "Dockerfile").read_text()
+SERVICES = yaml.safe_load((PACKAGING / "compose.yaml").read_text())["services"]
+
+
+def instruction(start):
+    (rest,) = re.findall(rf"^{start} (.*)", DOCKERFILE, re.MULTILINE)
+    return rest
+
+
+COMMAND, HEALTH_CHECK = json.loads(instruction("CMD")), json.loads(instruction("HEALTHCHECK .* CMD"))
+IMAGE_FILE, CONFIG = instruction(r"COPY --chown=\S+").split()
+VOLUME, PORT = instruction("VOLUME"), instruction("EXPOSE")
+
+
+def run(*command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def succeeds(*command, **options):
+    return subprocess.run(command, capture_output=True, **options).returncode == 0
+
+
+def until(condition):
+    deadline = time.monotonic() + PATIENCE_S
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.3)
+
+
+def status_of(port, path):
+    with closing(HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)) as connection:
+        connection.request("GET", path)
+        return connection.getresponse().status
+
+
+def build(kind, source):
+    run(sys.executable, "-P", "-c", f"from setuptools import build_meta; build_meta.build_{kind}('dist')", cwd=source)
+    (built,) = (source / "dist").iterdir()
+    return built
+
+
+@pytest.fixture(scope="module")
+def sdist(tmp_path_factory):
+    source = tmp_path_factory.mktemp("source")
+    for names, target in re.findall(r"^COPY (?!--)(.*) (\S+)$", DOCKERFILE, re.MULTILINE):
+        for path in (REPOSITORY / name for name in names.split()):
+            if path.is_dir():
+                shutil.copytree(path, source / target, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
+            else:
+                shutil.copy(path, source / target)
+    return build("sdist", source)
+
+
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory, sdist):
+    source = tmp_path_factory.mktemp("sdist")
+    run("tar", "-xzf", sdist, "--strip-components=1", cwd=source)
+    return build("wheel", source)
+
+
+@pytest.fixture(scope="module")
+def installation(tmp_path_factory, wheel):
+    """An environment with the wheel, and with packages `api` and `actors` of somebody else."""
+    folder = tmp_path_factory.mktemp("venv")
+    venv.create(folder, symlinks=True)
+    (packages,) = folder.glob("lib/*/site-packages")
+    for name in ("api", "actors"):
+        (packages / name).mkdir()
+        (packages / name / "__init__.py").write_text("OWNER = 'foreign'\n")
+    pip = [sys.executable, "-I", "-m", "pip", "--python", folder / "bin/python"]
+    run(*pip, "install", "--no-index", "--no-deps", "--no-compile", "--ignore-installed", wheel, cwd=folder)
+    # The dependencies are those of this run. Python does not read the `.pth` files there, which lead to the checkout.
+    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    return folder
+
+
+@pytest.fixture
+def installed(installation, tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", f"{installation}/bin:{os.defpath}")
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    monkeypatch.chdir(tmp_path)
+    return installation
+
+
+def test_wheel_and_sdist_hold_every_file_of_the_pages(sdist, wheel):
+    files = [path for path in (REPOSITORY / "api/http").rglob("*") if path.is_file() and "__pycache__" not in path.parts]
+    wanted = {str(path.relative_to(REPOSITORY)) for path in files if path.suffix != ".py"}
+    assert wanted
+    with tarfile.open(sdist) as tar, zipfile.ZipFile(wheel) as archive:
+        for names in (tar.getnames(), archive.namelist()):
+            assert wanted - {name.partition("/")[2] for name in names} == set()
+
+
+def test_demo_runs_from_the_wheel_beside_a_foreign_package_api(installed):
+    found = run("python", "-c", "import majula.api, api, actors; print(api.OWNER, actors.OWNER, majula.api.__file__)")
+    assert found.startswith(f"foreign foreign {installed}/")
+    out = run("majula", "demo")
+    assert "convert(celsius=28) -> {'fahrenheit': 82.4}" in out and "stopped (exit code 0)" in out
+
+
+# --- containers
+
+
+def file_of(service):
+    mounts = {target: source for source, target, *_ in (volume.split(":") for volume in SERVICES[service]["volumes"])}
+    assert VOLUME in mounts
+    return PACKAGING / mounts[CONFIG]
+
+
+@pytest.fixture
+def mesh_token(monkeypatch):
+    monkeypatch.setenv("MESH_TOKEN", secrets.token_hex(32))
+
+
+@contextmanager
+def like_a_container(file, port, link_port=0):
+    """Run the image's command, with a folder as its volume and loopback as its network. Yields its environment."""
+    root = Path(file.stem).absolute()
+    root.mkdir()
+    local = {VOLUME: root, "0.0.0.0": "127.0.0.1", " a:": " 127.0.0.1:", PORT: port, "29001": link_port}
+    config = root / "node.yaml"
+    config.write_text(re.sub("|".join(map(re.escape, local)), lambda found: str(local[found[0]]), file.read_text()))
+    environment = os.environ | {"MAJULA_RUN_ROOT": f"{os.environ['MAJULA_RUN_ROOT']}{file.stem[0]}"}
+    assert CONFIG in COMMAND
+    with subprocess.Popen([config if word == CONFIG else word for word in COMMAND], cwd=root, env=environment) as process:
+        try:
+            yield environment
+        finally:
+            process.terminate()
+    assert process.returncode == 0
+
+
+def test_command_of_the_image_serves_is_healthy_and_drains(installed, capfd):
+    (port,) = free_ports(1)
+    with like_a_container(REPOSITORY / IMAGE_FILE, port) as environment:
+        until(lambda: succeeds(*HEALTH_CHECK, env=environment))
+        assert [status_of(port, path) for path in ("/majula/health", "/majula/v1/services")] == [200, 401]
+    assert "node.draining" in capfd.readouterr().err
+    assert not succeeds(*HEALTH_CHECK, env=environment)
+
+
+@pytest.mark.parametrize("service", SERVICES)
+def test_file_of_a_compose_node_passes_the_check_and_holds_no_secret(service, mesh_token):
+    assert check([str(file_of(service))]) == 0
+    assert yaml.safe_load(file_of(service).read_text())["token"] == "env:MESH_TOKEN"
+    assert SERVICES[service]["environment"]["MESH_TOKEN"].startswith("${MESH_TOKEN:?")
+
+
+@pytest.mark.long
+def test_compose_nodes_link(installed, mesh_token):
+    port_a, port_b, link_port = free_ports(3)
+    with like_a_container(file_of("a"), port_a, link_port), like_a_container(file_of("b"), port_b, link_port) as environment:
+        until(lambda: succeeds("majula", "status", "--node", "a", env=environment))
+
+
+@pytest.mark.long
+def test_image_is_built_and_serves():
+    engine = next((name for name in ("docker", "podman") if shutil.which(name) and succeeds(name, "info")), None)
+    if engine is None:
+        pytest.skip("needs Docker or Podman")
+    name, (port,) = f"majula-test-{secrets.token_hex(4)}", free_ports(1)
+    with ExitStack() as stack:
+        run(engine, "build", "-f", PACKAGING / "Dockerfile", "-t", name, REPOSITORY)
+        stack.callback(run, engine, "rmi", name)
+        run(engine, "create", "--name", name, "-p", f"127.0.0.1:{port}:{PORT}", name)
+        stack.callback(run, engine, "rm", "--force", "--volumes", name)
+        run(engine, "start", name)
+        until(lambda: succeeds(engine, "exec", name, *HEALTH_CHECK))
+        assert status_of(port, "/majula/health") == 200
+        assert run(engine, "exec", name, "id", "-un") == "majula\n"
+        run(engine, "exec", name, "nginx", "-v")
+        run(engine, "stop", "-t", "30", name)
+        assert run(engine, "wait", name) == "0\n"
