@@ -2,38 +2,50 @@
 
 The real parts of client and gateway, one after the other in one process and without sockets: what is left of a message's CPU
 time in `peers` is the event loop and the kernel. Each step is timed for a run of 64 messages, as a publisher in a loop makes
-them, and for one message alone; likewise for a call.
+them, for as many to 16 topics in turn, and for one message alone; likewise for a call.
 """
 
 from __future__ import annotations
 
 import argparse
+import asyncio
 import os
 import time
 import timeit
 from collections.abc import Callable
+from contextlib import closing
 
 import msgspec
 
 from benchmarks import machine, report
-from majula.api.sdk.interests import Interests
-from majula.api.sdk.outbox import Outbox
-from majula.wire.frames import PREFIX_BYTES, FrameReader, decode_header, encode_frame, split_run
-from majula.wire.headers import Call, Publish, Register, Result, Subscribe
+from majula.api.sdk.outbox import BUFFER_BYTES, Outbox
+from majula.api.sdk.packages import JsonPackages
+from majula.api.sdk.payloads import Codec, encoder
+from majula.api.sdk.subscription import Subscription
+from majula.api.sdk.topics import Topics
+from majula.api.sdk.trust import Trust
+from majula.api.websocket.dialects import JsonDialect
+from majula.wire.frames import PREFIX_BYTES, FrameReader, decode_header, encode_frame
+from majula.wire.headers import Call, Hello, Register, Result, Subscribe
+from majula.wire.jsontext import NESTING
+from majula.wire.websocket import Text, unmask
 from tests.unit.gateway.world import Client, Node
 
-_TOPIC = "bench.topic"
+_PATTERN = "bench.*"
+_TOPICS = 16
 _FUNCTION = "echo"
-_REPEATS = 7
+_REPEATS = 9
+_TRY_S = 0.005
 
 
 class Step(msgspec.Struct, frozen=True):
-    """One step: microseconds a message in a run of 64, and alone; a call has no runs."""
+    """One step: microseconds a message in a run of 64, alone, and with 16 topics in turn; a call has no runs."""
 
     where: str
     what: str
     in_run_us: float
     alone_us: float
+    alternating_us: float | None = None
 
 
 class PathRun(msgspec.Struct, kw_only=True):
@@ -46,11 +58,28 @@ class PathRun(msgspec.Struct, kw_only=True):
     steps: list[Step] = []
 
 
-class _Subscription(msgspec.Struct, frozen=True):
-    topic: str = _TOPIC
-    pattern: bool = False
-    queue: str = ""
-    wants_retained: bool = False
+class _Subscriber(Topics):
+    """A client with a subscription, and without a connection."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(
+            (),
+            client_id="",
+            token="",
+            trust=Trust(),
+            on_state=None,
+            encoding="msgpack",
+            timeout_s=1.0,
+            buffer_bytes=BUFFER_BYTES,
+            concurrency=1,
+            codec="msgpack",
+            wait=False,
+        )
+        self._loop = loop
+        self.subscription = Subscription(
+            self, _PATTERN, _nothing, pattern=True, queue="", retained=False, max_queued=1, loop=lambda: loop, follow=_nothing
+        )
+        self._interests.add(self.subscription)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -63,8 +92,12 @@ def run(arguments: argparse.Namespace) -> None:
         os.sched_setaffinity(0, arguments.pin)
     payload = os.urandom(arguments.bytes)
     record = PathRun(machine=machine.describe(), began=report.now(), payload_bytes=arguments.bytes)
-    many, one = _topic(payload, arguments.run), _topic(payload, 1)
-    record.steps = [Step(where, what, us, one[where, what]) for (where, what), us in many.items()]
+    in_turn = [f"bench.{number % _TOPICS}" for number in range(arguments.run)]
+    many, one, alternating = (
+        _native(payload, topics) | _json(payload, topics, "json") | _json(payload, topics, "msgpack")
+        for topics in (in_turn[:1] * arguments.run, in_turn[:1], in_turn)
+    )
+    record.steps = [Step(*step, us, one[step], alternating[step]) for step, us in many.items()]
     record.steps += [Step(where, what, us, us) for (where, what), us in _call(payload).items()]
     path = arguments.out or report.RESULTS / f"path-{record.began}.json"
     report.write(record, path)
@@ -72,57 +105,83 @@ def run(arguments: argparse.Namespace) -> None:
 
 
 def render(record: PathRun) -> str:
-    rows = [[f"{step.where}: {step.what}", f"{step.in_run_us:.2f}", f"{step.alone_us:.2f}"] for step in record.steps]
-    return report.table(f"{record.payload_bytes} B, us a message", ["step", "in a run", "alone"], rows)
+    rows = []
+    for step in record.steps:
+        figures = (step.in_run_us, step.alternating_us, step.alone_us)
+        rows.append([f"{step.where}: {step.what}", *("" if us is None else f"{us:.2f}" for us in figures)])
+    return report.table(f"{record.payload_bytes} B, us a message", ["step", "in a run", f"{_TOPICS} topics", "alone"], rows)
 
 
 def _us(work: Callable[[], object], messages: int) -> float:
     """Microseconds of CPU a message, the best of some tries: what disturbs only ever adds."""
-    number = max(1, 20_000 // messages)
-    work()
-    return min(timeit.repeat(work, number=number, repeat=_REPEATS, timer=time.process_time)) / number / messages * 1e6
+    timer = timeit.Timer(work, timer=time.process_time)
+    number = 1
+    while timer.timeit(number) < _TRY_S:
+        number *= 2
+    return min(timer.repeat(_REPEATS, number)) / number / messages * 1e6
 
 
-def _topic(payload: bytes, messages: int) -> dict[tuple[str, str], float]:
-    outbox = Outbox(limit_bytes=8 << 20)
+def _publish(outbox: Outbox, topics: list[str], payload: object) -> bytes:
+    for topic in topics:
+        outbox.add(topic, payload)
+    return outbox.take()
 
-    def publish() -> bytes:
-        for _ in range(messages):
-            outbox.add(_TOPIC, payload)
-        return outbox.take()
 
-    data = publish()
+def _native(payload: bytes, topics: list[str]) -> dict[tuple[str, str], float]:
+    """One message to each of `topics`, by the native port."""
+    outbox = Outbox(limit_bytes=BUFFER_BYTES)
+    chunk, spans = _reader().feed(_publish(outbox, topics, payload))
     node = Node()
     publisher, subscriber = node.client("publisher"), node.client("subscriber", reads=False)
-    subscriber.send(Subscribe(1, _TOPIC))
+    subscriber.send(Subscribe(1, _PATTERN, pattern=True))
     subscriber.frames()
-    chunk, spans = _reader().feed(data)
-    start, body, end = spans[0]
 
     def switch() -> list[bytes]:
         node.switches[0].client_ingress.receive(publisher.session, chunk, spans, node.now)
         node.switches[0].take_dirty(node.now)
-        return subscriber.session.outbox.take(1 << 20, node.now)
+        return subscriber.session.outbox.take(BUFFER_BYTES, node.now)
 
-    assert switch() == [chunk[start:end]]
-    interests: Interests[_Subscription] = Interests()
-    interests.add(_Subscription())
-    head = chunk[start + PREFIX_BYTES : body]
-    header = decode_header(head)
-    assert isinstance(header, Publish)
+    assert b"".join(switch()) == chunk
+    with closing(asyncio.new_event_loop()) as loop:
+        client = _Subscriber(loop)
+        client.frames_received(chunk, spans)
+        assert client.subscription.received == len(topics)
+        steps: dict[tuple[str, str], Callable[[], object]] = {
+            ("publisher", "queue the message, build its frame"): lambda: _publish(outbox, topics, payload),
+            ("gateway, subscriber", "find the frame"): lambda: _reader().feed(chunk),
+            ("gateway", "route, check, copy, into and out of an outbox"): switch,
+            ("subscriber", "match, split the run, call back"): lambda: client.frames_received(chunk, spans),
+        }
+        return {step: _us(work, len(topics)) for step, work in steps.items()}
 
-    def receive() -> None:
-        interests.route(head, header)
-        for message in split_run(chunk[body:end]):
-            _nothing(message)
 
-    return {
-        ("publisher", "queue the message, close its run, join"): _us(publish, messages),
-        ("gateway", "find the frame"): _us(lambda: _reader().feed(data), messages),
-        ("gateway", "route by header, check the run, copy, put in and take out of an outbox"): _us(switch, messages),
-        ("subscriber", "find the frame"): _us(lambda: _reader().feed(data), messages),
-        ("subscriber", "match, split the run, call back"): _us(receive, messages),
+def _json(payload: bytes, topics: list[str], codec: Codec) -> dict[tuple[str, str], float]:
+    """The further steps by a WebSocket with JSON. The payload is a text of the same length."""
+    client, gateway = JsonPackages(gateway="", name="bench"), JsonDialect(batches=True, nesting=NESTING)
+    gateway.bind(client_id="bench", secret="", node_id="")
+    (hello,) = client.render(*_reader().feed(encode_frame(Hello(1))))
+    client.receive(_text_in(gateway.receive(Text(hello))[2]))
+    outbox = Outbox(limit_bytes=BUFFER_BYTES, encode=encoder(codec))
+    value = payload.hex()[: len(payload)]
+    published = _reader().feed(_publish(outbox, topics, value))
+    texts = client.render(*published)
+    frames = [chunk[start:end] for chunk, spans, _, _ in map(gateway.receive, map(Text, texts)) for start, _, end in spans]
+    delivered = _text_in(gateway.render(frames))
+    assert delivered.count(b'"SUB_RESULT"') == len(topics)
+    steps: dict[str, Callable[[], object]] = {
+        "publisher encodes and queues": lambda: _publish(outbox, topics, value),
+        "publisher writes packages": lambda: client.render(*published),
+        "gateway unmasks": lambda: [unmask(text, b"mask") for text in texts],
+        "gateway reads packages": lambda: [gateway.receive(Text(text)) for text in texts],
+        "gateway writes packages": lambda: gateway.render(frames),
+        "subscriber reads packages": lambda: client.receive(delivered),
     }
+    return {(f"JSON, codec {codec}", what): _us(work, len(topics)) for what, work in steps.items()}
+
+
+def _text_in(message: bytes) -> bytes:
+    """The payload of a server's WebSocket frame (RFC 6455, 5.2)."""
+    return message[{126: 4, 127: 10}.get(message[1], 2) :]
 
 
 def _call(payload: bytes) -> dict[tuple[str, str], float]:
