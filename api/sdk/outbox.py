@@ -1,13 +1,12 @@
 """The send buffer: messages become runs; runs and other frames become one write per turn of the event loop.
 
-Consecutive messages for one topic share a frame. A message for another topic closes the run, so the order of one publisher is
-kept. The outbox calls `schedule_flush` once when it is no longer empty, and `flush` when a whole run waits. `take` returns all
-that waits. Pure.
+Messages collect in a batch, whose frames are built together. Only consecutive messages for one topic share a frame, so the order
+of one publisher is kept. The outbox calls `schedule_flush` once when it is no longer empty, and `flush` when a whole batch waits.
+`take` returns all that waits. Pure.
 """
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable
 from typing import Literal
 
@@ -15,17 +14,14 @@ from majula.api.sdk.interests import warn_publisher
 from majula.api.sdk.payloads import Encode, check_headers
 from majula.errors import TooLarge
 from majula.topics.names import check_topic
-from majula.wire.frames import encode_frame
-from majula.wire.headers import RETAIN, Encoding, Publish
+from majula.wire.frames import PREFIX_BYTES, encode_header, pack_runs
+from majula.wire.headers import RAW, RETAIN, Encoding, Publish
 from majula.wire.values import encode_value
-
-_PREFIX = struct.Struct("<IH")
-_LENGTH = struct.Struct("<I")
 
 BUFFER_BYTES = 8 << 20
 
 RUN_BYTES = 65_536
-"""A run is closed at this size. A longer one would only delay its first message: the cost of a frame is spread widely enough."""
+"""A batch, and so a run, is closed at this size. A longer one would only delay its first message."""
 
 FRAMES_AT_ONCE = 16
 """After this many calls or results the outbox is flushed before the end of the loop's turn. Otherwise a client with 64 calls in
@@ -37,9 +33,10 @@ Added = Literal[0, 1, 2]
 REFUSED: Added = 0
 QUEUED: Added = 1
 FLUSHED: Added = 2
-"""Queued, and a whole run was written. The publisher yields to the event loop now, in case it never waits otherwise."""
+"""Queued, and a whole batch was written. The publisher yields to the event loop now, in case it never waits otherwise."""
 
-_Key = tuple[str, Encoding, int, tuple[tuple[str, str], ...] | None]
+_Key = str | tuple[str, Encoding, int, tuple[tuple[str, str], ...] | None]
+"""Topic, encoding, flags and headers of a run; the topic alone for bytes without flags and headers."""
 
 
 class Outbox:
@@ -60,12 +57,12 @@ class Outbox:
         self._pieces: list[bytes] = []
         self._bound: list[int] = []  # indexes of the pieces that are valid in this session only
         self._ready_bytes = 0  # in _pieces
-        self._heads: dict[_Key, bytes] = {}
-        self._key: _Key | None = None  # of the open run
-        self._plain_topic: str | None = None  # of the open run where its messages are plain bytes without flags and headers
-        self._run: list[bytes] = []
-        self._append = self._run.append
-        self._granted_bytes = 0  # what the open run may hold
+        self._known_heads: dict[_Key, bytes] = {}
+        self._batch: list[bytes] = []  # payloads
+        self._heads: list[bytes] = []  # of each run in the batch
+        self._starts: list[int] = []  # where each run begins in the batch
+        self._key: _Key | None = None  # of the last run
+        self._granted_bytes = 0  # what the batch may hold after its first header
         self._room_bytes = 0  # what is left of it
         self.published = 0
         self._taken = 0  # of the published messages
@@ -75,14 +72,14 @@ class Outbox:
 
         Args:
             schedule_flush: called once when something waits, until the next `take`.
-            flush: called when a whole run waits; may call `take`.
+            flush: called when a whole batch waits; may call `take`.
         """
         self._schedule_flush, self._flush = schedule_flush, flush
 
     @property
     def waiting_messages(self) -> int:
         """Number of published messages that were not taken yet."""
-        return self.published - self._taken + len(self._run)
+        return self.published - self._taken + len(self._batch)
 
     @property
     def waiting_bytes(self) -> int:
@@ -96,13 +93,26 @@ class Outbox:
             InvalidRequest: the topic, a header or the payload cannot be sent.
             TooLarge: the payload is over `message_bytes`.
         """
-        if topic == self._plain_topic and type(payload) is bytes and not retain and headers is None:
-            room = self._room_bytes - 4 - len(payload)
-            if room >= 0:
-                self._room_bytes = room
-                self._append(payload)
-                return QUEUED
-        return self._add(topic, payload, retain, headers)
+        if type(payload) is bytes and not retain and headers is None:
+            key: _Key = topic
+            data = payload
+        else:
+            encoding, data = self._encode(payload)
+            key = (topic, encoding, RETAIN if retain else 0, tuple(headers.items()) if headers else None)
+        room = self._room_bytes - 4 - len(data)
+        if room < 0:
+            return self._begin_batch(topic, key, data)
+        if key != self._key:
+            head = self._known_heads.get(key) or self._make_head(topic, key)
+            room -= PREFIX_BYTES + len(head)
+            if room < 0:
+                return self._begin_batch(topic, key, data)
+            self._key = key
+            self._heads.append(head)
+            self._starts.append(len(self._batch))
+        self._room_bytes = room
+        self._batch.append(data)
+        return QUEUED
 
     def check_size(self, data: bytes) -> None:
         """Raises:
@@ -121,8 +131,8 @@ class Outbox:
         """
         if self.waiting_bytes + len(frame) > self._limit_bytes << reserve:
             return False
-        if self._run:
-            self._close_run()
+        if self._batch:
+            self._close_batch()
         self._bound.append(len(self._pieces))
         self._pieces.append(frame)
         self._ready_bytes += len(frame)
@@ -135,8 +145,8 @@ class Outbox:
 
     def take(self) -> bytes:
         """All waiting frames as the bytes to write; empty if there are none."""
-        if self._run:
-            self._close_run()
+        if self._batch:
+            self._close_batch()
         self._is_scheduled = False
         self._taken = self.published
         pieces = self._pieces
@@ -150,8 +160,8 @@ class Outbox:
 
     def end_session(self) -> None:
         """The connection is lost: drop the frames of its session, keep publications."""
-        if self._run:
-            self._close_run()
+        if self._batch:
+            self._close_batch()
         for index in reversed(self._bound):
             self._ready_bytes -= len(self._pieces[index])
             del self._pieces[index]
@@ -161,74 +171,57 @@ class Outbox:
     def close(self) -> None:
         """Drop what waits and refuse everything from now on."""
         self._limit_bytes = -1
-        self._room_bytes = self._granted_bytes = 0
-        self._run.clear()
-        self._key = self._plain_topic = None
+        self._clear_batch()
         self.take()
 
-    def _add(self, topic: str, payload: object, retain: bool, headers: dict[str, str] | None) -> Added:
-        encoding, data = self._encode(payload)
+    def _begin_batch(self, topic: str, key: _Key, data: bytes) -> Added:
+        """Queue a message for which no batch has room. The limits are checked here; the room of the new batch is within all."""
         size = 4 + len(data)
         self.check_size(data)
         if self.waiting_bytes + size > self._limit_bytes:
             if not self.waiting_bytes and self._limit_bytes >= 0:
                 raise TooLarge(f"a message of {len(data)} bytes does not fit this client's buffer", limit_bytes=self._limit_bytes)
             return REFUSED
-        key: _Key = (topic, encoding, RETAIN if retain else 0, tuple(headers.items()) if headers else None)
+        head = self._known_heads.get(key) or self._make_head(topic, key)
         verdict: Added = QUEUED
-        if key != self._key or size > self._room_bytes:
-            head = self._heads.get(key) or self._make_head(key)
-            if self._run:
-                self._close_run()
-                if self._ready_bytes >= RUN_BYTES:
-                    self._flush()
-                    verdict = FLUSHED
-            self._key = key
-            self._head = head
-            self._plain_topic = topic if encoding == 0 and not retain and not headers else None
-            self._granted_bytes = self._room_bytes = max(
-                size, min(RUN_BYTES, 4 + self.message_bytes, self._limit_bytes - self._ready_bytes)
-            )
-        self._room_bytes -= size
-        self._append(data)
+        if self._batch:
+            self._close_batch()
+            if self._ready_bytes >= RUN_BYTES:
+                self._flush()
+                verdict = FLUSHED
+        self._key, self._heads, self._starts, self._batch = key, [head], [0], [data]
+        self._granted_bytes = max(size, min(RUN_BYTES, 4 + self.message_bytes, self._limit_bytes - self._ready_bytes))
+        self._room_bytes = self._granted_bytes - size
         if not self._is_scheduled:
             self._is_scheduled = True
             self._schedule_flush()
         if size >= RUN_BYTES:
-            self._close_run()
+            self._close_batch()
             self._flush()
             verdict = FLUSHED
         return verdict
 
-    def _make_head(self, key: _Key) -> bytes:
+    def _make_head(self, topic: str, key: _Key) -> bytes:
         """The encoded header of a run; checked here, so that a bad topic is the publisher's error at once."""
-        topic, encoding, flags, items = key
         check_topic(topic)
+        encoding, flags, items = (RAW, 0, None) if isinstance(key, str) else key[1:]
         warn_publisher(topic)
         if items is not None:
             check_headers(items)
-        frame = encode_frame(Publish(topic, encoding, flags, headers=dict(items) if items else None))
-        head = frame[_PREFIX.size :]
-        if len(self._heads) >= _MAX_HEADS:
-            self._heads.clear()
-        self._heads[key] = head
+        head = encode_header(Publish(topic, encoding, flags, headers=dict(items) if items else None))
+        if len(self._known_heads) >= _MAX_HEADS:
+            self._known_heads.clear()
+        self._known_heads[key] = head
         return head
 
-    def _close_run(self) -> None:
-        """The open run becomes pieces: prefix and header, then (length, message) for each; one join copies them all, once."""
-        messages = self._run
-        count, head, pack = len(messages), self._head, _LENGTH.pack
-        sizes = list(map(len, messages))
-        body_bytes = self._granted_bytes - self._room_bytes
-        block = [b""] * (2 * count + 1)
-        block[0] = _PREFIX.pack(2 + len(head) + body_bytes, len(head)) + head
-        block[1::2] = [pack(sizes[0])] * count if sizes.count(sizes[0]) == count else map(pack, sizes)
-        block[2::2] = messages
-        self._pieces += block
-        self._ready_bytes += 6 + len(head) + body_bytes
-        self.published += count
-        messages.clear()
-        self._key = self._plain_topic = None
+    def _close_batch(self) -> None:
+        self._pieces += pack_runs(self._heads, self._starts, self._batch)
+        self._ready_bytes += PREFIX_BYTES + len(self._heads[0]) + self._granted_bytes - self._room_bytes
+        self.published += len(self._batch)
+        self._clear_batch()
+
+    def _clear_batch(self) -> None:
+        self._batch.clear()
         self._granted_bytes = self._room_bytes = 0
 
 

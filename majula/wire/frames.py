@@ -11,6 +11,7 @@ frame is copied out of its chunk once: a view would keep a chunk of 256 KiB aliv
 from __future__ import annotations
 
 import struct
+from itertools import pairwise
 
 import msgspec
 
@@ -95,6 +96,8 @@ def encode_run(messages: list[bytes]) -> bytes:
     if not messages:
         return b""
     pack = _LENGTH.pack
+    if len(messages) == 1:
+        return pack(len(messages[0])) + messages[0]
     sizes = list(map(len, messages))
     if sizes.count(sizes[0]) == len(sizes):
         # Messages of one program mostly have one size. Then the same length is between all of them, and one join is enough.
@@ -104,6 +107,18 @@ def encode_run(messages: list[bytes]) -> bytes:
     parts[::2] = map(pack, sizes)
     parts[1::2] = messages
     return b"".join(parts)
+
+
+def pack_runs(heads: list[bytes], starts: list[int], messages: list[bytes]) -> list[bytes]:
+    """A frame for each encoded header. The run of `heads[n]` begins at `messages[starts[n]]`; no run is empty."""
+    if len(heads) == len(messages):  # as where topics alternate: no call of a Python function for each frame
+        join, prefix, length = b"".join, _PREFIX.pack, _LENGTH.pack
+        return [
+            join((prefix(2 + len(head) + 4 + len(message), len(head)), head, length(len(message)), message))
+            for head, message in zip(heads, messages, strict=True)
+        ]
+    runs = zip(heads, pairwise([*starts, len(messages)]), strict=True)
+    return [pack_frame(head, encode_run(messages[start:end])) for head, (start, end) in runs]
 
 
 def split_run(data: bytes | memoryview, start: int = 0, end: int | None = None) -> list[bytes]:

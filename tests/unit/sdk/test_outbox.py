@@ -207,3 +207,22 @@ def test_what_waits_is_never_over_the_limit(payloads: list[bytes]) -> None:
     for payload in payloads:
         owner.outbox.add("t", payload)
     assert len(owner.outbox.take()) <= 2_000 + 64  # 64: the frame's own header, once a run
+
+
+def test_headers_of_alternating_topics_count_towards_the_limit() -> None:
+    owner = Owner(limit_bytes=10_000, writes=False)
+    verdicts = [owner.outbox.add("ab"[number % 2] * 200, b"") for number in range(100)]
+    assert owner.outbox.waiting_messages == verdicts.index(REFUSED)
+    assert 10_000 <= len(owner.outbox.take()) <= 10_000 + 2 * 220  # the first header of a batch counts when it is closed
+
+
+def test_a_refused_message_leaves_those_around_it_as_they_are() -> None:
+    owner = Owner()
+    owner.outbox.message_bytes = 100
+    owner.outbox.add("a", b"1")
+    with pytest.raises(InvalidRequest):
+        owner.outbox.add("", b"2")
+    with pytest.raises(TooLarge):
+        owner.outbox.add("b", b"x" * 101)
+    owner.outbox.add("b", b"3")
+    assert [(header, split_run(body)) for header, body in owner.frames()] == [(Publish("a"), [b"1"]), (Publish("b"), [b"3"])]
