@@ -25,10 +25,11 @@ from majula.api.sdk.subscription import Subscription
 from majula.api.sdk.topics import Topics
 from majula.api.sdk.trust import Trust
 from majula.api.websocket.dialects import JsonDialect
+from majula.api.websocket.masking import unmask
 from majula.wire.frames import PREFIX_BYTES, FrameReader, decode_header, encode_frame
 from majula.wire.headers import Call, Hello, Register, Result, Subscribe
 from majula.wire.jsontext import NESTING
-from majula.wire.websocket import Text, unmask
+from majula.wire.websocket import Text
 from tests.unit.gateway.world import Client, Node
 
 _PATTERN = "bench.*"

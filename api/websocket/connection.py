@@ -20,6 +20,7 @@ import msgspec
 
 from majula.api.websocket.dialects import Dialect, FrameDialect, JsonDialect, Message
 from majula.api.websocket.handshake import Opening
+from majula.api.websocket.masking import unmask
 from majula.errors import (
     ConnectionLost,
     Draining,
@@ -111,7 +112,7 @@ class WebSocketConnection(asyncio.Protocol):
         limits = context.settings.limits
         self._limits = limits
         self._dialect = _dialect(opening, context)
-        self._reader = WebSocketReader(message_bytes=_message_bytes(opening, context), now=self._now())
+        self._reader = WebSocketReader(message_bytes=_message_bytes(opening, context), now=self._now(), unmask=unmask)
         self._transport: asyncio.Transport | None = None
         self._session: Session | None = None
         self._admission: asyncio.Task[None] | None = None

@@ -8,6 +8,7 @@ A compressed frame is a violation, so no message is larger than the sent bytes.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import IntEnum
 
 import msgspec
@@ -140,9 +141,11 @@ class WebSocketReader:
     Args:
         message_bytes: the largest message. A larger one is a violation as soon as its length is known.
         now: loop time, seconds.
+        unmask: a faster equivalent of `unmask`.
     """
 
-    def __init__(self, *, message_bytes: int, now: float) -> None:
+    def __init__(self, *, message_bytes: int, now: float, unmask: Callable[[bytes, bytes], bytes] = unmask) -> None:
+        self._unmask = unmask
         self._message_bytes = message_bytes
         self._parts: list[bytes] = []
         self._parts_bytes = 0
@@ -177,7 +180,7 @@ class WebSocketReader:
             elif size == 127:
                 size = -1  # 64 KiB and more
             if head + size == len(data) and size <= self._message_bytes:
-                payload = unmask(data[head:], data[head - 4 : head])
+                payload = self._unmask(data[head:], data[head - 4 : head])
                 if data[0] == _WHOLE_BINARY:
                     return [Binary(payload)]
                 if payload.isascii():
@@ -217,7 +220,7 @@ class WebSocketReader:
             if after > end:
                 self._wanted = head + size
                 break
-            payload = unmask(data[at + head : after], data[at + head - 4 : at + head])
+            payload = self._unmask(data[at + head : after], data[at + head - 4 : at + head])
             at = after
             event = self._frame(first, payload, now)
             if event is not None:
