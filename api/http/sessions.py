@@ -33,7 +33,7 @@ from majula.gateway.operations import (
 )
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.transport import GatewayContext
-from majula.wire.frames import join_frames, split_frame
+from majula.wire.frames import join_frames
 from majula.wire.packages import Packages
 
 SECRET_HEADER = "Majula-Session"  # noqa: S105 - the name of a header
@@ -151,9 +151,7 @@ class HttpSession:
         packages = list(self._answers)
         self._answers.clear()
         self._answer_bytes = 0
-        render = self._packages.render
-        for frame in self.session.outbox.take(_TAKE_BYTES, self._context.loop.time()):
-            packages += render(*split_frame(frame))
+        packages += self._packages.render_frames(self.session.outbox.take(_TAKE_BYTES, self._context.loop.time()))
         return b"".join(map(self._number, packages))
 
     def _number(self, package: bytes) -> bytes:

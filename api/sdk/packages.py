@@ -7,14 +7,17 @@ The rest of the client knows only frames. Request numbers are in `id`, call numb
 from __future__ import annotations
 
 import base64
+from collections.abc import Iterator
+from itertools import groupby
 from typing import Any
 
 import msgspec
 
 from majula.errors import MajulaError, NotBuilt, ProtocolError, TooLarge
 from majula.wire import headers
-from majula.wire.frames import Span, decode_header, encode_frame, encode_run, join_frames, split_run
+from majula.wire.frames import Span, encode_frame, encode_run, join_frames, split_frame, split_run
 from majula.wire.headers import JSON, RAW, RETAIN, RETAINED, Encoding, Fault, Header
+from majula.wire.publications import PublicationWriter, is_publication, read_delivered
 from majula.wire.values import from_exact_json, to_exact_json, to_json, to_json_or_base64
 
 _EMPTY = msgspec.Raw(b"")
@@ -128,16 +131,7 @@ class JsonPackages:
         found: list[list[bytes]] = []
         packages: list[bytes] = []
         size = 0
-        for start, body, end in spans:
-            header = decode_header(chunk[start + 6 : body])
-            try:
-                rendered = self._render(header, chunk[body:end])
-                self._check_sizes(rendered)
-            except MajulaError as error:
-                self.refused.append(_refusal(header, error))
-                continue
-            # The gateway answers HEARTBEAT before the rest of its text. Sent alone, it proves that everything before was read.
-            alone = isinstance(header, headers.Ping | headers.Hello)
+        for rendered, alone in self._translate([chunk[start:end] for start, _, end in spans]):
             for package in rendered:
                 if packages and (alone or len(packages) >= _MAX_BATCH or size + len(package) > BATCH_BYTES):
                     found.append(packages)
@@ -150,6 +144,23 @@ class JsonPackages:
         if packages:
             found.append(packages)
         return found
+
+    def _translate(self, frames: list[bytes]) -> Iterator[tuple[list[bytes], bool]]:
+        """Packages in order, and whether they need a text of their own."""
+        may_refuse = self._limit_bytes or not self.knows_msgpack  # a refusal concerns one frame
+        for are_publications, neighbours in groupby(frames, is_publication):
+            if are_publications and not may_refuse:
+                yield [b"".join((start, text, b"}")) for start, text in _writer.parts(neighbours, to_exact_json)], False
+                continue
+            for header, body in map(split_frame, neighbours):
+                try:
+                    rendered = self._render(header, body)
+                    self._check_sizes(rendered)
+                except MajulaError as error:
+                    self.refused.append(_refusal(header, error))
+                    continue
+                # The gateway answers HEARTBEAT before the rest of its text. Sent alone, it proves that all before it was read.
+                yield rendered, isinstance(header, headers.Ping | headers.Hello)
 
     def _check_sizes(self, packages: list[bytes]) -> None:
         longest = max(map(len, packages), default=0)
@@ -224,14 +235,7 @@ class JsonPackages:
         return msgspec.Raw(to_exact_json(encoding, payload)) if self.knows_msgpack else to_json(encoding, payload)
 
     def _publications(self, header: headers.Publish, body: bytes) -> list[bytes]:
-        more = b""
-        if header.flags & RETAIN:
-            more += b',"retain":true'
-        if header.request:
-            more += b',"ack":true,"id":%d' % header.request
-        if header.headers:
-            more += b',"headers":' + _encode(header.headers)
-        start = b'{"method":"PUBLISH","topic":%b%b,"args":' % (_encode(header.topic), more)
+        start = _publication_start(header)
         if header.encoding == RAW:
             b64 = base64.b64encode
             return [b'%b{"base64":"%b"}}' % (start, b64(message)) for message in split_run(body)]
@@ -245,7 +249,8 @@ class JsonPackages:
         Raises:
             ProtocolError: the text is not a package.
         """
-        return self.receive_all([text])
+        frames = read_delivered(text, from_exact_json)
+        return join_frames(frames) if frames else self.receive_all([text])
 
     def receive_all(self, texts: list[bytes]) -> tuple[bytes, list[Span]]:
         """The frames for several texts that were received together."""
@@ -339,6 +344,20 @@ class JsonPackages:
         number = package.id.removeprefix(_PING)
         is_ours = number.isascii() and number.isdigit() and len(number) < 20
         return encode_frame(headers.Pong(int(number))) if is_ours else b""
+
+
+def _publication_start(header: headers.Publish) -> bytes:
+    start = b'{"method":"PUBLISH","topic":' + _encode(header.topic)
+    if header.flags & RETAIN:
+        start += b',"retain":true'
+    if header.request:
+        start += b',"ack":true,"id":%d' % header.request
+    if header.headers:
+        start += b',"headers":' + _encode(header.headers)
+    return start + b',"args":'
+
+
+_writer = PublicationWriter(_publication_start)
 
 
 def _refusal(header: Header, error: MajulaError) -> bytes:

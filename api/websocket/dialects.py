@@ -9,7 +9,7 @@ import msgspec
 
 from majula.errors import InvalidRequest, MajulaError, ProtocolError
 from majula.wire import websocket
-from majula.wire.frames import FrameReader, Span, encode_frame, join_frames, read_header, split_frame
+from majula.wire.frames import FrameReader, Span, encode_frame, join_frames, read_header
 from majula.wire.headers import Error, Hello
 from majula.wire.package import client_named, error_package
 from majula.wire.packages import Packages
@@ -102,10 +102,7 @@ class JsonDialect:
         return chunk, spans, answers, taken.quit
 
     def render(self, frames: list[bytes]) -> bytes:
-        packages: list[bytes] = []
-        render = self._packages.render
-        for frame in frames:
-            packages += render(*split_frame(frame))
+        packages = self._packages.render_frames(frames)
         return encode_text(packages[0]) if len(packages) == 1 else self._texts(packages)
 
     def refusal(self, error: MajulaError) -> bytes:

@@ -31,7 +31,10 @@ _DELTA = [0] * 256
 _DELTA[ord("[")] = _DELTA[ord("{")] = 1
 _DELTA[ord("]")] = _DELTA[ord("}")] = -1
 _MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_SEARCH_BYTES = 1_024  # one search for a quote costs less than splitting so many bytes
 _decode = msgspec.json.Decoder().decode
+_skip = msgspec.json.Decoder(msgspec.Raw).decode
+_encode = msgspec.json.Encoder().encode
 
 
 def check(text: bytes, *, nesting: int = NESTING) -> None:
@@ -43,7 +46,7 @@ def check(text: bytes, *, nesting: int = NESTING) -> None:
     """
     if b"\\" not in text:
         # Without escapes only quotes delimit strings. If all strings differ, there is no duplicate key.
-        parts = text.split(b'"')
+        parts = _split_at_quotes(text)
         strings = parts[1::2]
         if len(set(strings)) == len(strings) or _keys_differ(strings, parts[2::2]):
             structure = b"".join(parts[::2])
@@ -68,9 +71,67 @@ def decode(text: bytes, *, nesting: int = NESTING) -> Any:
 
 
 def is_suspect(text: bytes, *, nesting: int = NESTING) -> bool:
-    """Whether a text may have a number or a depth that `check` refuses. There are false alarms, but no misses. 0.4 us for 100
-    bytes."""
-    return _has_large_number(text) or text.count(b"{") + text.count(b"[") > nesting
+    """Whether valid JSON may have a number or a depth that `check` refuses. There are false alarms, but no misses."""
+    structure = _structure(text)
+    return _has_large_number(structure) or structure.count(b"{") + structure.count(b"[") > nesting
+
+
+def are_values(texts: list[bytes]) -> bool:
+    """Whether each text is exactly one JSON value in UTF-8, without a number or a depth that `check` refuses. Keys may be
+    repeated. False also in doubt: then check them one by one."""
+    try:
+        for text in texts:
+            _skip(text)  # each alone: two halves of a value would be valid together
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return False
+    joined = b",".join(texts)
+    return _is_within_limits(_structure(joined), NESTING) and (joined.isascii() or _is_utf8(joined))
+
+
+def is_strict(text: bytes, *, nesting: int) -> bool:
+    """Whether `check` accepts a text whose syntax is valid. False also in doubt. For a list of many objects it is much faster, as
+    it runs no Python code for each."""
+    structure = _structure(text)
+    if not _is_within_limits(structure, nesting):
+        return False
+    has_second_key = b",:" in structure.translate(None, b" \t\r\n")
+    if not has_second_key and text.isascii() and b"\\" not in text:
+        return True
+    try:
+        again = _encode(_decode(text))  # refuses invalid UTF-8 and halves of surrogate pairs
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return False
+    return again == text or _structure(again).count(b":") == structure.count(b":")  # a repeated key is lost, with its colon
+
+
+def _structure(text: bytes) -> bytes:
+    """Valid JSON without its strings."""
+    if b"\\" in text:
+        text = text.replace(b"\\\\", b"").replace(b'\\"', b"")
+    return b"".join(_split_at_quotes(text)[::2])
+
+
+def _split_at_quotes(text: bytes) -> list[bytes]:
+    """`split` looks at each byte; `find` uses memchr, which is many times as fast where a long text has few strings."""
+    if len(text) < 16 * _SEARCH_BYTES:
+        return text.split(b'"')
+    parts: list[bytes] = []
+    at = 0
+    for _ in range(len(text) // _SEARCH_BYTES):
+        quote = text.find(b'"', at)
+        if quote < 0:
+            break
+        parts.append(text[at:quote])
+        at = quote + 1
+    return parts + text[at:].split(b'"')
+
+
+def _is_within_limits(structure: bytes, nesting: int) -> bool:
+    try:
+        _check_depth(structure, nesting)
+    except InvalidRequest:
+        return False
+    return not _has_large_number(structure)
 
 
 def _has_large_number(text: bytes) -> bool:

@@ -8,19 +8,20 @@ here beside the numbers in the frames. So two open calls may have the same invok
 
 `batches=False` is the Go API: one package in a text, `args` is always an object, `_target_node` and `_provider` are among the
 arguments of a call. With `batches=True` (subprotocol `majula.v1.json`) payloads are any JSON, and the packages that are ready at
-one moment are sent as one BATCH.
+one moment are sent as one BATCH. `publications` translates many publications at once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import groupby
 from typing import Any
 
 import msgspec
 
 from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, TooLarge
 from majula.wire import election, frp, headers, jsontext, mappings, private, raft, signaling, transfer
-from majula.wire.frames import encode_frame, encode_run, split_run
+from majula.wire.frames import encode_frame, encode_run, split_frame, split_run
 from majula.wire.headers import JSON, RETAIN, RETAINED, AnyHeader, Encoding, Fault
 from majula.wire.package import (
     ABSENT,
@@ -39,13 +40,12 @@ from majula.wire.package import (
     returned_id,
     unreadable,
 )
+from majula.wire.publications import MAX_BATCH, RUN_BYTES, PublicationWriter, is_publication, read_published
 from majula.wire.values import from_exact_json, to_exact_json, to_json_or_base64
 
 _encode = msgspec.json.Encoder().encode
 _MAX_OPEN_REQUESTS = 4096
 _MAX_KNOWN_HEADERS = 1024
-_RUN_BYTES = 65_536  # size at which a run is closed, so that it stays below the limit of a message
-_MAX_BATCH = 4096  # a batch is served in one turn of the loop; so many packages take at most 50 ms
 _INT64 = range(-(1 << 63), 1 << 64)
 
 
@@ -56,6 +56,20 @@ def _as_json(text: bytes) -> tuple[Encoding, bytes]:
 def _check_invokeid(package: Package) -> None:
     if package.invokeid is not None and package.invokeid not in _INT64:
         raise InvalidRequest("invokeid is a whole number of 64 bits")
+
+
+def _delivery_start(header: headers.Publish) -> bytes:
+    start = b'{"method":"SUB_RESULT","topic":' + _encode(header.topic)
+    if header.flags & RETAINED:
+        start += b',"retained":true'
+    if header.queue:
+        start += b',"queue":' + _encode(header.queue)
+    if header.headers:
+        start += b',"headers":' + _encode(header.headers)
+    return start
+
+
+_writer = PublicationWriter(_delivery_start)
 
 
 class _Open(msgspec.Struct):
@@ -149,7 +163,9 @@ class Packages:
 
     def receive(self, text: bytes) -> Taken:
         """Translate a text. Errors in it become answers; nothing raises."""
-        taken = Taken([], [])
+        taken = Taken(read_published(text, self._payload_of, nesting=self._nesting), [])
+        if taken.frames:
+            return taken
         package = self._read(text, taken)
         if package is None:
             return taken
@@ -173,8 +189,8 @@ class Packages:
 
     def _receive_batch(self, text: bytes, package: Package, taken: Taken) -> None:
         inner = package.packages
-        if inner is None or len(inner) > _MAX_BATCH:
-            error = InvalidRequest(f"`packages` of a BATCH is a list of at most {_MAX_BATCH}")
+        if inner is None or len(inner) > MAX_BATCH:
+            error = InvalidRequest(f"`packages` of a BATCH is a list of at most {MAX_BATCH}")
             taken.answers.append(error_package(error, method="BATCH", id=returned_id(bytes(package.id))))
             return
         # The packages are checked one by one below. These counts reveal a duplicate key around them. A text that fails them for
@@ -193,7 +209,7 @@ class Packages:
                 continue
             if one.method == "PUBLISH" and not (one.ack or one.headers or one.id or one.retain or one.queue):
                 encoding, message = self._payload_of(bytes(one.args) or b"{}")
-                if one.topic != topic or head is None or encoding != head.encoding or size + len(message) > _RUN_BYTES:
+                if one.topic != topic or head is None or encoding != head.encoding or size + len(message) > RUN_BYTES:
                     if head is not None:
                         self._flush_run(head, run, taken)
                     run, size = [], 0
@@ -454,16 +470,28 @@ class Packages:
 
     # --- to the client ---------------------------------------------------------------------------------------------------
 
+    def render_frames(self, frames: list[bytes]) -> list[bytes]:
+        """The packages for these frames, in order. The payloads of neighbouring publications are checked together."""
+        packages: list[bytes] = []
+        for are_publications, neighbours in groupby(frames, is_publication):
+            if are_publications:
+                packages += self._deliveries(_writer.parts(neighbours, self._text_of))
+            else:
+                for frame in neighbours:
+                    packages += self.render(*split_frame(frame))
+        return packages
+
     def render(self, header: AnyHeader, body: bytes | memoryview) -> list[bytes]:
         """The packages for a frame. Some frames have none."""
         match header:
             case headers.Publish():
-                return self._deliveries(header, body)
+                start = _delivery_start(header)
+                return self._deliveries((start, self._text_of(header.encoding, message)) for message in split_run(body))
             case headers.Result():
                 return self._answered_call(header, bytes(body))
             case headers.Call():
                 self._incoming[header.call] = header.function
-                arguments = self._object(header.encoding, bytes(body))
+                arguments = self._object(self._text_of(header.encoding, bytes(body)))
                 start = b'{"method":"RPC_CALL_FROM_REMOTE","fun":%b,"invokeid":%d' % (_encode(header.function), header.call)
                 return [start + (b"}" if arguments == b"{}" else b',"args":%b}' % arguments)]
             case headers.Ack():
@@ -494,25 +522,13 @@ class Packages:
             return packages
         return [b'{"method":"BATCH","packages":[%b]}' % b",".join(packages)]
 
-    def _deliveries(self, header: headers.Publish, body: bytes | memoryview) -> list[bytes]:
-        more = b""
-        if header.flags & RETAINED:
-            more += b',"retained":true'
-        if header.queue:
-            more += b',"queue":' + _encode(header.queue)
-        if header.headers:
-            more += b',"headers":' + _encode(header.headers)
-        start = b'{"method":"SUB_RESULT","topic":%b%b' % (_encode(header.topic), more)
-        with_args = start + b',"args":'
-        packages: list[bytes] = []
-        for message in split_run(body):
-            text = self._object(header.encoding, message)
-            packages.append(start + b"}" if text == b"{}" else with_args + text + b"}")
-        return packages
+    def _deliveries(self, parts: Iterable[tuple[bytes, bytes]]) -> list[bytes]:
+        if not self._batches:
+            parts = [(start, self._object(text)) for start, text in parts]
+        return [b"".join((start, b',"args":', text, b"}")) if text and text != b"{}" else start + b"}" for start, text in parts]
 
-    def _object(self, encoding: Encoding, payload: bytes) -> bytes:
-        """The payload as JSON text. In the Go API it is always an object."""
-        text = self._text_of(encoding, payload)
+    def _object(self, text: bytes) -> bytes:
+        """`args` for the JSON text of a payload. In the Go API it is always an object."""
         if not text:
             return b"{}"
         return text if self._batches or is_object(text) else b'{"message":%b}' % text
