@@ -33,8 +33,10 @@ def _target(text: str) -> ProxyTarget:
     given = {name: value for name, _, value in (part.partition("=") for part in parts) if name in ("node", "weight") and value}
     if len(given) < len(parts) or "://" not in url:
         raise click.BadParameter(f"expected {_TARGET}, such as http://127.0.0.1:3000,node=garage; got {text!r}")
-    weight = click.INT.convert(given.get("weight", "1"), None, None)
-    return ProxyTarget(url, given.get("node", ""), click.IntRange(1, 100).convert(weight, None, None))
+    weight = given.get("weight", "1")
+    if not weight.isdecimal():
+        raise click.BadParameter(f"a weight is a number from 1 to 100, not {weight!r}")
+    return ProxyTarget(url, given.get("node", ""), click.IntRange(1, 100).convert(int(weight), None, None))
 
 
 @proxies.command("set")
