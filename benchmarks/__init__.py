@@ -1,7 +1,7 @@
 """How fast, how small, how quickly ready: one command a question, a table and JSON as the answer, nothing asserted.
 
     python -m benchmarks peers|mesh|failover|kcp|actors|path|start|idle|idlemesh|memory|slow|slownode|tunnel|tunnelpath|
-                         tunnelbusy|transfer|raft|raftfailover|raftload|election|signaling|before|all|table
+                         tunnelbusy|transfer|raft|raftfailover|raftload|election|signaling|console|before|all|table
 
 Read in this order:
 
@@ -22,6 +22,7 @@ Read in this order:
 - `raft`        a Raft group beside etcd and PySyncObj, with `raft_clients`; `raftfailover` kills its leader, `raftload` loads it.
 - `election`    how soon the next program is on duty, beside a lease of etcd; it kills `election_holder`.
 - `signaling`   a thousand simulated nodes on one signaling server.
+- `console`     the web console with a thousand clients and 500 nodes.
 - `before`      an earlier commit beside this checkout, in one run.
 - `start`, `idle`, `idlemesh`, `memory`   how soon a node serves, what it costs idle, alone or linked, whether it grows.
 """

@@ -12,6 +12,7 @@ import msgspec
 import benchmarks
 from benchmarks import (
     before,
+    console,
     election,
     failover,
     idle,
@@ -61,6 +62,7 @@ _QUESTIONS = {
     "raftload": raftload,
     "election": election,
     "signaling": signaling,
+    "console": console,
     "before": before,
 }
 
@@ -135,6 +137,8 @@ def render(file: Path) -> str:
             return election.render(msgspec.json.decode(text, type=election.ElectionRun))
         case "signaling":
             return signaling.render(msgspec.json.decode(text, type=signaling.SignalingRun))
+        case "console":
+            return console.render(msgspec.json.decode(text, type=console.ConsoleRun))
         case "before":
             return before.render(msgspec.json.decode(text, type=before.BeforeRun))
         case other:

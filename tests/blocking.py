@@ -39,7 +39,6 @@ ARGUED = {
     "api/sdk/blocking.py:": "a fork waits for a thread that ends at once, and no process of a node has this thread",
     "runner/control.py:start": "the same",
     "runner/control.py:close": "the same",
-    "api/http/documentation/__init__.py:page_files": "three files of the package while a gateway starts, before it is ready",
     "api/listener.py:server_context": "two files of some KiB, at the start and when the certificate is another",
     "runner/node_log.py:_open": "standard error is opened non-blocking, once in each process",
     "config/files.py:file_signature": "one question about the configuration file each second; nobody's traffic passes this actor",

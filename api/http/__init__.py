@@ -10,8 +10,8 @@ upgrade. `mapped_request`: a request that goes on to a service instead.
 HTTP.
 - `transport`: connects these parts.
 
-`openapi` builds the API document, `documentation` the page that shows it, `reference` the generated pages. `paths` describes what
-does not follow from operations: the Go API.
+`openapi` builds the API document, `reference` the generated pages. `paths` describes what does not follow from operations: the Go
+API. `pages` has the files of `documentation`, which shows that document, and of the web `console`.
 """
 
 from majula.api.http.transport import HttpTransport

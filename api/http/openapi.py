@@ -296,10 +296,13 @@ class _Document:
         for path, kind, what in (
             ("/metrics", "text/plain", "The node's figures in the Prometheus text format."),
             ("/majula/openapi.json", "application/json", "This document."),
-            ("/majula/docs", "text/html", "The page that shows this document."),
+            ("/majula/docs", "text/html", "The page that shows this document. Needs no token."),
+            ("/majula/console", "text/html", "The web console. Its files need no token."),
         ):
             content = {kind: {"schema": {"type": "object" if kind.endswith("json") else "string"}}}
-            found = {"operationId": path.rpartition("/")[2].replace(".", "-"), "summary": what}
+            found: dict[str, Any] = {"operationId": path.rpartition("/")[2].replace(".", "-"), "summary": what}
+            if kind == "text/html":
+                found["security"] = [{}]
             self._add(path, "GET", found | {"responses": {"200": {"description": what, "content": content}} | self._errors(_ANY)})
 
     def _map(self) -> None:

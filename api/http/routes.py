@@ -14,8 +14,8 @@ import msgspec
 from aiohttp import web
 
 from majula.api.http import calls, election, mappings, messages, openapi, paths, raft, rpc, sessions, signaling, transfer
-from majula.api.http.documentation import POLICY, page_files
 from majula.api.http.frp import frp
+from majula.api.http.pages import PAGE_FILES, PAGE_FOLDERS, POLICY
 from majula.api.http.parameters import path_texts, read_parameters, read_parts, typed_request, without_node
 from majula.api.http.request_session import attached, identity_of, permit
 from majula.api.http.responses import JSON_TYPE, json_answer
@@ -87,7 +87,7 @@ _METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 SHORT_PATHS: Mapping[str, str] = {f"{BASE}/info": "node.info"}
 """Paths outside `/majula/v1` that serve an operation. They take no parameters."""
 
-PAGES = frozenset({HEALTH, DOCUMENT_PATH, METRICS_PATH, *SHORT_PATHS, page_files()[0].path})
+PAGES = frozenset({HEALTH, DOCUMENT_PATH, METRICS_PATH, *SHORT_PATHS, *PAGE_FOLDERS})
 """Paths that a link on another site may open, such as the list of targets in Prometheus. They only show something."""
 
 
@@ -177,11 +177,11 @@ def _node_of(http: web.Request, request: Any) -> str:
 
 
 def _documents(context: GatewayContext) -> list[web.RouteDef]:
-    """The API document and the page that shows it."""
+    """The API document and the files of the pages."""
     routes = [web.get(DOCUMENT_PATH, _document(context))]
-    for file in page_files():
+    for path, file in PAGE_FILES.items():
         headers = {"Content-Type": f"{file.content_type}; charset=utf-8", "Content-Security-Policy": POLICY}
-        routes.append(web.get(file.path, _static(file.body, headers)))
+        routes.append(web.get(path, _static(file.body, headers)))
     return routes
 
 

@@ -13,6 +13,7 @@ from aiohttp import web
 
 from majula.api.http.calls import STARTED_CALLS, StartedCalls
 from majula.api.http.connection import IDLE_S, Answering, HttpConnection, HttpTally
+from majula.api.http.pages import PAGE_FILES
 from majula.api.http.request_session import IDENTITY
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, error_headers, internal_error
 from majula.api.http.routes import HEALTH, JOINED, PAGES, make_routes
@@ -218,7 +219,9 @@ class HttpTransport:
                 connection.finished += 1
 
     def _identify(self, request: web.Request) -> None:
-        """Authenticate a request. `/health` is served without a token, but says more with one."""
+        """Authenticate a request. The files of the pages need no token; nor does `/health`, but it says more with one."""
+        if request.method in {"GET", "HEAD"} and request.rel_url.raw_path in PAGE_FILES:
+            return
         token = bearer_of(request.headers.get("Authorization", ""))
         try:
             identity = self.context.switch.accounts.identify(token, request.remote or "", self.context.loop.time())

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
@@ -11,49 +9,22 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
+from tests.browser.shown import Shown
 from tests.local_gateway import Served, serve_http
 
 if TYPE_CHECKING:
-    from playwright.async_api import Browser, Page
+    from playwright.async_api import Browser
 
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
-
-pytestmark = [
-    pytest.mark.asyncio(loop_scope="module"),
-    pytest.mark.skipif(CHROMIUM is None, reason="the page is looked at with Debian's chromium"),
-]
+pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 
-class Shown:
-    """The page as it is shown, and what it has complained of."""
-
-    def __init__(self, page: Page) -> None:
-        self.page = page
-        self.complaints: list[str] = []
-        self.asked: list[str] = []
-        page.on("console", lambda message: self.complaints.append(message.text))
-        page.on("pageerror", lambda error: self.complaints.append(str(error)))
-        page.on("request", lambda request: self.asked.append(request.url))
-
-
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
+@pytest_asyncio.fixture(scope="module", loop_scope="package")
 async def served() -> AsyncIterator[Served]:
     async with serve_http() as found:
         yield found
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def browser() -> AsyncIterator[Browser]:
-    """Imported here: other tests are not to wait for it when they are collected."""
-    playwright = pytest.importorskip("playwright.async_api", reason="the page is looked at with playwright")
-    sandbox = ["--no-sandbox"] if os.getuid() == 0 else []  # as root Chromium has none
-    async with playwright.async_playwright() as tool:
-        started = await tool.chromium.launch(executable_path=CHROMIUM, args=sandbox)
-        yield started
-        await started.close()
-
-
-@pytest_asyncio.fixture(loop_scope="module")
+@pytest_asyncio.fixture(loop_scope="package")
 async def shown(served: Served, browser: Browser) -> AsyncIterator[Shown]:
     found = Shown(await browser.new_page())
     await found.page.goto(f"{served.url}/majula/docs")

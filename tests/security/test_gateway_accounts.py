@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from majula.api.http.pages import PAGE_FILES
 from majula.auth import make_token
 from majula.auth.book import LEEWAY_S
 from majula.operations import all_operations
@@ -29,9 +30,11 @@ async def guarded(tmp_path: Path) -> AsyncIterator[Guarded]:
 
 
 def every_path() -> list[tuple[str, str]]:
-    """Method and path of everything that a gateway serves or knows of, but its health."""
+    """Method and path of everything that a gateway serves or knows of, but its health and the files of its pages."""
     found = [("GET", "/majula/info"), ("GET", "/metrics"), ("GET", "/majula/openapi.json"), ("GET", "/nope"), ("GET", "/")]
     found += [("GET", "/majula/map/list"), ("POST", "/majula/map/start")]
+    below = ("/", "/nope.js", "/__init__.py", "/../v1/status", "%2Fapp.js")
+    found += [("POST", "/majula/console"), *(("GET", f"/majula/console{rest}") for rest in below)]
     for operation in all_operations():
         if operation.go_path:
             found += [("GET", f"/majula{operation.go_path}/me"), ("POST", f"/majula{operation.go_path}")]
@@ -49,6 +52,11 @@ async def test_a01_without_a_token_every_path_answers_401(guarded: Guarded) -> N
         assert status_of(found) == 401 and body_of(found)["code"] == "unauthorized", (method, path)
         assert b'WWW-Authenticate: Bearer realm="majula"' in found, (method, path)
         assert not guarded.gateway.switch.sessions, (method, path)
+
+
+async def test_a01_static_files_of_the_pages_need_no_token(guarded: Guarded) -> None:
+    for path in PAGE_FILES:
+        assert status_of(await exchange(guarded.port, request("GET", path))) == 200, path
 
 
 async def test_a01_health_says_live_and_ready_to_anyone_and_roles_to_who_may_see_them(guarded: Guarded) -> None:

@@ -2,6 +2,7 @@
 "use strict";
 
 const METHODS = ["get", "post", "put", "patch", "delete"];
+const TOKEN_KEY = "majula.token"; // the console reads it too
 
 function element(name, attributes = {}, ...children) {
   const made = document.createElement(name);
@@ -226,9 +227,22 @@ function show(spec) {
   open();
 }
 
-fetch("/majula/openapi.json")
-  .then((answer) => (answer.ok ? answer.json() : Promise.reject(new Error(`the node answered ${answer.status}`))))
-  .then(show)
-  .catch((error) => {
+async function start(token) {
+  try {
+    const answer = await fetch("/majula/openapi.json", { headers: token ? { Authorization: `Bearer ${token}` } : {} });
+    if (!answer.ok) throw new Error((await answer.json()).error);
+    if (token) sessionStorage.setItem(TOKEN_KEY, token);
+    show(await answer.json());
+  } catch (error) {
     document.getElementById("state").textContent = `The document could not be read: ${error.message}`;
-  });
+    document.getElementById("entrance").hidden = false;
+    document.getElementById("token").focus();
+  }
+}
+
+document.getElementById("entrance").addEventListener("submit", (event) => {
+  event.preventDefault();
+  event.target.hidden = true;
+  start(document.getElementById("token").value.trim());
+});
+start(sessionStorage.getItem(TOKEN_KEY));

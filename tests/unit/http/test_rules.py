@@ -150,7 +150,9 @@ LINK = "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate", "Sec-Fetch-Dest
 """What Chromium and Firefox send for a link that is followed."""
 
 
-@pytest.mark.parametrize("page", ["/majula/docs", "/majula/openapi.json", "/majula/health", "/majula/info", "/metrics"])
+@pytest.mark.parametrize(
+    "page", ["/majula/docs", "/majula/console", "/majula/openapi.json", "/majula/health", "/majula/info", "/metrics"]
+)
 def test_a_link_on_another_site_shows_the_page(page: str) -> None:
     assert verdict(*LINK, target=page) == "served"
 

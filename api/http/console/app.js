@@ -1,0 +1,113 @@
+// Signing in, and the frame around the views. The address names the view and the answering node: #mesh?node=garage.
+import { html, render, useLayoutEffect, useMemo, useState } from "./vendor/htm-preact.js";
+import { REFRESH_MS, TOKEN_KEY, gateway, readDocument, refresh, useAnswer } from "./api.js";
+import { Form } from "./form.js";
+import { Panel } from "./table.js";
+import { Boundary, Problem, heading } from "./values.js";
+import { VIEWS } from "./views.js";
+
+const show = (page) => render(html`<${Boundary}>${page}<//>`, document.getElementById("console"));
+const address = (view, node) => `#${view}${node ? `?${new URLSearchParams({ node })}` : ""}`;
+
+function readAddress() {
+  const [view, query] = location.hash.slice(1).split("?");
+  return { view: VIEWS.has(view) ? view : "overview", node: new URLSearchParams(query).get("node") ?? "" };
+}
+
+function NodeChoice({ view, node }) {
+  const nodes = useAnswer("nodes.list", { node: "" }).answer?.nodes ?? [];
+  const others = new Set([...nodes.filter((one) => !one.is_self).map((one) => one.node), node].filter(Boolean));
+  const choose = (event) => location.assign(address(view, event.target.value));
+  // A refresh with the same nodes leaves the list alone, as it may be open.
+  return useMemo(() => html`<select aria-label="Answering node" value=${node} onChange=${choose}>
+    <option value="">${gateway.name}</option>
+    ${[...others].map((name) => html`<option key=${name} value=${name}>${name}</option>`)}
+  </select>`, [view, node, gateway.name, [...others].join()]);
+}
+
+function OtherVersion({ node }) {
+  const { answer } = useAnswer("node.info", { node });
+  const own = gateway.document.info.version;
+  return answer && answer.version !== own && html`<p class="notice warn">
+    Node ${answer.node} has version ${answer.version}, this console ${own}. Some figures may be missing.
+  </p>`;
+}
+
+function View({ view, node }) {
+  const [acting, act] = useState(null);
+  return html`<main>
+    <${OtherVersion} node=${node} />
+    ${VIEWS.get(view).map(({ component = Panel, ...options }) => html`<${Boundary}><${component} ...${options} node=${node} act=${act} /><//>`)}
+    ${acting && html`<${Boundary} key=${acting}><${Form} ...${acting} node=${node} onClose=${() => act((now) => (now === acting ? null : now))} /><//>`}
+  </main>`;
+}
+
+function Header({ view, node }) {
+  gateway.name = useAnswer("node.info", { node: "" }).answer?.node ?? gateway.name;
+  document.title = `${heading(view)} · ${node || gateway.name} · Majula`;
+  return html`<header class="top">
+    <h1>Majula</h1>
+    <${Boundary}><${NodeChoice} view=${view} node=${node} /><//>
+    <a href="/majula/docs">API</a>
+    ${sessionStorage.getItem(TOKEN_KEY) && html`<button onClick=${() => signOut()}>Sign out</button>`}
+  </header>`;
+}
+
+function Console() {
+  const [{ view, node }, setPlace] = useState(readAddress);
+  useLayoutEffect(() => {
+    const move = () => setPlace(readAddress());
+    addEventListener("hashchange", move);
+    return () => removeEventListener("hashchange", move);
+  }, []);
+  return html`<div class="frame">
+    <${Header} view=${view} node=${node} />
+    <nav aria-label="Views">
+      ${[...VIEWS.keys()].map((name) => html`<a href=${address(name, node)} aria-current=${name === view && "page"}>${heading(name)}</a>`)}
+    </nav>
+    <${View} key=${address(view, node)} view=${view} node=${node} />
+  </div>`;
+}
+
+function SignIn({ error }) {
+  useLayoutEffect(() => document.getElementById("token").focus(), [error]);
+  const submit = (event) => {
+    event.preventDefault();
+    sessionStorage.setItem(TOKEN_KEY, event.target.elements.token.value.trim());
+    event.target.reset();
+    start();
+  };
+  return html`<form class="entrance" onSubmit=${submit}>
+    <h1>Majula <small>${gateway.name}</small></h1>
+    <div class="field">
+      <label for="token">Token</label>
+      <input id="token" type="password" required pattern="[ -~]+" autocomplete="off" />
+      <small>This tab keeps it until you close it. <code>majula token create</code> makes one.</small>
+    </div>
+    <${Problem} error=${error} />
+    <button class="primary">Sign in</button>
+  </form>`;
+}
+
+function signOut(error) {
+  show(html`<${SignIn} error=${sessionStorage.getItem(TOKEN_KEY) && error} />`);
+  sessionStorage.removeItem(TOKEN_KEY);
+}
+
+async function start() {
+  try {
+    await readDocument();
+    show(html`<${Console} />`);
+  } catch (error) {
+    if (error.status === 429) signOut(error); // too many wrong tokens
+    else if (error.status !== 401) {
+      show(html`<div class="entrance"><h1>Majula</h1><${Problem} error=${error} retries /></div>`);
+      setTimeout(start, REFRESH_MS);
+    }
+  }
+}
+
+gateway.onUnauthorized = signOut;
+setInterval(refresh, REFRESH_MS);
+document.addEventListener("visibilitychange", refresh);
+start();

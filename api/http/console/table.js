@@ -1,0 +1,106 @@
+// The one table, and the panel that fills it from an operation. `views.js` explains their options.
+import { html, useLayoutEffect, useState } from "./vendor/htm-preact.js";
+import { operation, resolve, useAnswer } from "./api.js";
+import { Problem, heading, number, shown, text } from "./values.js";
+
+const PAGE_ROWS = 100;
+const collate = new Intl.Collator("en", { numeric: true }).compare;
+
+function sorted(rows, { column, sign }) {
+  const compare = (a, b) => (typeof a === "number" ? a - b : collate(text(column, a), text(column, b)));
+  return column ? rows.toSorted((a, b) => sign * compare(a[column], b[column])) : rows;
+}
+
+function buttons(actions, row, act) {
+  return actions.filter((action) => action.when?.(row) ?? true).map((action) => html`
+    <button key=${action.label} class=${action.confirm && "danger"} onClick=${() => act({ action, row })}>${action.label}</button>`);
+}
+
+export function Table({ columns, rows, order = {}, onOrder, rowActions, act }) {
+  const classes = columns.map((column) => `column-${column} ${typeof rows[0]?.[column] === "number" ? "figure" : ""}`);
+  const head = (column, at) => {
+    const sign = order.column === column ? order.sign : 0;
+    return html`<th scope="col" class=${classes[at]} aria-sort=${["descending", "none", "ascending"][sign + 1]}>
+      ${onOrder ? html`<button onClick=${() => onOrder({ column, sign: -sign || 1 })}>${heading(column)}</button>` : heading(column)}
+    </th>`;
+  };
+  const seen = new Map();
+  const line = (row) => {
+    const name = row[columns[0]]; // as its key, so that the focus stays with a row that moves
+    seen.set(name, (seen.get(name) ?? 0) + 1);
+    return html`<tr key="${name} ${seen.get(name)}">
+      ${columns.map((column, at) => html`<td class=${classes[at]}>${shown(column, row[column])}</td>`)}
+      ${rowActions && html`<td class="actions">${buttons(rowActions, row, act)}</td>`}
+    </tr>`;
+  };
+  return html`<div class="scroll" tabindex="0"><table>
+    <thead><tr>${columns.map(head)}${rowActions && html`<th aria-label="Actions" />`}</tr></thead>
+    <tbody>${rows.map(line)}</tbody>
+  </table></div>`;
+}
+
+function Pages({ offset, total, onTurn }) {
+  return total > PAGE_ROWS && html`<footer>
+    <span>${number(offset + 1)}–${number(Math.min(total, offset + PAGE_ROWS))} of ${number(total)}</span>
+    <button disabled=${!offset} onClick=${() => onTurn(offset - PAGE_ROWS)}>Previous</button>
+    <button disabled=${offset + PAGE_ROWS >= total} onClick=${() => onTurn(offset + PAGE_ROWS)}>Next</button>
+  </footer>`;
+}
+
+function unknownFields(schema, answer, list) {
+  const beyond = (value, { properties }) => Object.keys(value ?? {}).filter((name) => properties && !(name in properties));
+  return [...beyond(answer, schema), ...beyond(answer[list]?.[0], resolve(schema.properties[list]?.items))];
+}
+
+export function Panel({ title, read, values, list, rows: derive, columns, filter, notices, body, optional, actions = [], rowActions, node, act }) {
+  const [{ offset, hasShrunk }, setPage] = useState({ offset: 0 });
+  const [wanted, setWanted] = useState("");
+  const [order, setOrder] = useState({});
+  const declared = operation(read);
+  const isPaged = declared.takes("offset");
+  const { answer, error } = useAnswer(read, {
+    node, ...values, ...(isPaged && { offset, limit: PAGE_ROWS }), ...(filter && { [filter]: wanted }),
+  });
+
+  list ??= Object.keys(declared.answer.properties)[0];
+  const names = columns?.split(" ");
+  let rows = answer && names ? answer[list] ?? [] : [];
+  if (derive) rows = rows.flatMap(derive);
+  const hasFilter = Boolean(filter || wanted || rows.length > 10);
+  if (wanted && !filter) rows = rows.filter((row) => names.some((name) => text(name, row[name]).toLowerCase().includes(wanted.toLowerCase())));
+  const total = answer?.of ?? rows.length;
+  rows = sorted(rows, order.column ? order : { column: names?.[0] === "number" && "number", sign: -1 });
+  if (!isPaged) rows = rows.slice(offset, offset + PAGE_ROWS);
+
+  useLayoutEffect(() => {
+    if (offset && offset >= total) setPage({ offset: Math.max(0, Math.ceil(total / PAGE_ROWS) - 1) * PAGE_ROWS, hasShrunk: true });
+  }, [offset, total]);
+
+  if (optional && !total && !wanted) return null;
+  const unknown = answer ? unknownFields(declared.answer, answer, list) : [];
+  const warnings = [
+    ...((answer && notices?.(answer)) ?? []),
+    unknown.length && `The answer has fields that this console does not know: ${unknown.join(", ")}.`,
+    hasShrunk && "The list has become shorter. This is its last page.",
+  ];
+  const narrow = (event) => {
+    setWanted(event.target.value);
+    setPage({ offset: 0 });
+  };
+  const hint = filter ? `Find ${filter}` : "Filter";
+  return html`<section aria-label=${title} aria-busy=${!answer && !error} class=${error && "stale"}>
+    <header>
+      <h2 title=${declared.command}>${title} ${answer && names && html`<small>${number(total)}</small>`}</h2>
+      ${hasFilter && html`<input type="search" aria-label=${hint} placeholder=${hint} value=${wanted} onInput=${narrow} />`}
+      <div class="actions">${buttons(actions, answer ?? {}, act)}</div>
+    </header>
+    <${Problem} error=${error} retries />
+    <div>${warnings.filter(Boolean).map((warning) => html`<p class="notice warn">${warning}</p>`)}</div>
+    <div class="content">
+      ${answer && body?.(answer)}
+      ${rows.length > 0 && html`<${Table} columns=${names} rows=${rows} order=${order} onOrder=${setOrder} rowActions=${rowActions} act=${act} />`}
+      ${!error && (!answer || (names && !rows.length)) && html`<p class="empty">${!answer ? "Reading …" : wanted ? "Nothing matches." : "None."}</p>`}
+    </div>
+    <${Pages} offset=${offset} total=${total} onTurn=${(to) => setPage({ offset: to })} />
+  </section>`;
+}

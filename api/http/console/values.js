@@ -1,0 +1,92 @@
+// Values and errors as people read them. The API has units in its names, so the name of a field says how it is shown.
+import { html, useErrorBoundary } from "./vendor/htm-preact.js";
+
+const NOTHING = "–";
+const GOOD = new Set("serving running up listening active reachable done on_duty leader".split(" "));
+const BAD = new Set("degraded quarantined down refused failed unreachable stopped".split(" "));
+const WARN = new Set("starting waiting recovering draining stopping dialing slow busy".split(" "));
+const TROUBLE = /^(error|problem|missing|restarts|dropped_.*)$/;
+const TIMES = /^(at|since|started|created|last_used|.*expires)$/;
+const UNIT = /^is_|_bytes_per_s$|(?<!_per)_(s|ms|bytes)$/g;
+
+export const number = new Intl.NumberFormat("en", { maximumFractionDigits: 1 }).format;
+const localTime = new Intl.DateTimeFormat("sv", { dateStyle: "short", timeStyle: "medium" }).format; // as ISO 8601
+
+export function bytes(count) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, count)) / 10));
+  return `${number(Math.round(count) / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+export function duration(seconds) {
+  const [size, unit] = [[86400, "d"], [3600, "h"], [60, "min"]].find(([least]) => seconds >= least) ?? [1, "s"];
+  return `${number(seconds / size)} ${unit}`;
+}
+
+export function heading(name) {
+  const words = name.replace(UNIT, "").replace(/_per_s$/, "/s").replaceAll("_", " ")
+    .replace(/\b(rtt|cpu|pid|tls|url)/, (word) => word.toUpperCase());
+  return words.charAt(0).toUpperCase() + words.slice(1);
+}
+
+function figure(name, value) {
+  if (value < 0) return NOTHING; // the API's "not known"
+  if (name.endsWith("bytes_per_s")) return `${bytes(value)}/s`;
+  if (name.endsWith("bytes")) return bytes(value);
+  if (name.endsWith("_ms")) return `${value < 1 ? value.toFixed(2) : number(value)} ms`;
+  if (/(?<!_per)_s$/.test(name)) return duration(value);
+  if (name === "cpu" || name === "loss") return `${number(value * 100)} %`;
+  return name === "pid" ? String(value) : number(value);
+}
+
+export function isEmpty(value) {
+  return value === undefined || value === null || value === "" || (typeof value === "object" && !Object.keys(value).length);
+}
+
+export function text(name, value) {
+  if (isEmpty(value)) return NOTHING;
+  if (name === "old" || name === "new" || JSON.isRawJSON?.(value)) return JSON.stringify(value);
+  if (typeof value === "number") return figure(name, value);
+  if (typeof value === "boolean") return value ? "yes" : "no";
+  if (Array.isArray(value)) {
+    const parts = value.map((one) => text(name, one));
+    return parts.join(name === "path" ? " → " : parts.some((part) => part.includes(" ")) ? "\n" : ", ");
+  }
+  if (typeof value === "object") {
+    return Object.entries(value).filter(([, one]) => !isEmpty(one)).map(([key, one]) => `${key.replace(UNIT, "")}: ${text(key, one)}`).join(" · ");
+  }
+  return TIMES.test(name) && /^\d{4}-.*T/.test(value) && Date.parse(value) ? localTime(new Date(value)) : value;
+}
+
+export function shown(name, value) {
+  if (!value || isEmpty(value)) return html`<span class="faint">${text(name, value)}</span>`;
+  if (name === "effect") return value === "restart" ? html`<span class="state warn">after a restart</span>` : "at once";
+  if (name === "state") {
+    const tone = GOOD.has(value) ? "good" : BAD.has(value) ? "bad" : WARN.has(value) ? "warn" : "faint";
+    return html`<span class="state ${tone}">${text(name, value).replaceAll("_", " ")}</span>`;
+  }
+  return TROUBLE.test(name) ? html`<span class="bad">${text(name, value)}</span>` : text(name, value);
+}
+
+// A sentence of the API document, with `code` in backticks.
+export function prose(sentence = "") {
+  return sentence.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+}
+
+export function Problem({ error, retries }) {
+  if (!error) return null;
+  const isAway = retries && error.away;
+  return html`<p role="alert" class="notice ${isAway ? "warn away" : "bad"}">
+    ${isAway && html`<strong>Node ${error.away} does not answer. </strong>The console keeps trying.<br />`}
+    <code>${typeof error.code === "string" ? error.code : error.name}</code> ${error.message}
+    ${error.scope && html`<br />Missing scope: <code>${error.scope}</code>`}
+  </p>`;
+}
+
+// An answer of an unexpected shape takes down one part of the page only.
+export function Boundary({ children }) {
+  const [error, reset] = useErrorBoundary();
+  if (!error) return children;
+  return html`<p role="alert" class="notice bad">
+    This part cannot be shown; the node may be of another version (${error.message}). <button onClick=${reset}>Try again</button>
+  </p>`;
+}

@@ -1,0 +1,42 @@
+"""The static files of the documentation page and the console. They say nothing about the node, so they need no token.
+
+They are read with this module, before the first process of a node is forked: a gateway that is started again must not need what
+an upgrade has taken away meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; "
+    "frame-ancestors 'none'"
+)
+"""Content-Security-Policy of the pages: nothing inline, nothing from elsewhere, in nobody's frame."""
+
+PAGE_FOLDERS: Mapping[str, str] = {"/majula/docs": "documentation", "/majula/console": "console"}
+"""The folder of each page. Its `page.html` is served at the path, its scripts and styles below it."""
+
+_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
+
+
+class PageFile(NamedTuple):
+    """One static file."""
+
+    content_type: str
+    body: bytes
+
+
+def _read() -> Iterator[tuple[str, PageFile]]:
+    for page, name in PAGE_FOLDERS.items():
+        folder = Path(__file__).parent / name
+        for file in sorted(folder.rglob("*")):
+            if file.suffix in _TYPES:
+                path = page if file.name == "page.html" else f"{page}/{file.relative_to(folder).as_posix()}"
+                yield path, PageFile(_TYPES[file.suffix], file.read_bytes())
+
+
+PAGE_FILES: Mapping[str, PageFile] = dict(_read())
+"""By the path at which they are served."""

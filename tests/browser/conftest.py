@@ -1,0 +1,19 @@
+"""One browser for all pages."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+import pytest_asyncio
+
+
+@pytest_asyncio.fixture(scope="package", loop_scope="package")
+async def browser():
+    """Playwright is imported here: other tests are not to wait for it when they are collected."""
+    chromium = shutil.which("chromium") or shutil.which("chromium-browser") or pytest.skip("pages need Debian's chromium")
+    playwright = pytest.importorskip("playwright.async_api", reason="pages need playwright")
+    async with playwright.async_playwright() as tool:
+        started = await tool.chromium.launch(executable_path=chromium)
+        yield started
+        await started.close()

@@ -1,0 +1,413 @@
+"""The console in a browser, at two linked nodes. With `MAJULA_SCREENSHOTS=FOLDER` it writes the pictures of its guide."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import secrets
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import pytest_asyncio
+
+import majula
+from majula.testing import Node
+from majula.testing.processes import free_ports
+from tests.browser.shown import Console
+
+pytestmark = pytest.mark.asyncio(loop_scope="package")
+
+MARKUP = "<img src=x onerror=alert(1)>"
+HAS_NGINX = bool(shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin"))
+
+
+def label(text: str, copies: int = 1, framed: bool = False) -> list:
+    """Print a label."""
+    return [text, copies, framed]
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="package")
+async def pair(tmp_path_factory):
+    """`house` serves the console and asks for tokens; `garage` lets it observe only."""
+    shelf = tmp_path_factory.mktemp("shelf")
+    link, proxy = free_ports(2)
+    both = f"token: '{secrets.token_hex(32)}'\nfiles: [{{path: {shelf}, write: true, nodes: ['*']}}]\n"
+    house = both + f"channels: [{{name: in, type: server, listen_addr: '127.0.0.1:{link}'}}]\n"
+    house += f"raft: [{{group: orders, peers: [house], dbpath: {tmp_path_factory.mktemp('raft')}/orders}}]\n"
+    house += f"proxy: {{http: '127.0.0.1:{proxy}'}}\n" if HAS_NGINX else ""
+    garage = both + f"channels: [{{type: client, remote_addr: '127.0.0.1:{link}'}}]\n"
+    async with Node(node_id="house", entry="auth: token", extra=house) as house, Node(node_id="garage", extra=garage) as garage:
+        client, far = await house.connect(client_id="printer"), await garage.connect(client_id="door")
+        await linked(client, far)
+        await client.register("label", label, sync=True)
+        await client.publish("sensors.cellar", bytes(2048), retain=True, ack=True)
+        scopes = [f"{verb}:*" for verb in ("observe", "admin", "publish", "subscribe", "call", "proxy", "file", "raft")]
+        token = (await client.create_token(scopes, note="operator")).secret
+        yield SimpleNamespace(house=house, garage=garage, client=client, far=far, token=token, shelf=shelf)
+
+
+async def linked(*clients):
+    async with asyncio.timeout(30):
+        for client in clients:
+            while not await client.routes():
+                await asyncio.sleep(0.02)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="package")
+async def tab(browser, pair):
+    page = await browser.new_page(viewport={"width": 1180, "height": 640})
+    yield Console(page, pair.house.url())
+    await page.close()
+
+
+@pytest_asyncio.fixture(loop_scope="package")
+async def console(tab, pair):
+    """Loaded anew and signed in. The browser may report failed requests, and nothing else."""
+    await tab.page.goto(f"{tab.url}/page.css")
+    await tab.page.evaluate("(token) => sessionStorage.setItem('majula.token', token)", pair.token)
+    tab.complaints.clear()
+    yield tab
+    await tab.page.unroute_all(behavior="wait")
+    assert [text for text in tab.complaints if not text.startswith("Failed to load resource")] == []
+    assert [url for url in tab.asked if not url.startswith(f"{pair.house.url()}/") or "mjl_" in url] == []
+
+
+@pytest_asyncio.fixture(loop_scope="package")
+async def target(pair):
+    """The address of a service behind the garage."""
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
+        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        await pair.far.expose(address)
+        yield address
+
+
+async def picture(console, name, scheme="light"):
+    if folder := os.environ.get("MAJULA_SCREENSHOTS"):
+        await console.page.emulate_media(color_scheme=scheme)
+        await console.page.screenshot(path=Path(folder, f"console-{name}.png"))
+
+
+# --- views
+
+
+async def test_every_view_opens_without_a_complaint_and_fits_a_phone(console):
+    await console.open("overview")
+    await picture(console, "overview")
+    views = await console.page.locator("nav a").all_inner_texts()
+    assert len(views) == 12
+    wide = console.page.viewport_size
+    await console.page.set_viewport_size({"width": 375, "height": 640})
+    for view in views:
+        await console.open(view.lower())
+        assert await console.page.locator("[role=alert], .notice:has-text('this console')").all_inner_texts() == [], view
+        assert await console.page.evaluate("document.documentElement.scrollWidth") <= 375, view
+    await console.open("overview")
+    await picture(console, "phone")
+    await console.page.set_viewport_size(wide)
+    assert console.complaints == []
+
+
+async def test_figures_are_those_of_the_api(console, pair):
+    client = pair.client
+    async with client.election("door") as duty:
+        for view, title, column, expected in (
+            ("overview", "Roles", "pid", [role.pid for role in (await client.status()).roles]),
+            ("mesh", "Nodes", "hops", [node.hops for node in await client.nodes()]),
+            ("mesh", "Links", "state", [link.state for link in await client.links()]),
+            ("mesh", "Routes", "path", [" → ".join(route.path) for route in await client.routes()]),
+            ("functions", "Functions", "name", [service.name for service in await client.services()]),
+            ("raft", "Raft groups", "members", [", ".join(group.members) for group in (await client.raft_groups()).groups]),
+            ("elections", "Candidates", "token", [duty.token]),
+            ("access", "Tokens", "id", [token.id for token in (await client.tokens()).tokens]),
+            ("access", "Audit", "what", [entry.what for entry in await client.audit()]),
+            ("configuration", "Channels", "address", [channel.address for channel in await client.channels()]),
+        ):
+            await console.open(view)
+            assert expected and await console.cells(title, column).all_inner_texts() == list(map(str, expected)), title
+    assert json.loads(await console.page.inner_text("pre")) == (await client.config(defaults=False)).document
+    await console.open("topics")
+    await console.sees("2 KiB", console.row("Topics", "sensors.cellar"))
+
+
+async def test_selector_lets_another_node_answer_and_an_error_names_the_missing_scope(console):
+    await console.open("clients")
+    await console.page.get_by_label("Answering node").select_option("garage")
+    await console.row("Clients", "door").wait_for()
+    await console.page.get_by_role("link", name="Access").click()
+    await console.sees(re.compile("permission_denied.*Missing scope: admin:tokens"))
+
+
+async def test_sorting_scrolling_and_typing_survive_a_refresh_and_a_list_may_shrink_while_it_is_paged(console, pair):
+    async with majula.connect(pair.house.address()) as reader:
+        await asyncio.gather(*(reader.subscribe(f"many.{number:03}", sync=True) for number in range(1, 151)))
+        await console.open("topics")
+        panel = console.panel("Topics")
+        await console.press(panel, "Topic")
+        await console.press(panel, "Topic")
+        await panel.locator("input").fill("many.*")
+        await console.sees("1–100 of 150")
+        await panel.locator(".scroll").evaluate("(list) => { list.scrollTop = 300; }")
+        await reader.subscribe("many.151", sync=True)
+        await console.refresh()
+        await console.sees("1–100 of 151")
+        assert await console.cells("Topics", "topic").all_inner_texts() == [f"many.{number:03}" for number in range(100, 0, -1)]
+        assert await panel.locator(".scroll").evaluate("(list) => list.scrollTop") == 300
+        assert await panel.locator("input:focus").input_value() == "many.*"
+        await console.press(panel, "Next")
+        await console.row("Topics", "many.151").wait_for()
+    await pair.client.subscribe("many.last", sync=True)
+    await console.refresh()
+    await console.sees("The list has become shorter")
+    await console.row("Topics", "many.last").wait_for()
+
+
+async def test_hidden_tab_asks_for_nothing(console):
+    await console.open("clients")
+    count = """async (hidden) => {
+        const { refresh } = await import('/majula/console/api.js'), real = fetch;
+        let requests = 0;
+        await refresh();
+        Object.defineProperty(document, 'hidden', { value: hidden, configurable: true });
+        window.fetch = (...given) => (requests++, real(...given));
+        await refresh();
+        return requests;
+    }"""
+    assert await console.page.evaluate(count, True) == 0
+    assert await console.page.evaluate(count, False) > 0
+
+
+async def test_tail_keeps_200_messages_and_shows_bytes_by_size_and_beginning(console, pair):
+    await console.follow("tail.>")
+    for number in range(248):
+        pair.client.publish_nowait("tail.a", number)
+    await pair.client.publish("tail.a", 2**63 - 1)
+    await pair.client.publish("tail.b", b"\xff\x00" * 50)
+    await console.sees("200 shown, 50 left out")
+    expected = [f"100 B: {'ff 00 ' * 8}…", str(2**63 - 1), *map(str, range(247, 49, -1))]
+    assert await console.cells("Tail", "payload").all_inner_texts() == expected
+
+
+async def test_60_nodes_are_drawn_and_61_are_not(console):
+    routes = [{"destination": f"n{number}", "path": ["house", f"n{number}"]} for number in range(60)]
+    await console.alter("routes", lambda _: {"routes": routes})
+    await console.open("mesh")
+    await console.sees("is not drawn")
+    routes.pop()
+    await console.refresh()
+    await console.page.locator("svg").wait_for()
+    assert await console.page.locator("svg rect").count() == 60
+
+
+# --- actions
+
+
+async def test_log_level_is_changed_and_the_command_is_named(console, pair):
+    await console.open("overview")
+    await console.begin(console.panel("Roles"), "Set log level", role="router", level="debug")
+    await console.refresh()
+    assert "majula log level" in await console.finish("Set log level")
+    (event,) = await pair.client.events(name="log.level_changed")
+    assert (event.fields["changed_role"], event.fields["level"]) == ("router", "debug")
+
+
+async def test_node_is_pinged_traced_and_explained(console, pair):
+    await console.open("mesh")
+    await picture(console, "mesh", "dark")
+    for button, said in (("Ping", r"\d ms\s+Hops\s+1"), ("Trace", r"garage\s+[\d.,]+ ms"), ("Why", "house → garage")):
+        await console.begin(console.row("Nodes", "garage"), button)
+        assert re.search(said, await console.finish())
+
+
+async def test_message_is_published(console, pair):
+    subscription = await pair.client.subscribe("lamp/1?", sync=True)
+    await console.open("topics")
+    await console.begin(console.panel("Topics"), "Publish", topic="lamp/1?", message='{"id": 9007199254740993}')
+    await console.finish("Publish")
+    assert (await anext(aiter(subscription))).payload == {"id": 9007199254740993}
+
+
+async def test_function_is_called_with_its_declared_parameters(console):
+    await console.open("functions")
+    await console.begin(console.row("Functions", "label"), "Call", text="12", copies="3", framed="yes")
+    assert json.dumps(["12", 3, True], indent=2) in await console.finish("Call")
+
+
+async def test_tunnel_is_added_changed_checked_and_removed(console, pair, target):
+    listen, closed = free_ports(2)
+    await console.open("tunnels")
+    await console.begin(console.panel("Tunnels"), "Add tunnel", name="web", listen=str(listen), target=f"garage:{closed}")
+    await console.finish("Preview", "Apply")
+    assert [one.target for one in await pair.client.tunnels()] == [f"127.0.0.1:{closed}"]
+    await console.begin(console.row("Tunnels", "web"), "Change", target=target)
+    await console.finish("Preview", "Apply")
+    assert [one.target for one in await pair.client.tunnels()] == [target]
+    await console.begin(console.row("Tunnels", "web"), "Check")
+    assert "The service can be reached." in await console.finish("Check")
+    await console.begin(console.row("Tunnels", "web"), "Remove")
+    await console.finish("Apply")
+    assert not await pair.client.tunnels()
+
+
+@pytest.mark.skipif(not HAS_NGINX, reason="proxies need nginx")
+async def test_proxy_is_added_changed_and_removed(console, pair, target):
+    targets = json.dumps([{"url": f"http://{target}", "node": "garage"}])
+    await console.open("proxies")
+    await console.begin(console.panel("Proxies"), "Add proxy", name="shop", hosts="a.test\nb.test", targets=targets, strip="yes")
+    await console.finish("Preview", "Apply")
+    await console.sees(target, console.row("Targets", "shop"))
+    await console.begin(console.row("Proxies", "shop"), "Change", timeout_s="30")
+    await console.finish("Preview", "Apply")
+    (proxy,) = (await pair.client.proxies()).proxies
+    assert (proxy.entry.hosts, proxy.entry.strip, proxy.entry.timeout_s) == (("a.test", "b.test"), True, 30)
+    await console.begin(console.row("Proxies", "shop"), "Remove")
+    await console.finish("Remove")
+    assert not (await pair.client.proxies()).proxies
+
+
+async def test_raft_group_shows_its_status(console, pair):
+    await pair.client.raft("orders").put("a", 1)
+    await console.open("raft")
+    await console.begin(console.row("Raft groups", "orders"), "Status")
+    assert re.search(r"Keys\s+1\s", await console.finish())
+
+
+async def test_configuration_is_previewed_changed_rolled_back_and_reloaded(console, pair):
+    before = await pair.client.config()
+    await console.open("configuration")
+    await console.begin(console.panel("Document"), "Change", change="{")
+    await console.press(console.dialog, "Preview")
+    await console.sees("change is not valid JSON")
+    await console.dialog.locator("textarea").fill('{"limits": {"messages_per_s": 50000}}')
+    await console.press(console.dialog, "Preview")
+    await console.sees("limits.messages_per_s", console.dialog)
+    await console.sees("Reachable", console.dialog)
+    assert await pair.client.config() == before
+    await console.finish("Apply")
+    assert (await pair.client.config()).document["limits"]["messages_per_s"] == 50000
+    await console.begin(console.row("Revisions", str(before.revision)), "Roll back")
+    await console.finish("Apply")
+    assert (await pair.client.config()).document == before.document
+    pair.house.config.write_text(pair.house.config.read_text() + "\nlimits: {messages_per_s: 60000}\n")
+    await console.begin(console.panel("Document"), "Reload")
+    assert "majula config reload" in await console.finish("Apply")
+    assert (await pair.client.config()).document["limits"]["messages_per_s"] == 60000
+
+
+# --- tokens
+
+
+async def test_token_is_created_signs_in_and_leads_back_to_the_question_when_it_is_revoked(console, pair):
+    await console.open("access")
+    await console.begin(console.panel("Tokens"), "Create token", scopes="observe:*\nadmin:*", note="guest", expires_in_s="600")
+    (secret,) = re.findall(r"mjl_\S+", await console.finish("Create token"))
+    assert secret not in await console.page.content()
+    (token,) = [one for one in (await pair.client.tokens()).tokens if one.note == "guest"]
+    assert set(token.scopes) == {"observe:*", "admin:*"} and token.expires
+    await console.press(console.page, "Sign out")
+    await console.page.reload()
+    await console.sign_in("wrong")
+    await console.sees("unauthorized")
+    await console.sign_in(secret)
+    await console.begin(console.row("Tokens", token.id), "Revoke")
+    await console.sees(f"Revoke the token {token.id} (guest)?")
+    assert await console.page.context.cookies() == []
+    await console.press(console.dialog, "Revoke")
+    await console.sees("unauthorized", console.page.locator(".entrance"))
+    assert (await pair.client.token(token.id)).state == "revoked"
+    assert await console.page.evaluate("sessionStorage.length + localStorage.length") == 0
+
+
+async def test_documentation_page_takes_a_typed_token(console, pair):
+    await console.page.evaluate("sessionStorage.clear()")
+    await console.page.goto(f"{pair.house.url()}/majula/docs")
+    await console.sign_in(pair.token)
+    await console.page.locator("details").first.wait_for()
+
+
+# --- bad input and faults
+
+
+async def test_a19_markup_is_inert_text_and_its_client_is_disconnected(console, pair):
+    async def is_inert(place):
+        await console.sees(MARKUP, place)
+        assert await console.page.locator("img").count() == 0
+
+    async with majula.connect(pair.house.address(), client_id=MARKUP) as client:
+        await client.register(MARKUP, lambda: MARKUP, sync=True)
+        await client.publish(f"bad.{MARKUP}", MARKUP, retain=True, ack=True)
+        await console.follow("bad.*")
+        for title, column in (("Topics", "topic"), ("Tail", "topic"), ("Tail", "payload")):
+            await is_inert(console.cells(title, column))
+        await console.open("functions")
+        await console.begin(console.row("Functions", MARKUP), "Call")
+        await console.press(console.dialog, "Call")
+        await is_inert(console.dialog.locator("pre"))
+        await console.open("clients")
+        await console.begin(console.row("Clients", MARKUP), "Disconnect")
+        await is_inert(console.dialog.locator(".notice"))
+        ended = await pair.client.subscribe("$SYS.client.disconnected", sync=True)
+        await console.finish("Disconnect")
+        await anext(one async for one in ended if one.payload["fields"]["client_id"] == MARKUP)
+    # No node starts with such an id.
+    await console.alter("(nodes|links|routes)", lambda answer: json.loads(json.dumps(answer).replace("garage", MARKUP)))
+    await console.open("mesh")
+    for title in ("Nodes", "Links", "Routes"):
+        await is_inert(console.panel(title).locator("table"))
+    assert MARKUP in await console.page.locator("svg title").all_text_contents()
+    assert console.complaints == []
+
+
+async def test_answers_of_another_version_give_messages_and_the_rest_is_shown(console):
+    await console.alter("info", lambda answer: answer | {"version": "99.0"})
+    await console.alter("nodes", lambda answer: {"nodes": [node | {"colour": "red"} for node in answer["nodes"]]})
+    await console.alter("links", lambda _: {"links": 7})
+    await console.open("mesh")
+    for message in ("Node house has version 99.0", "does not know: colour", "This part cannot be shown"):
+        await console.sees(message)
+    await console.row("Nodes", "garage").wait_for()
+
+
+async def test_page_and_tail_go_on_without_a_click_after_the_gateway_was_killed(console, pair):
+    gateway = f"gateway:{pair.house.ports[0]}"
+    await console.follow("after")
+    await pair.house.kill(gateway)
+    await pair.house.wait_ready()
+    await (await pair.house.connect()).publish("after", "back again", retain=True, ack=True)
+    await console.sees(re.compile(r"[1-9]\d* B"), console.row("Topics", "after"))
+    await console.sees("back again")
+    await console.sees("The stream was interrupted")
+    await console.open("overview")
+    (role,) = [one for one in (await pair.client.status()).roles if one.role == gateway]
+    await console.sees(role.deaths[0].reason, console.row("Roles", gateway))
+
+
+async def test_link_is_ended(console, pair):
+    ended = await pair.client.subscribe("$SYS.link.*", sync=True)
+    await console.open("mesh")
+    await console.begin(console.row("Links", "garage"), "End link")
+    await console.finish("End link")
+    for name in ("link.down", "link.up"):
+        await anext(one async for one in ended if one.payload["name"] == name)
+    await linked(pair.client, pair.far)
+
+
+async def test_node_that_is_away_is_named_until_it_returns_and_a_transfer_to_it_is_cancelled(console, pair):
+    (pair.shelf / "a").write_text("a")
+    await console.open("transfers")
+    copy = {"direction": "upload", "peer": "garage", "local_path": "a", "remote_path": "b", "wait_s": "0"}
+    await console.begin(console.panel("Transfers"), "Copy files", **copy)
+    await pair.garage.pause("transfer")
+    await console.finish("Copy files")
+    await pair.garage.stop()
+    await console.begin(console.panel("Transfers"), "Cancel transfer")
+    await console.finish("Cancel transfer")
+    assert [(one.peer, one.state) for one in (await pair.client.transfers()).transfers] == [("garage", "cancelled")]
+    await console.open("overview?node=garage")
+    await console.sees("Node garage does not answer")
+    await pair.garage.start()
+    await console.row("Roles", f"gateway:{pair.garage.ports[0]}").wait_for()
+    await console.page.locator("main:not(:has([role=alert]))").wait_for()
