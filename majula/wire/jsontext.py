@@ -48,7 +48,8 @@ def check(text: bytes, *, nesting: int = NESTING) -> None:
         # Without escapes only quotes delimit strings. If all strings differ, there is no duplicate key.
         parts = _split_at_quotes(text)
         strings = parts[1::2]
-        if len(set(strings)) == len(strings) or _keys_differ(strings, parts[2::2]):
+        are_short = len(text) < _SEARCH_BYTES * len(parts)  # hashing long values costs more than finding the keys
+        if (are_short and len(set(strings)) == len(strings)) or _keys_differ(strings, parts[2::2]):
             structure = b"".join(parts[::2])
             is_flat = structure.count(b"{") + structure.count(b"[") <= nesting
             if is_flat and not _has_large_number(structure) and (text.isascii() or _is_utf8(text)):
