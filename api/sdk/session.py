@@ -32,7 +32,7 @@ from majula.api.sdk.transport import TRYING_S, Connection, attempt_error, dial, 
 from majula.api.sdk.trust import Secret, Trust
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolError
 from majula.wire import headers as wire
-from majula.wire.frames import Span, decode_header, encode_frame, split_run
+from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, decode_header, encode_frame, split_run, unpack_length
 
 _log = logging.getLogger("majula.sdk")
 
@@ -417,7 +417,7 @@ class Session:
                 head = chunk[start + 6 : body]
                 route = routes.get(head)
                 if route is not None:
-                    self._deliver(route, split_run(chunk, body, end))
+                    self._deliver(route, chunk, body, end)
                 else:
                     self._receive_frame(head, chunk, body, end)
         except ProtocolError as error:
@@ -446,7 +446,7 @@ class Session:
         elif kind is wire.Call:
             self._provider.receive(cast(wire.Call, header), chunk[body:end])
         elif kind is wire.Publish:
-            self._deliver(self._interests.route(head, cast(wire.Publish, header)), split_run(chunk, body, end))
+            self._deliver(self._interests.route(head, cast(wire.Publish, header)), chunk, body, end)
         elif kind is wire.Send:
             self._flows.arrive(cast(wire.Send, header), chunk, body, end, self._running_loop().time())
         elif kind is wire.Receipt:
@@ -466,16 +466,16 @@ class Session:
         else:
             self._step(events.Received(header, chunk[body:end]))
 
-    def _deliver(self, route: Route[Subscription], payloads: list[bytes]) -> None:
-        self._received_messages += len(payloads)
-        targets = route.targets()
-        if not targets:
-            return
-        header = route.header
-        messages = list(
-            map(Message, payloads, repeat(header.topic), repeat(header.encoding), repeat(header.headers), repeat(route.retained))
-        )
-        for target in targets:
+    def _deliver(self, route: Route[Subscription], chunk: bytes, body: int, end: int) -> None:
+        header, first = route.header, body + MESSAGE_PREFIX_BYTES
+        if first <= end and unpack_length(chunk, body)[0] == end - first:
+            # One message, as where topics alternate. Splitting and the iterators below would cost more than the rest.
+            messages = [Message(chunk[first:end], header.topic, header.encoding, header.headers, route.retained)]
+        else:
+            common = repeat(header.topic), repeat(header.encoding), repeat(header.headers), repeat(route.retained)
+            messages = list(map(Message, split_run(chunk, body, end), *common))
+        self._received_messages += len(messages)
+        for target in route.targets() if route.groups else route.everyone:
             target.take(messages)
 
     # --- time

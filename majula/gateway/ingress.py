@@ -9,7 +9,6 @@ checked, the frame is copied out of its chunk once, and the same bytes object go
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
@@ -32,6 +31,7 @@ from majula.wire.frames import (
     encode_frame,
     frame_span,
     read_header,
+    unpack_length,
 )
 from majula.wire.headers import (
     RETAIN,
@@ -57,8 +57,6 @@ from majula.wire.headers import (
 
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
-
-_message_bytes = struct.Struct("<I").unpack_from
 
 
 class ClientIngress:
@@ -101,7 +99,7 @@ class ClientIngress:
                 route = routes.get(header_bytes)
                 size = end - body
                 if route is not None and route.is_plain and 0 < size <= limit and (allowed is None or header_bytes in allowed):
-                    if size >= MESSAGE_PREFIX_BYTES and _message_bytes(chunk, body)[0] + MESSAGE_PREFIX_BYTES == size:
+                    if size >= MESSAGE_PREFIX_BYTES and unpack_length(chunk, body)[0] + MESSAGE_PREFIX_BYTES == size:
                         count = 1
                     else:
                         try:

@@ -22,6 +22,8 @@ _PREFIX = struct.Struct("<IH")
 _LENGTH = struct.Struct("<I")
 PREFIX_BYTES = _PREFIX.size
 MESSAGE_PREFIX_BYTES = _LENGTH.size
+unpack_length = _LENGTH.unpack_from
+"""The length of the message whose prefix is at an offset, as a tuple of one."""
 
 MAX_HEADER_BYTES = 65_535
 
