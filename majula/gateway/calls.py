@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from random import Random
-from typing import Any
+from typing import Any, NoReturn
 
 import msgspec
 
@@ -65,6 +65,8 @@ _PEER_CALLS = 1 << 20
 _PEER_PLANS = 4_096
 _PEER_PLAN_BYTES = 512
 
+_OpenCall = PendingCall[Endpoint, Endpoint]  # its context is an `Attempt`
+
 
 class Calls:
     """The services, and the calls under way.
@@ -105,6 +107,7 @@ class Calls:
         self._choice = Choice(role, node_id=node_id, distance=mesh.distance)
         self._pending: PendingCalls[Endpoint, Endpoint] = PendingCalls(limit=limits.pending_calls)
         self._peer_plans: dict[tuple[Peer, bytes], PeerCallPlan] = {}
+        self._kept: dict[int, bytes] = {}  # arguments of the calls that may get a second attempt, by id
         self._kept_bytes = 0
         self._started = self._failed = self._repeated = self._stray = 0
 
@@ -125,9 +128,9 @@ class Calls:
         plan = session.plans.get(known)
         if plan is None or plan.version != self.services.version or self.is_draining:
             return False
-        header = plan.header
         service = plan.only
         if service is None:
+            header = plan.header
             service = self._choice.pick(plan.providers, provider=header.provider, node=header.node, is_usable=self._is_usable)
             if service is None:
                 return False
@@ -138,23 +141,19 @@ class Calls:
             return False
         body = chunk[span[1] : span[2]]
         key = service.provider if not service.node else provider_key(service.provider, service.node)
-        tail = plan.tails.get(key) or plan.tail(key, service.provider, session.client_id)
+        attempt = plan.attempts.get(key) or plan.add_attempt(service, session.client_id)
+        tail = attempt.tail
         if not target.outbox.fits(len(tail) + len(body) + _HEAD_BYTES):
             return False
-        attempt = Attempt(session, header, session.client_id, now + plan.timeout_s)
-        attempt.number = number
-        attempt.provider = service.provider
-        attempt.key = key
         try:
-            call = pending.add(session, number, target, attempt.deadline, attempt)
+            call = pending.add(session, number, target, now + plan.timeout_s, attempt)
         except (LimitReached, KeyError):
             return False
         self._started += 1
         self._egress.answer(target, call_frame(call.id, tail, body), now)
         self._choice.started(key)
-        if header.idempotent or service.idempotent or not is_here:
-            attempt.may_repeat = header.idempotent or service.idempotent
-            self._keep(attempt, body)
+        if attempt.may_repeat or not is_here:
+            self._keep(call, body)
         return True
 
     def try_peer_call_plan(self, peer: Peer, chunk: bytes, span: Span, now: float) -> bool:
@@ -163,7 +162,7 @@ class Calls:
         passed = self._peer_plans.get((peer, known))
         if passed is None or passed.version != self.services.version:
             return False
-        attempt, tail = passed.attempt, passed.tail
+        attempt, tail = passed.attempt, passed.attempt.tail
         target = self._session_of(attempt.provider)
         pending = self._pending
         if (
@@ -188,7 +187,8 @@ class Calls:
         call = self._pending.get(number)
         if call is None or call.target is not end or call.origin_call >= _NUMBER_LIMIT:
             return False
-        self._take(call)
+        self._pending.take(number)
+        self._settle(call)
         self._egress.answer(call.origin, renumbered_result(call.origin_call, chunk, span, after), now)
         return True
 
@@ -218,7 +218,7 @@ class Calls:
             self._run_builtin(session, header, body, now)
             return
         deadline = now + min(header.timeout_ms, _TIMEOUT_LIMIT_MS) / 1000.0
-        self._send(Attempt(session, header, session.client_id, deadline), body, now)
+        self._start(session, header, body, self._choose(header), deadline=deadline, now=now)
         # `source` is overwritten, so a caller could fill it to make its plans as large as it likes.
         if header.timeout_ms <= _TIMEOUT_LIMIT_MS and header.headers is None and not header.source:
             self._add_plan(session, header)
@@ -232,10 +232,6 @@ class Calls:
         if self._pending.find(peer, header.call) is not None:
             raise ProtocolError(f"call {header.call} is under way already")
         deadline = now + min(header.timeout_ms, _TIMEOUT_LIMIT_MS) / 1000.0
-        attempt = Attempt(peer, header, header.source, deadline)
-        attempt.source_node = peer.node
-        # Only the caller's gateway tries again.
-        attempt.may_repeat = False
         try:
             if header.provider == PROVIDER:
                 self._run_builtin(peer, header, body, now)
@@ -243,11 +239,11 @@ class Calls:
             service = self.services.get(header.function, header.provider)
             if service is None or service.gateway != self._role:
                 raise NoProvider(f"{header.provider!r} does not offer {header.function!r} here", function=header.function)
-            self._start(attempt, body, service, now)
+            self._start(peer, header, body, service, deadline=deadline, now=now)
         except MajulaError as error:
             self._egress.fail(peer, header.call, error, now)
         else:
-            self._add_peer_plan(peer, attempt)
+            self._add_peer_plan(peer, header)
 
     def result(self, end: Endpoint, header: Result, body: bytes, now: float) -> None:
         """A provider or its gateway answers. An answer to no call under way is ignored."""
@@ -255,14 +251,16 @@ class Calls:
         if call is None or call.target is not end:
             self._stray += 1
             return
-        attempt = self._take(call)
+        self._pending.take(call.id)
+        attempt: Attempt = call.context
+        kept = self._settle(call)
         fault = header.fault
         if fault is not None:
             self._failed += 1
             # `no_provider` means that the table here was outdated, and no handler has run.
             is_safe = fault.code == NoProvider.code or (fault.code == ProviderLost.code and attempt.may_repeat)
             if is_safe and isinstance(end, Peer):
-                self._repeat(call, attempt, from_code(fault.code, fault.message), now)
+                self._repeat(call, kept, from_code(fault.code, fault.message), now)
                 return
         frame = encode_frame(Result(call.origin_call, header.encoding, fault.cut() if fault is not None else None), body)
         self._egress.answer(call.origin, frame, now)
@@ -275,7 +273,8 @@ class Calls:
         """The caller cancels a call."""
         call = self._pending.find(end, header.call)
         if call is not None:
-            self._take(call)
+            self._pending.take(call.id)
+            self._settle(call)
             self._egress.answer(call.target, encode_frame(Cancel(call.id)), now)
 
     def end(self, end: Endpoint, now: float) -> None:
@@ -295,7 +294,8 @@ class Calls:
     def on_timer(self, now: float) -> None:
         """End calls whose deadline has come."""
         for call in self._pending.expire(now):
-            attempt = self._settle(call)
+            attempt: Attempt = call.context
+            self._settle(call)
             self._failed += 1
             error = DeadlineExceeded(
                 f"{attempt.provider!r} did not answer {attempt.header.function!r} in time", provider=attempt.provider
@@ -352,11 +352,12 @@ class Calls:
 
     def _end_calls_to(self, end: Endpoint, how: str, now: float) -> None:
         for call in self._pending.drop_target(end):
-            attempt = self._settle(call)
+            attempt: Attempt = call.context
+            kept = self._settle(call)
             self._failed += 1
             lost = ProviderLost(f"the provider {attempt.provider!r} {how} before it answered", provider=attempt.provider)
             if attempt.may_repeat:
-                self._repeat(call, attempt, lost, now)
+                self._repeat(call, kept, lost, now)
             else:
                 self._egress.fail(call.origin, call.origin_call, lost, now)
 
@@ -369,19 +370,17 @@ class Calls:
         encoding, answer = self._builtins.call(header.function, header.encoding, body)
         self._egress.answer(end, encode_frame(Result(header.call, encoding), answer), now)
 
-    def _send(self, attempt: Attempt, body: bytes, now: float) -> None:
-        """Choose a provider and send it the call. Raises the error for the caller."""
-        header = attempt.header
+    def _choose(self, header: Call, failed_key: str = "") -> Service:
+        """Choose a provider other than the one that has failed. Raises the error for the caller."""
         providers = self.services.providers(header.function)
         service = self._choice.pick(
-            providers, provider=header.provider, node=header.node, without=attempt.failed_key, is_usable=self._is_usable
+            providers, provider=header.provider, node=header.node, without=failed_key, is_usable=self._is_usable
         )
         if service is None and header.provider == PROVIDER:
             service = self._builtin_of(header)
         if service is None:
-            self._raise_unavailable(header, attempt.failed_key)
-            return
-        self._start(attempt, body, service, now)
+            self._raise_unavailable(header, failed_key)
+        return service
 
     def _add_plan(self, session: Session, header: Call) -> None:
         """Remember this header: it will come again with another number."""
@@ -391,9 +390,8 @@ class Calls:
         plan = CallPlan(header, self.services.providers(header.function), self.services.version)
         plans[call_tail(header)] = plan
 
-    def _add_peer_plan(self, peer: Peer, attempt: Attempt) -> None:
+    def _add_peer_plan(self, peer: Peer, header: Call) -> None:
         """Remember this header: another gateway writes the same one for each call of a client to a function."""
-        header = attempt.header
         if header.timeout_ms > _TIMEOUT_LIMIT_MS:
             return
         written = call_tail(header)
@@ -402,9 +400,10 @@ class Calls:
         if len(self._peer_plans) >= _PEER_PLANS:
             self._peer_plans.clear()
         tail = call_tail(msgspec.structs.replace(header, node="", source_node=peer.node))
-        self._peer_plans[peer, written] = PeerCallPlan(attempt, tail, header.timeout_ms / 1000.0, self.services.version)
+        attempt = Attempt(header, header.provider, provider_key(header.provider), may_repeat=False, tail=tail)
+        self._peer_plans[peer, written] = PeerCallPlan(attempt, header.timeout_ms / 1000.0, self.services.version)
 
-    def _raise_unavailable(self, header: Call, failed_key: str) -> None:
+    def _raise_unavailable(self, header: Call, failed_key: str) -> NoReturn:
         """No provider can take the call. The error says why, and whether to try again."""
         providers = self.services.providers(header.function)
         name = header.provider
@@ -435,7 +434,9 @@ class Calls:
         peer = self._peers.get(service.gateway)
         return peer is not None and not peer.outbox.is_full
 
-    def _start(self, attempt: Attempt, body: bytes, service: Service, now: float) -> None:
+    def _start(
+        self, origin: Endpoint, header: Call, body: bytes, service: Service, *, deadline: float, now: float, is_last: bool = False
+    ) -> None:
         is_here = service.gateway == self._role
         target = self._session_of(service.provider) if is_here else self._peers.get(service.gateway)
         if target is None:
@@ -443,26 +444,27 @@ class Calls:
         pending = self._pending
         if isinstance(target, Session) and pending.count_target(target) >= pending.limit:
             raise Overloaded(f"{service.provider!r} has too many calls to answer", retry_after_s=_RETRY_AFTER_S)
-        origin = attempt.origin
-        limit = None if isinstance(origin, Session) else _PEER_CALLS
-        call = pending.add(origin, attempt.number, target, attempt.deadline, attempt, limit=limit)
-        header = attempt.header
-        attempt.provider = service.provider
-        attempt.key = provider_key(service.provider, service.node)
-        attempt.may_repeat = attempt.may_repeat or (service.idempotent and isinstance(origin, Session))
+        if isinstance(origin, Session):
+            source, source_node, limit = origin.client_id, "", None
+        else:
+            source, source_node, limit = header.source, origin.node, _PEER_CALLS
+            is_last = True  # only the caller's gateway tries again
+        may_repeat = not is_last and (header.idempotent or service.idempotent)
+        attempt = Attempt(header, service.provider, provider_key(service.provider, service.node), may_repeat)
+        call = pending.add(origin, header.call, target, deadline, attempt, limit=limit)
         try:
             frame = encode_frame(
                 Call(
                     call.id,
                     header.function,
                     header.encoding,
-                    max(1, int((attempt.deadline - now) * 1000.0)),
+                    max(1, int((deadline - now) * 1000.0)),
                     service.provider,
                     "",
                     header.idempotent,
-                    attempt.source,
+                    source,
                     header.headers,
-                    attempt.source_node,
+                    source_node,
                 ),
                 body,
             )
@@ -473,36 +475,33 @@ class Calls:
             pending.take(call.id)
             raise Overloaded(f"the queue to {service.provider!r} is full", retry_after_s=_RETRY_AFTER_S)
         self._choice.started(attempt.key)
-        if not attempt.failed_key and (attempt.may_repeat or isinstance(target, Peer)):
-            self._keep(attempt, body)
+        if may_repeat or not (is_last or is_here):
+            self._keep(call, body)
 
-    def _keep(self, attempt: Attempt, body: bytes) -> None:
+    def _keep(self, call: _OpenCall, body: bytes) -> None:
         if self._kept_bytes + len(body) <= _KEPT_BYTES:
             self._kept_bytes += len(body)
-            attempt.body = body
+            self._kept[call.id] = body
 
-    def _take(self, call: PendingCall[Endpoint, Endpoint]) -> Attempt:
-        self._pending.take(call.id)
-        return self._settle(call)
+    def _settle(self, call: _OpenCall) -> bytes | None:
+        """The call has left the table: update the counts. Returns its arguments if they were kept."""
+        self._choice.ended(call.context.key)
+        body = self._kept.pop(call.id, None)
+        if body is not None:
+            self._kept_bytes -= len(body)
+        return body
 
-    def _settle(self, call: PendingCall[Endpoint, Endpoint]) -> Attempt:
-        """The call has left the table: update the counts."""
-        attempt = call.context
-        assert isinstance(attempt, Attempt)
-        self._choice.ended(attempt.key)
-        if attempt.body is not None:
-            self._kept_bytes -= len(attempt.body)
-        return attempt
-
-    def _repeat(self, call: PendingCall[Endpoint, Endpoint], attempt: Attempt, error: MajulaError, now: float) -> None:
+    def _repeat(self, call: _OpenCall, body: bytes | None, error: MajulaError, now: float) -> None:
         """Try another provider once. If there is none, the caller gets the first provider's error."""
-        body, attempt.body = attempt.body, None
-        if body is None or attempt.failed_key or attempt.header.provider:
+        attempt: Attempt = call.context
+        if body is None or attempt.header.provider:
             self._egress.fail(call.origin, call.origin_call, error, now)
             return
-        attempt.failed_key = attempt.key
         self._repeated += 1
+        header = msgspec.structs.replace(attempt.header, call=call.origin_call)
         try:
-            self._send(attempt, body, now)
+            self._start(
+                call.origin, header, body, self._choose(header, attempt.key), deadline=call.deadline, now=now, is_last=True
+            )
         except MajulaError:
             self._egress.fail(call.origin, call.origin_call, error, now)

@@ -1,62 +1,37 @@
 """Calls under way, and CALL headers that will come again.
 
 A program calls few functions, so all of a CALL header but its number repeats. The bytes after the number lead to a `CallPlan` of
-a client or a `PeerCallPlan` of another gateway, which holds the decoded header and the bytes that go to the provider. That takes
-2.7 us off the 7.8 us that a call costs; `read_result`, which does the same for a RESULT, another 1.9 us.
+a client or a `PeerCallPlan` of another gateway, which holds the decoded header and the bytes that go to the provider.
 
 Headers of another form (fewer fields, a fault, numbers of 64 bits) are decoded.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from msgspec import Struct
 
-from majula.rpc.services import Providers, Service
+from majula.rpc.services import Providers, Service, provider_key
 from majula.wire.frames import call_tail
 from majula.wire.headers import Call
-
-if TYPE_CHECKING:
-    from majula.gateway.egress import Endpoint
 
 # Plans of one client. A plan is some 600 bytes; programs that call more functions than this in turn decode their headers again.
 PLANS_LIMIT = 256
 
 
-class Attempt:
-    """What a gateway needs to end a call, or to try it at another provider.
+class Attempt(Struct, frozen=True):
+    """What a gateway needs to end a call, or to try it at another provider. The calls of one plan to one provider share it.
 
-    provider, key: the client that has the call now, and its `provider_key`. failed_key: of the first provider, if it failed.
-    source, source_node: the caller, and its node if that is another one.
-    body: the arguments; None: there will be no second attempt.
+    header: as the caller wrote it; its `call` may be that of an earlier call.
+    provider, key: the client that has the call, and its `provider_key`.
     may_repeat: the handler may run twice.
+    tail: in a plan, the header's bytes after the number in the frame to the provider.
     """
 
-    __slots__ = (
-        "body",
-        "deadline",
-        "failed_key",
-        "header",
-        "key",
-        "may_repeat",
-        "number",
-        "origin",
-        "provider",
-        "source",
-        "source_node",
-    )
-
-    def __init__(self, origin: Endpoint, header: Call, source: str, deadline: float) -> None:
-        self.origin = origin
-        self.number = header.call
-        self.header = header
-        self.source = source
-        self.deadline = deadline
-        self.source_node = ""
-        self.provider = ""
-        self.key = ""
-        self.failed_key = ""
-        self.may_repeat = header.idempotent
-        self.body: bytes | None = None
+    header: Call
+    provider: str
+    key: str
+    may_repeat: bool
+    tail: bytes = b""
 
 
 class CallPlan:
@@ -66,10 +41,10 @@ class CallPlan:
         header: decoded; its `call` is that of the first one.
         providers: of its function, as long as `version` is the services' version.
         only: the provider, if there is no choice.
-        tails: `provider_key` -> the header's bytes after the number, in the frame to that provider.
+        attempts: by `provider_key`.
     """
 
-    __slots__ = ("header", "only", "providers", "tails", "timeout_s", "version")
+    __slots__ = ("attempts", "header", "only", "providers", "timeout_s", "version")
 
     def __init__(self, header: Call, providers: Providers, version: int) -> None:
         self.header = header
@@ -82,31 +57,20 @@ class CallPlan:
         elif len(providers) == 1 and not header.node:
             (self.only,) = providers.values()
         self.timeout_s = header.timeout_ms / 1000.0
-        self.tails: dict[str, bytes] = {}
+        self.attempts: dict[str, Attempt] = {}
 
-    def tail(self, key: str, provider: str, source: str) -> bytes:
-        """The bytes after the number for this provider. source: the caller, which is the same for all calls of a plan."""
-        found = self.tails.get(key)
-        if found is None:
-            asked = self.header
-            header = Call(
-                0, asked.function, asked.encoding, asked.timeout_ms, provider, "", asked.idempotent, source, asked.headers
-            )
-            found = self.tails[key] = call_tail(header)
-        return found
+    def add_attempt(self, service: Service, source: str) -> Attempt:
+        """Prepare calls to this provider. source: the caller, which is the same for all calls of a plan."""
+        asked, provider = self.header, service.provider
+        header = Call(0, asked.function, asked.encoding, asked.timeout_ms, provider, "", asked.idempotent, source, asked.headers)
+        key = provider_key(provider, service.node)
+        attempt = self.attempts[key] = Attempt(asked, provider, key, asked.idempotent or service.idempotent, call_tail(header))
+        return attempt
 
 
-class PeerCallPlan:
-    """What a CALL header of another gateway means here, its number aside.
+class PeerCallPlan(Struct, frozen=True):
+    """What a CALL header of another gateway means here, its number aside. version: of the services for which this is true."""
 
-    All its calls share one `attempt`: this gateway never tries a second provider for them, so nothing in it belongs to one call.
-    tail: the header's bytes after the number, in the frame to the provider. version: of the services for which this is true.
-    """
-
-    __slots__ = ("attempt", "tail", "timeout_s", "version")
-
-    def __init__(self, attempt: Attempt, tail: bytes, timeout_s: float, version: int) -> None:
-        self.attempt = attempt
-        self.tail = tail
-        self.timeout_s = timeout_s
-        self.version = version
+    attempt: Attempt
+    timeout_s: float
+    version: int

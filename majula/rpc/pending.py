@@ -4,16 +4,18 @@ The caller's gateway holds each call until its result, its deadline, or the end 
 first removes the call, and anything later finds nothing. So there is exactly one answer. The provider's gateway does the
 same for calls from other gateways; there the *origin* is a gateway.
 
-All deadlines are in one heap. The entry of an answered call stays there until its deadline, or until such entries are the
-majority. Then they are removed together, which costs 0.05 us for each call.
+Most calls are answered long before their deadline, so `add` only notes the earliest one. When that time comes, `expire` puts the
+calls that are still open into a heap, each once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from heapq import heapify, heappop, heappush
 from math import inf
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
+
+from msgspec import Struct
 
 from majula.errors import LimitReached
 
@@ -27,7 +29,7 @@ NUMBERS = 1 << 32
 this takes half a day, and a call lasts an hour at most, so no open call has the same id."""
 
 
-class PendingCall(Generic[O, T]):
+class PendingCall(Struct, Generic[O, T], eq=False):
     """An open call.
 
     Attributes:
@@ -39,18 +41,13 @@ class PendingCall(Generic[O, T]):
         context: what the owner of the call needs when it ends.
     """
 
-    __slots__ = ("context", "deadline", "id", "origin", "origin_call", "target")
-
-    # Positional, because it is created for each call, and keywords would cost 0.1 us.
-    def __init__(  # noqa: PLR0917
-        self, id: int, origin: O, origin_call: int, target: T, deadline: float, context: object
-    ) -> None:
-        self.id = id
-        self.origin = origin
-        self.origin_call = origin_call
-        self.target = target
-        self.deadline = deadline
-        self.context = context
+    id: int
+    origin: O
+    origin_call: int
+    target: T
+    deadline: float
+    context: Any
+    is_in_heap: bool = False
 
 
 class PendingCalls(Generic[O, T]):
@@ -69,6 +66,9 @@ class PendingCalls(Generic[O, T]):
         self._origins: dict[O, dict[int, int]] = {}  # origin -> its own number -> ours
         self._targets: dict[T, dict[int, None]] = {}
         self._heap: list[tuple[float, int]] = []
+        self._due_at = inf  # no open call has an earlier deadline
+        self.get: Callable[[int], PendingCall[O, T] | None] = self._calls.get
+        """The open call with this id."""
 
     def add(
         self, origin: O, origin_call: int, target: T, deadline: float, context: object = None, *, limit: int | None = None
@@ -89,6 +89,8 @@ class PendingCalls(Generic[O, T]):
             raise LimitReached("this client has too many calls under way", limit="pending_calls", limit_calls=self.limit)
         elif origin_call in mine:
             raise KeyError(origin_call)
+        if deadline < self._due_at or not self._calls:
+            self._due_at = deadline
         number = self._next
         self._next = number + 1 if number < NUMBERS - 1 else 1
         call = self._calls[number] = PendingCall(number, origin, origin_call, target, deadline, context)
@@ -97,13 +99,7 @@ class PendingCalls(Generic[O, T]):
         if theirs is None:
             theirs = self._targets[target] = {}
         theirs[number] = None
-        heappush(self._heap, (deadline, number))
-        if len(self._heap) > 2 * len(self._calls) + 1_024:
-            self._sweep()
         return call
-
-    def get(self, id: int) -> PendingCall[O, T] | None:
-        return self._calls.get(id)
 
     def find(self, origin: O, origin_call: int) -> PendingCall[O, T] | None:
         """Find a call by the caller's own number, which a CANCEL names."""
@@ -128,11 +124,20 @@ class PendingCalls(Generic[O, T]):
     def expire(self, now: float) -> list[PendingCall[O, T]]:
         """Remove and return all calls whose deadline has come, in the order of their deadlines."""
         expired: list[PendingCall[O, T]] = []
+        if now < self._due_at:
+            return expired
+        self._fill_heap()
         heap = self._heap
-        while heap and heap[0][0] <= now:
-            call = self.take(heappop(heap)[1])
-            if call is not None:
+        while heap:
+            deadline, number = heap[0]
+            call = self._calls.get(number)
+            if call is not None and call.deadline == deadline:  # otherwise it has ended, and its id may be in use again
+                if deadline > now:
+                    break
+                self.take(number)
                 expired.append(call)
+            heappop(heap)
+        self._due_at = heap[0][0] if heap else inf
         return expired
 
     def drop_origin(self, origin: O) -> list[PendingCall[O, T]]:
@@ -148,11 +153,8 @@ class PendingCalls(Generic[O, T]):
         return [self._calls[number] for number in self._targets.get(target, ())]
 
     def next_deadline(self) -> float:
-        """When to call `expire`; inf: there are no calls."""
-        heap, calls = self._heap, self._calls
-        while heap and heap[0][1] not in calls:
-            heappop(heap)
-        return heap[0][0] if heap else inf
+        """When to call `expire`; inf: there are no calls. It may be the deadline of a call that has ended since."""
+        return self._due_at if self._calls else inf
 
     def count(self, origin: O) -> int:
         """The number of open calls of this origin."""
@@ -180,7 +182,14 @@ class PendingCalls(Generic[O, T]):
     def _take_all(self, numbers: tuple[int, ...]) -> list[PendingCall[O, T]]:
         return [call for number in numbers if (call := self.take(number)) is not None]
 
-    def _sweep(self) -> None:
+    def _fill_heap(self) -> None:
+        """Add the newest calls. Remove the entries of ended calls if they are the majority."""
         calls = self._calls
-        self._heap = [entry for entry in self._heap if entry[1] in calls]
-        heapify(self._heap)
+        if len(self._heap) > 2 * len(calls):
+            self._heap = [entry for entry in self._heap if entry[1] in calls]
+            heapify(self._heap)
+        for call in reversed(calls.values()):
+            if call.is_in_heap:
+                break
+            call.is_in_heap = True
+            heappush(self._heap, (call.deadline, call.id))

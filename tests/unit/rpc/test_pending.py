@@ -80,10 +80,23 @@ def test_number_that_is_under_way_cannot_be_used_again() -> None:
 
 def test_answered_calls_with_far_deadlines_do_not_pile_up() -> None:
     calls: PendingCalls[str, str] = PendingCalls()
-    for number in range(20_000):
-        calls.take(calls.add("ann", number, "bob", 3_600.0).id)
-    assert calls.statistics() == {"calls": 0, "origins": 0, "targets": 0, "deadlines": calls.statistics()["deadlines"]}
-    assert calls.statistics()["deadlines"] < 2_000
+    slow = calls.add("dan", 1, "bob", 1_000.0)
+    for number in range(2_000):
+        far = calls.add("ann", 1, "bob", 3_600.0)
+        near = calls.add("ann", 2, "bob", number / 100)
+        assert calls.expire(number / 100) == [near]
+        calls.take(far.id)
+    assert calls.statistics()["deadlines"] < 10
+    assert calls.take(slow.id) is slow
+    assert [calls.statistics()[name] for name in ("calls", "origins", "targets")] == [0, 0, 0]
+
+
+def test_call_that_is_answered_before_any_deadline_never_enters_the_heap() -> None:
+    calls: PendingCalls[str, str] = PendingCalls()
+    call = calls.add("ann", 1, "bob", 5.0)
+    assert calls.expire(4.0) == []
+    calls.take(call.id)
+    assert calls.statistics()["deadlines"] == 0
 
 
 class Machine(RuleBasedStateMachine):
@@ -123,10 +136,11 @@ class Machine(RuleBasedStateMachine):
         assert {call.id for call in self.calls.expire(self.now)} == due
         for id in due:
             del self.model[id]
+        assert self.calls.next_deadline() > self.now
 
     @invariant()
-    def deadline_is_the_earliest(self) -> None:
-        assert self.calls.next_deadline() == min((entry[3] for entry in self.model.values()), default=inf)
+    def no_call_is_due_before_the_next_deadline(self) -> None:
+        assert self.calls.next_deadline() <= min((entry[3] for entry in self.model.values()), default=inf)
         assert len(self.calls) == len(self.model)
         for origin in "ab":
             assert self.calls.count(origin) == sum(entry[0] == origin for entry in self.model.values())
