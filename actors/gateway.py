@@ -411,6 +411,7 @@ class GatewayActor(MajulaActor):
 
     def _after_event(self) -> None:
         """After each event: flush, and set the timer."""
+        self.switch.chores.are_due = True
         self.wake()
         self._arm()
         if not self._are_tables_here.is_set() and all(map(self._exchange.is_current, self._needed)):
@@ -471,7 +472,8 @@ class GatewayActor(MajulaActor):
     def _flush(self) -> None:
         self._is_awake = False
         now = self.loop.time()
-        dirty, peers, ended = self.switch.take_dirty(now)
+        switch, mesh = self.switch, self.switch.mesh
+        dirty, peers, ended = switch.take_dirty(now)
         for session in dirty:
             try:
                 session.connection.flush()
@@ -487,14 +489,32 @@ class GatewayActor(MajulaActor):
                 _log.exception("gateway.end_failed", extra={"client_id": session.client_id, "surface": session.surface})
         for peer in peers:
             self._flush_peer(peer, now)
-        for role in self.switch.mesh.take_links():
-            self._flush_link(role, now)
+        if mesh.dirty_links:
+            for role in mesh.take_links():
+                self._flush_link(role, now)
+        if mesh.slow or switch.egress.slow:
+            self._report_slow()
+        if switch.chores.are_due:
+            self._do_chores(now)
+        elif switch.calls.next_deadline() < self._armed_at or mesh.next_deadline() < self._armed_at:
+            self.arm_at(switch.next_deadline())
+        if switch.has_waiting():
+            self.wake()
+        if self._idle is not None:
+            if switch.is_idle():
+                self._idle.set()
+            if not self._exchange.held(CANDIDATES):
+                self._has_handed_over.set()
+
+    def _report_slow(self) -> None:
         for queue in self.switch.mesh.take_slow():
             self.event("gateway.slow", client_id=queue.peer, gateway=self.role, dropped="newest", waiting_bytes=queue.bytes)
         for end in self.switch.take_slow():
             name = end.client_id if isinstance(end, Session) else end.role
             happened = "client.slow" if isinstance(end, Session) else "gateway.slow"
             self.event(happened, client_id=name, gateway=self.role, dropped="newest", waiting_bytes=end.outbox.bytes)
+
+    def _do_chores(self, now: float) -> None:
         for node, scope in self.switch.incoming_requests.take_refused():
             if repeated := self._refusals.occurred((node, scope), now):
                 self.event("node.request_refused", node=node, scope=scope, repeated=repeated - 1)
@@ -503,12 +523,7 @@ class GatewayActor(MajulaActor):
             if not self.send_role(role, request):
                 self.switch.local_requests.hold(request, now)
         self.arm_at(self.switch.next_deadline())
-        if self.switch.has_waiting():
-            self.wake()
-        if self._idle is not None and self.switch.is_idle():
-            self._idle.set()
-        if self._idle is not None and not self._exchange.held(CANDIDATES):
-            self._has_handed_over.set()
+        self.switch.chores_done()
 
     def _flush_peer(self, peer: Peer, now: float) -> None:
         address = self.roles().get(peer.role)

@@ -3,7 +3,7 @@
 Read in this order:
 
 - `settings`: the settings of a gateway. `session`: one client. `outbox`: its queue. `peers`: the other gateways.
-- `switch`: the gateway itself, which consists of the parts below.
+- `switch`: the gateway itself, which consists of the parts below. `chores`: how parts say that they have work.
 - `ingress`, `mesh_ingress`: frames from clients and gateways of this node, from other nodes.
 - `egress`, `mesh_egress`: frames to clients and gateways of this node, to other nodes.
 - `mesh_returned`: frames to other nodes that found no room on their path.

@@ -35,6 +35,7 @@ from majula.errors import (
     Unavailable,
     from_code,
 )
+from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress, Endpoint
 from majula.gateway.mesh_egress import MeshEgress
 from majula.gateway.peers import RemoteGateway
@@ -128,11 +129,12 @@ class GroupRequests:
     """
 
     def __init__(
-        self, *, node_id: str, egress: Egress, mesh: MeshEgress, limits: GatewayLimits, random: Random, now: float
+        self, *, node_id: str, egress: Egress, chores: Chores, mesh: MeshEgress, limits: GatewayLimits, random: Random, now: float
     ) -> None:
         self.groups = Groups(node_id)
         self._node_id = node_id
         self._egress = egress
+        self._chores = chores
         self._mesh = mesh
         self._limits = limits
         self._pending: PendingCalls[Endpoint, str] = PendingCalls()  # from a client or gateway, to a group
@@ -188,6 +190,7 @@ class GroupRequests:
             asked.only = node
         self._last += 1
         pending = self._pending.add(session, self._last, group, now + asked.within_s, asked, limit=self._limits.pending_calls)
+        self._chores.are_due = True
         self._kept_bytes += len(body)
         self._send(pending, asked, now)
 
@@ -406,6 +409,7 @@ class GroupRequests:
 
     def _perform(self, pending: _Pending, asked: _Asked, parameters: bytes, caller: Caller) -> None:
         message = OperationRequest(pending.id + NUMBERS, asked.operation, parameters, caller, asked.within_s)
+        self._chores.are_due = True
         self._to_send.append((ROLE + pending.target, message))
 
     def _wait(self, pending: _Pending, asked: _Asked, now: float) -> None:
@@ -415,6 +419,7 @@ class GroupRequests:
         # A leader that has lost its majority notices it after up to 2 s. Do not add another 2 s to that.
         has_majority = self.groups.has_majority(pending.target)
         asked.wait_until = max(now, (now if has_majority else asked.began_at) + LEADER_S)
+        self._chores.are_due = True
         self._waiting[pending.id] = pending
         self._wait_until = min(self._wait_until, asked.wait_until)
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from majula.flow import FlowLimits, Receiver
 from majula.flow.receiver import Arrived
+from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.session import Session
 from majula.wire.frames import encode_frame, encode_run, frame_body, split_run
@@ -49,9 +50,10 @@ class Inboxes:
         wake: called when `receipts` has something to return.
     """
 
-    def __init__(self, *, node_id: str, egress: Egress, message_bytes: int, wake: Callable[[], None]) -> None:
+    def __init__(self, *, node_id: str, egress: Egress, chores: Chores, message_bytes: int, wake: Callable[[], None]) -> None:
         self._node_id = node_id
         self._egress = egress
+        self._chores = chores
         self._wake = wake
         held = min(_HELD_BYTES, message_bytes)
         self._limits = FlowLimits(flows=_FLOWS, messages=_HELD_MESSAGES, bytes=held, total_bytes=2 * held)
@@ -174,6 +176,7 @@ class Inboxes:
     def _taken(self, inbox: _Inbox) -> None:
         if inbox.unwritten and not inbox.is_listed:
             inbox.is_listed = True
+            self._chores.are_due = True
             self._listed.append(inbox)
             self._wake()
 

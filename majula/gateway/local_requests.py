@@ -23,6 +23,7 @@ from majula.errors import (
     Unavailable,
     from_code,
 )
+from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.group_requests import GROUP_OPERATIONS, GroupRequests
 from majula.gateway.permissions import check_operation
@@ -106,6 +107,7 @@ class LocalRequests:
         self,
         *,
         egress: Egress,
+        chores: Chores,
         here: Mapping[str, Answering],
         later: Mapping[str, AnsweringLater] | None = None,
         node_id: str = "",
@@ -116,6 +118,7 @@ class LocalRequests:
     ) -> None:
         self.unused_roles = unused_roles
         self._egress = egress
+        self._chores = chores
         self._node_id, self._role = node_id, role
         self._ask_node = ask_node
         self._groups = groups
@@ -181,6 +184,7 @@ class LocalRequests:
         message = OperationRequest(number, operation.name, _encode_msgpack(request), caller, within_s)
         if operation.method == "GET" and len(message.parameters) <= _KEPT_BYTES:
             asked.again = message
+        self._chores.are_due = True
         self._to_send.append((role, message))
 
     def take(self) -> list[tuple[Role, OperationRequest]]:
@@ -201,12 +205,14 @@ class LocalRequests:
             self._pending.take(number)
             self._refuse_away(pending, now)
         else:
+            self._chores.are_due = True
             self._held[number] = (now + AWAY_S, pending.target, message)
             self._held_bytes += len(message.parameters)
 
     def role_here(self, role: Role) -> None:
         """The role is back, or its queue has room: send the kept requests."""
         for number in [number for number, (_, its_role, _) in self._held.items() if its_role == role]:
+            self._chores.are_due = True
             self._to_send.append((role, self._release(number)))
 
     def has_waiting(self) -> bool:

@@ -90,13 +90,13 @@ class MeshEgress:
         self._ingresses: dict[str, RemoteGateway] = {}
         self._distances: dict[str, Distance] = {}
         self._links: dict[Role, LinkQueue] = {}
-        self._dirty_links: list[LinkQueue] = []
+        self.dirty_links: list[LinkQueue] = []
         self._queues: dict[tuple[Role, str], NeighbourQueue] = {}
         self._congested: set[tuple[Role, str]] = set()
         self._routes: dict[tuple[NeighbourQueue | None, tuple[str, ...]], MeshRoute] = {}
         self._counts = PublicationCounts()
         self._topics = self._unicasts = 0  # sequences
-        self._slow: list[NeighbourQueue] = []
+        self.slow: list[NeighbourQueue] = []
         self._unreadable = 0
 
     # --- the forwarding table
@@ -209,7 +209,7 @@ class MeshEgress:
         if size > _QUEUE_FACTOR * self._limits.queue_bytes and queue.waiting:
             if not queue.was_slow:
                 queue.was_slow = True
-                self._slow.append(queue)
+                self.slow.append(queue)
             self.dropped_messages += messages
             return
         queue.bytes = size
@@ -238,14 +238,10 @@ class MeshEgress:
 
     def take_links(self) -> list[Role]:
         """Links that have got frames since the last call."""
-        links, self._dirty_links = self._dirty_links, []
+        links, self.dirty_links = self.dirty_links, []
         for link in links:
             link.is_dirty = False
         return [link.role for link in links]
-
-    def has_waiting(self) -> bool:
-        """Whether `take_links` would give anything."""
-        return bool(self._dirty_links)
 
     def under_way(self) -> bool:
         """Whether anything waits for any link."""
@@ -275,7 +271,7 @@ class MeshEgress:
 
     def take_slow(self) -> list[NeighbourQueue]:
         """Neighbours whose queue has dropped its first publication, each named once."""
-        slow, self._slow = self._slow, []
+        slow, self.slow = self.slow, []
         return slow
 
     def next_deadline(self) -> float:
@@ -400,7 +396,7 @@ class MeshEgress:
     def _mark_link(self, link: LinkQueue) -> None:
         if not link.is_dirty:
             link.is_dirty = True
-            self._dirty_links.append(link)
+            self.dirty_links.append(link)
 
     def _ready_queue(self, queue: NeighbourQueue) -> None:
         if queue.is_congested:

@@ -162,6 +162,7 @@ class MeshIngress:
         self._role = switch.role
         self._limits = switch.limits
         self._egress = switch.egress
+        self._chores = switch.chores
         self._peers = switch.peers
         self._routes = switch.routes
         self._publishing = switch.publishing
@@ -357,6 +358,7 @@ class MeshIngress:
 
     def _report_missing(self, messages: int, size: int, now: float) -> None:
         """Count missing messages, and tell the subscribers unless that happened a moment ago."""
+        self._chores.are_due = True
         self._unreported = min(self._unreported + messages, _COUNT_LIMIT)
         self._unreported_bytes = min(self._unreported_bytes + max(size, 0), _COUNT_LIMIT)
         if now >= self._report_at:
@@ -381,6 +383,7 @@ class MeshIngress:
             if until <= now or len(self._early) >= _EARLY or self._early_bytes + size > _EARLY_BYTES:
                 self._drop(known, chunk[at:end])
             else:
+                self._chores.are_due = True
                 self._early.append((until, known, chunk[at:end]))
                 self._early_bytes += size
             return

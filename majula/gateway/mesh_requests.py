@@ -19,6 +19,7 @@ from majula.errors import (
     Unavailable,
 )
 from majula.gateway.accounts import Identity
+from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress, error_frame
 from majula.gateway.group_requests import GROUP_OPERATIONS, GroupRequests
 from majula.gateway.local_requests import ANSWER_S, LISTEN_S, LocalRequests, OnAnswer
@@ -45,9 +46,10 @@ _REFUSALS = 64
 class OutgoingRequests:
     """Requests of this gateway to other nodes. Answers to those for Raft groups go to `groups`."""
 
-    def __init__(self, *, egress: Egress, mesh: MeshEgress, groups: GroupRequests) -> None:
+    def __init__(self, *, egress: Egress, chores: Chores, mesh: MeshEgress, groups: GroupRequests) -> None:
         self._groups = groups
         self._egress = egress
+        self._chores = chores
         self._mesh = mesh
         self._pending: PendingCalls[OnAnswer, str] = PendingCalls()  # from the function that takes the answer, to a node
 
@@ -66,6 +68,7 @@ class OutgoingRequests:
         ingress = self._mesh.require_ingress(node)
         if len(self._pending) >= _OPEN:
             raise Overloaded("too many requests are under way", retry_after_s=1.0)
+        self._chores.are_due = True
         number = self._pending.add(on_answer, 0, node, now + min(ANSWER_S + wait_s, LISTEN_S) + _GRACE_S).id
         if not self._egress.call(ingress, encode_frame(Ask(number, request.operation, request.encoding, source), body), now):
             self._pending.take(number)
@@ -134,6 +137,7 @@ class IncomingRequests:
         self,
         *,
         egress: Egress,
+        chores: Chores,
         local_requests: LocalRequests,
         groups: GroupRequests,
         end: Callable[[Session], None],
@@ -142,6 +146,7 @@ class IncomingRequests:
         self.now = 0.0
         """The time for the next flushes; set once a turn."""
         self._egress = egress
+        self._chores = chores
         self._local_requests = local_requests
         self._groups = groups
         self._end = end
@@ -215,6 +220,7 @@ class IncomingRequests:
                 f"mesh.remote_policy does not allow {scope} to clients of node {end.node!r}", scope=scope, asker=end.node
             )
             if len(self._refused) < _REFUSALS:
+                self._chores.are_due = True
                 self._refused[end.node, scope] = None
         self._egress.refuse(to, header.number, "REQUEST", error, now)
 

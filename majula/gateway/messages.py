@@ -25,6 +25,7 @@ from random import Random
 from majula.errors import InvalidRequest, NoSuchNode, Overloaded, PermissionDenied, ProtocolError, TooLarge
 from majula.flow.operations import BroadcastRequest, FindAnswer, FindRequest, SendRequest
 from majula.flow.outflow import SEVERAL
+from majula.gateway.chores import Chores
 from majula.gateway.client_search import ClientDirectory, ClientSearch
 from majula.gateway.egress import Egress
 from majula.gateway.inboxes import Inboxes
@@ -73,6 +74,7 @@ class PrivateMessages:
         node_id: str,
         role: Role,
         egress: Egress,
+        chores: Chores,
         clients: Mapping[str, Session],
         peers: Mapping[Role, Peer],
         mesh: MeshEgress,
@@ -83,14 +85,15 @@ class PrivateMessages:
         limits: GatewayLimits,
         wake: Callable[[], None],
     ) -> None:
-        self.inboxes = Inboxes(node_id=node_id, egress=egress, message_bytes=limits.message_bytes, wake=wake)
-        self.sending = Sending(node_id=node_id, role=role, egress=egress, random=random, limits=limits, mesh=mesh)
+        self.inboxes = Inboxes(node_id=node_id, egress=egress, chores=chores, message_bytes=limits.message_bytes, wake=wake)
+        self.sending = Sending(node_id=node_id, role=role, egress=egress, chores=chores, random=random, limits=limits, mesh=mesh)
         self._mesh = mesh
         # Names this gateway in flows for clients of other nodes, so that their receipts come here.
         self._far_via = far_role(node_id, role)
         self._node_id = node_id
         self._role = role
         self._egress = egress
+        self._chores = chores
         self._clients = clients
         self._peers = peers
         self._directory = directory
@@ -430,6 +433,7 @@ class PrivateMessages:
 
     def _receive_for(self, session: Session, header: Send, frame: bytes, now: float, *, is_copy: bool = False) -> bool:
         if self._sweep_at == inf:
+            self._chores.are_due = True
             self._sweep_at = now + _SWEEP_S
         return self.inboxes.receive(session, header, frame, now, is_copy=is_copy)
 

@@ -22,6 +22,7 @@ import msgspec
 from majula.errors import InvalidRequest, MajulaError, NoSuchNode, Overloaded, TooLarge, from_code
 from majula.flow import FlowLimits, Sender, Verdict, headers_size, message_id
 from majula.flow.operations import BroadcastAnswer, BroadcastRequest, SendAnswer, SendRequest
+from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.local_requests import AskNode
 from majula.gateway.mesh_egress import MeshEgress
@@ -150,11 +151,12 @@ class Sending:
     ask_node: AskNode
 
     def __init__(
-        self, *, node_id: str, role: Role, egress: Egress, random: Random, limits: GatewayLimits, mesh: MeshEgress
+        self, *, node_id: str, role: Role, egress: Egress, chores: Chores, random: Random, limits: GatewayLimits, mesh: MeshEgress
     ) -> None:
         self._node_id = node_id
         self._mesh = mesh
         self._egress = egress
+        self._chores = chores
         self._random = random
         self._limits = limits
         self._sender = Sender(random=random, limits=FlowLimits(flows=_FLOWS, unknown_s=_UNKNOWN_S), via=role)
@@ -180,6 +182,7 @@ class Sending:
         if held and held + size > _SOURCE_BYTES:
             raise Overloaded(f"{held} bytes of this client's messages are not acknowledged yet", retry_after_s=_RETRY_S)
         ticket = _Ticket(source, size)
+        self._chores.are_due = True
         flow, sequence = self._sender.send(
             asked.client,
             data,
@@ -239,6 +242,7 @@ class Sending:
 
     def receipted(self, receipt: Receipt, now: float) -> None:
         """A receipt for one of these flows."""
+        self._chores.are_due = True
         self._sender.receive(receipt, now)
         self._has_news = True
 
@@ -388,6 +392,7 @@ class Sending:
 
     def _advance(self, now: float) -> None:
         """Send the next parts of the broadcasts. A broadcast with all outcomes is finished."""
+        self._chores.are_due = True
         for broadcast in list(self._broadcasts):
             self._send_part(broadcast, now)
             if broadcast.settled == broadcast.of and not broadcast.waits_for:

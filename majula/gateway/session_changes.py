@@ -20,6 +20,7 @@ from majula.errors import (
     from_code,
 )
 from majula.gateway.calls import Calls
+from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.routes import Routes
 from majula.gateway.session import Session, SubscriptionKey
@@ -93,12 +94,21 @@ class SessionChanges:
     """Serves SUBSCRIBE, UNSUBSCRIBE, REGISTER, UNREGISTER and retained publications."""
 
     def __init__(
-        self, *, limits: GatewayLimits, egress: Egress, routes: Routes, calls: Calls, local_tables: LocalTables, role: Role
+        self,
+        *,
+        limits: GatewayLimits,
+        egress: Egress,
+        chores: Chores,
+        routes: Routes,
+        calls: Calls,
+        local_tables: LocalTables,
+        role: Role,
     ) -> None:
         self.retained = RetainedCopy()
         self.retaining = Retaining()
         self._limits = limits
         self._egress = egress
+        self._chores = chores
         self._routes = routes
         self._calls = calls
         self._local_tables = local_tables
@@ -162,6 +172,7 @@ class SessionChanges:
         """
         message = last_of_run(run)
         frame = encode_frame(Publish(header.topic, header.encoding, RETAINED, 0, "", header.headers), encode_run([message]))
+        self._chores.are_due = True
         number = self.retaining.add(header.topic, frame, is_removal=not message)
         if number is None:
             raise Overloaded("the message was published but not retained: too many values are under way", retry_after_s=1.0)
@@ -182,6 +193,7 @@ class SessionChanges:
     def _send_retained(self, session: Session, header: Subscribe, now: float) -> None:
         key = (header.topic, header.pattern, header.queue)
         lookup = self.retained.matching(header.topic, pattern=header.pattern)
+        self._chores.are_due = True
         self._lookups.setdefault(session, deque()).append((key, lookup))
         if len(self._watches) < _WATCHES:
             self._watches.append(_Watch(session, header, now + _WATCH_S))

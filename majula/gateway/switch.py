@@ -22,6 +22,7 @@ from majula.errors import (
 )
 from majula.gateway.accounts import Accounts, Identity
 from majula.gateway.calls import Calls
+from majula.gateway.chores import Chores
 from majula.gateway.client_search import ClientDirectory, ClientSearch, EmptyDirectory
 from majula.gateway.egress import Egress, error_frame
 from majula.gateway.group_requests import GroupRequests
@@ -120,11 +121,12 @@ class Switch:
         )
         self._local_tables = local_tables
         self.egress = Egress(self.limits)
+        self.chores = Chores()
         self.publishing = Publishing(role=role, egress=self.egress, peers=self.peers, mesh=self.mesh)
         self._ended: list[Session] = []
         self._last_number = 0
         self.group_requests = GroupRequests(
-            node_id=node_id, egress=self.egress, mesh=self.mesh, limits=self.limits, random=random, now=now
+            node_id=node_id, egress=self.egress, chores=self.chores, mesh=self.mesh, limits=self.limits, random=random, now=now
         )
         self.calls = Calls(
             node_id=node_id,
@@ -140,13 +142,22 @@ class Switch:
             groups=self.group_requests,
         )
         self.session_changes = SessionChanges(
-            limits=self.limits, egress=self.egress, routes=self.routes, calls=self.calls, local_tables=local_tables, role=role
+            limits=self.limits,
+            egress=self.egress,
+            chores=self.chores,
+            routes=self.routes,
+            calls=self.calls,
+            local_tables=local_tables,
+            role=role,
         )
-        self.outgoing_requests = OutgoingRequests(egress=self.egress, mesh=self.mesh, groups=self.group_requests)
+        self.outgoing_requests = OutgoingRequests(
+            egress=self.egress, chores=self.chores, mesh=self.mesh, groups=self.group_requests
+        )
         self.messages = PrivateMessages(
             node_id=node_id,
             role=role,
             egress=self.egress,
+            chores=self.chores,
             clients=self._clients,
             peers=self.peers,
             mesh=self.mesh,
@@ -163,6 +174,7 @@ class Switch:
         self.messages.sending.ask_node = self.outgoing_requests.ask
         self.local_requests = LocalRequests(
             egress=self.egress,
+            chores=self.chores,
             node_id=node_id,
             role=role,
             unused_roles=settings.unused_roles,
@@ -178,6 +190,7 @@ class Switch:
         )
         self.incoming_requests = IncomingRequests(
             egress=self.egress,
+            chores=self.chores,
             local_requests=self.local_requests,
             groups=self.group_requests,
             end=self.messages.sending.end,
@@ -358,9 +371,10 @@ class Switch:
         """Sessions and gateways whose outboxes have frames, and sessions that have ended since the last call. Call `end` of their
         connections after the last flush."""
         egress = self.egress
-        self.messages.turn(now)
         self.incoming_requests.now = now
-        self.session_changes.look_up_retained()
+        if self.chores.are_due:
+            self.messages.turn(now)
+            self.session_changes.look_up_retained()
         while egress.overrun:
             overrun, egress.overrun = egress.overrun, []
             for session in overrun:
@@ -389,16 +403,13 @@ class Switch:
     def has_waiting(self) -> bool:
         """Whether `take_dirty` has something to return."""
         egress = self.egress
-        return bool(
-            egress.dirty
-            or egress.dirty_peers
-            or egress.overrun
-            or self._ended
-            or self.session_changes.has_lookups()
-            or self.local_requests.has_waiting()
-            or self.messages.has_waiting()
-            or self.mesh.has_waiting()
-        )
+        if egress.dirty or egress.dirty_peers or egress.overrun or self._ended or self.mesh.dirty_links:
+            return True
+        return self.chores.are_due and self._has_chores()
+
+    def chores_done(self) -> None:
+        """The actor has collected from all parts, and has set its timer to `next_deadline`."""
+        self.chores.are_due = self._has_chores()
 
     def is_idle(self) -> bool:
         """Whether no call and no frame is under way. A drain waits for this."""
@@ -425,6 +436,7 @@ class Switch:
 
     def on_timer(self, now: float) -> None:
         """A deadline has come."""
+        self.chores.are_due = True
         self.calls.on_timer(now)
         self.local_requests.on_timer(now)
         self.messages.on_timer(now)
@@ -460,6 +472,9 @@ class Switch:
         return found | self.session_changes.statistics() | self.messages.statistics()
 
     # --- inside
+
+    def _has_chores(self) -> bool:
+        return self.session_changes.has_lookups() or self.local_requests.has_waiting() or self.messages.has_waiting()
 
     def _meter(self, identity: Identity, *, is_stream: bool) -> Meter:
         token = identity.token

@@ -129,6 +129,26 @@ class TestOnEitherGateway:
         second.send(Result(call.call), b"result")
         assert caller.only() == (Result(5), b"result")
 
+    def test_calls_with_one_header_are_tried_again_with_their_own_numbers_and_arguments(self, gateway: int) -> None:
+        node = Node(2)
+        first, caller = provider(node, "p1", gateway), node.client("c")
+        for number in (5, 6, 7):
+            caller.send(Call(number, "f", idempotent=True), b"%d" % number)
+        second = provider(node, "p2", gateway)
+        first.leave()
+        for call, body in second.frames():
+            assert isinstance(call, Call)
+            second.send(Result(call.call), body)
+        assert caller.frames() == [(Result(5), b"5"), (Result(6), b"6"), (Result(7), b"7")]
+
+    def test_a_call_leaves_no_chores(self, gateway: int) -> None:
+        node = Node(2)
+        serves, caller = provider(node, "p", gateway), node.client("c")
+        caller.switch.client_ingress.submit(caller.session, Call(5, "f"), b"", node.now)
+        assert not caller.switch.chores.are_due
+        node.settle()
+        assert called(serves)[0].function == "f"
+
     def test_a_call_that_is_not_idempotent_is_not_tried_again(self, gateway: int) -> None:
         node = Node(2)
         one, two = provider(node, "p1", gateway), provider(node, "p2", gateway)

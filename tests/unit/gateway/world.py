@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from math import inf
 from random import Random
 
 import msgspec
@@ -46,6 +47,7 @@ class Node:
         self.switches = [self._make(number) for number in range(1, self.gateways + 1)]
         self.incarnations = {switch.role: 1 for switch in self.switches}
         self.ended: list[Session] = []
+        self._deadlines: dict[Switch, float] = {}
         self.asked: list[tuple[str, OperationRequest]] = []  # of other actors
         self.holds_confirmations = False
         self.confirmations: list[tuple[Switch, int]] = []
@@ -174,6 +176,7 @@ class Node:
                 switch.calls.services.apply(entries, removed)
 
     def _turn(self, switch: Switch) -> bool:
+        self._check_chores(switch)
         dirty, peers, ended = switch.take_dirty(self.now)
         for session in dirty:
             session.connection.flush()
@@ -189,7 +192,24 @@ class Node:
             for at, token in confirmations:
                 at.session_changes.confirmed(token, self.now)
         self.asked += switch.local_requests.take()
+        self._check_chores(switch)
+        switch.incoming_requests.take_refused()
+        self._deadlines[switch] = _deadline_of_chores(switch)
+        switch.chores_done()
         return bool(dirty or peers or ended) or switch.has_waiting()
+
+    def _check_chores(self, switch: Switch) -> None:
+        """The actor asks these parts only if one has said so. Each turn of each test checks that none has failed to."""
+        if not switch.chores.are_due:
+            switch.chores_done()
+            assert not switch.chores.are_due, "a part has work and did not say so"
+            assert not switch.incoming_requests.take_refused()
+            assert _deadline_of_chores(switch) >= self._deadlines.get(switch, inf), "a part has a new deadline and did not say so"
+
+
+def _deadline_of_chores(switch: Switch) -> float:
+    parts = (switch.local_requests, switch.messages, switch.outgoing_requests, switch.mesh_ingress)
+    return min(part.next_deadline() for part in parts)
 
 
 class _LocalTables:
