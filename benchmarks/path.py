@@ -12,7 +12,7 @@ import asyncio
 import os
 import time
 import timeit
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 
 import msgspec
@@ -35,8 +35,9 @@ from tests.unit.gateway.world import Client, Node
 _PATTERN = "bench.*"
 _TOPICS = 16
 _FUNCTION = "echo"
-_REPEATS = 9
-_TRY_S = 0.005
+_ROUNDS = 9  # over all steps, because a shared machine is slow for seconds at a time
+_REPEATS = 3
+_TRY_S = 0.002
 
 
 class Step(msgspec.Struct, frozen=True):
@@ -94,10 +95,12 @@ def run(arguments: argparse.Namespace) -> None:
     payload = os.urandom(arguments.bytes)
     record = PathRun(machine=machine.describe(), began=report.now(), payload_bytes=arguments.bytes)
     in_turn = [f"bench.{number % _TOPICS}" for number in range(arguments.run)]
-    many, one, alternating = (
-        _native(payload, topics) | _json(payload, topics, "json") | _json(payload, topics, "msgpack")
-        for topics in (in_turn[:1] * arguments.run, in_turn[:1], in_turn)
-    )
+    columns = (in_turn[:1] * arguments.run, in_turn[:1], in_turn)
+    rounds = [
+        [_native(payload, topics) | _json(payload, topics, "json") | _json(payload, topics, "msgpack") for topics in columns]
+        for _ in range(_ROUNDS)
+    ]
+    many, one, alternating = map(_best, zip(*rounds, strict=True))
     record.steps = [Step(*step, us, one[step], alternating[step]) for step, us in many.items()]
     record.steps += [Step(where, what, us, us) for (where, what), us in _call(payload).items()]
     path = arguments.out or report.RESULTS / f"path-{record.began}.json"
@@ -113,13 +116,17 @@ def render(record: PathRun) -> str:
     return report.table(f"{record.payload_bytes} B, us a message", ["step", "in a run", f"{_TOPICS} topics", "alone"], rows)
 
 
-def _us(work: Callable[[], object], messages: int) -> float:
+def _best(rounds: Sequence[dict[tuple[str, str], float]]) -> dict[tuple[str, str], float]:
+    return {step: min(one[step] for one in rounds) for step in rounds[0]}
+
+
+def _us(work: Callable[[], object], messages: int, repeats: int = _REPEATS) -> float:
     """Microseconds of CPU a message, the best of some tries: what disturbs only ever adds."""
     timer = timeit.Timer(work, timer=time.process_time)
     number = 1
     while timer.timeit(number) < _TRY_S:
         number *= 2
-    return min(timer.repeat(_REPEATS, number)) / number / messages * 1e6
+    return min(timer.repeat(repeats, number)) / number / messages * 1e6
 
 
 def _publish(outbox: Outbox, topics: list[str], payload: object) -> bytes:
@@ -211,7 +218,7 @@ def _call(payload: bytes) -> dict[tuple[str, str], float]:
         decode_header(frame[PREFIX_BYTES : PREFIX_BYTES + int.from_bytes(frame[4:6], "little")])
         _reader().feed(encode_frame(Result(number), payload))
 
-    whole, around = _us(there_and_back, 1), _us(edges, 1)
+    whole, around = _us(there_and_back, 1, repeats=200), _us(edges, 1, repeats=200)
     return {
         ("call, gateway", "choose, number, keep, hand on; match the answer, hand back"): whole - around,
         ("call, both clients", "encode and find the frames"): around,
