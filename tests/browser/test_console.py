@@ -119,6 +119,7 @@ async def test_figures_are_those_of_the_api(console, pair):
             ("mesh", "Nodes", "hops", [node.hops for node in await client.nodes()]),
             ("mesh", "Links", "state", [link.state for link in await client.links()]),
             ("mesh", "Routes", "path", [" → ".join(route.path) for route in await client.routes()]),
+            ("clients", "Clients", "surface", [line.surface for line in (await client.clients()).clients]),
             ("functions", "Functions", "name", [service.name for service in await client.services()]),
             ("raft", "Raft groups", "members", [", ".join(group.members) for group in (await client.raft_groups()).groups]),
             ("elections", "Candidates", "token", [duty.token]),

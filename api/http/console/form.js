@@ -18,7 +18,11 @@ const KINDS = {
   string: { read: String, write: String },
   number: { read: (typed) => (/^-?[1-9]\d*$/.test(typed) ? parse(typed) : Number(typed)), write: String },
   boolean: { read: (typed) => typed === "yes", write: (value) => (value ? "yes" : "no") },
-  lines: { read: (typed) => typed.split("\n").map((line) => line.trim()).filter(Boolean), write: (value) => value.join("\n"), hint: "one per line" },
+  lines: {
+    read: (typed) => typed.split("\n").map((line) => line.trim()).filter(Boolean),
+    write: (value) => value.join("\n"),
+    hint: "one per line",
+  },
   json: { read: parse, write: asJson, hint: "JSON" },
   any: { read: jsonOrText, write: asJson, hint: "JSON or text" },
 };
@@ -46,7 +50,8 @@ function Field({ id, field: { name, schema, required, description }, typed, onIn
   } else if (kind.hint) {
     control = html`<textarea ...${shared} placeholder=${usual} rows=${Math.min(10, typed.split("\n").length + 1)} spellcheck=${false} />`;
   } else if (kind === KINDS.number) {
-    control = html`<input ...${shared} placeholder=${usual} type="number" min=${schema.minimum} max=${schema.maximum} step=${schema.type === "integer" ? 1 : "any"} />`;
+    control = html`<input ...${shared} placeholder=${usual} type="number"
+      min=${schema.minimum} max=${schema.maximum} step=${schema.type === "integer" ? 1 : "any"} />`;
   } else {
     control = html`<input ...${shared} placeholder=${usual} maxlength=${schema.maxLength} autocapitalize="off" />`;
   }
@@ -84,7 +89,9 @@ export function Form({ action, row, node, onClose }) {
   const fields = (action.fields?.(row) ?? declared.fields.filter(({ name }) => name !== "dry_run" && !(name in given)))
     .map((field) => ({ ...field, schema: resolve(field.schema) }));
   const start = new Map(Object.entries(action.start?.(row) ?? {}));
-  const [typed, setTyped] = useState(fields.map(({ name, schema }) => (isEmpty(start.get(name)) ? "" : kindOf(schema).write(start.get(name)))));
+  const [typed, setTyped] = useState(
+    fields.map(({ name, schema }) => (isEmpty(start.get(name)) ? "" : kindOf(schema).write(start.get(name)))),
+  );
   const [{ answer, error, previewed, isBusy }, setState] = useState({});
   const dialog = useRef();
   const needsPreview = declared.takes("dry_run") && !previewed;
@@ -97,7 +104,8 @@ export function Form({ action, row, node, onClose }) {
     try {
       const entered = valuesOf(fields, typed);
       const values = previewed ?? { ...given, ...(await action.values?.(entered, row, node) ?? entered) };
-      setState({ answer: await ask(action.operation, { ...values, dry_run: needsPreview }), previewed: needsPreview ? values : undefined });
+      const answered = await ask(action.operation, { ...values, dry_run: needsPreview });
+      setState({ answer: answered, previewed: needsPreview ? values : undefined });
       refresh();
     } catch (refusal) {
       setState({ error: refusal });
@@ -117,12 +125,14 @@ export function Form({ action, row, node, onClose }) {
     <p class="faint">${prose(declared.summary)}</p>
     ${action.confirm && !isDone && html`<p class="notice warn">${action.confirm(row)}</p>`}
     <div>${!answer && fields.map(field)}</div>
-    <div role="status">${answer && html`<p class="notice ${isDone ? "good" : ""}">${isDone ? "Done." : "Preview. Nothing has changed yet."}</p>`}</div>
+    <div role="status">${answer && html`
+      <p class="notice ${isDone ? "good" : ""}">${isDone ? "Done." : "Preview. Nothing has changed yet."}</p>`}</div>
     ${answer && (action.result?.(answer) ?? html`<${Answer} answer=${answer} />`)}
     <${Problem} error=${error} />
     <footer>
       <code title="The same on the command line">${declared.command}</code>
-      ${answer && fields.length > 0 && html`<button key="back" type="button" disabled=${isBusy} onClick=${() => setState({})}>Back</button>`}
+      ${answer && fields.length > 0 && html`
+        <button key="back" type="button" disabled=${isBusy} onClick=${() => setState({})}>Back</button>`}
       <button key="close" type="button" onClick=${() => dialog.current.close()}>${isDone ? "Close" : "Cancel"}</button>
       ${!isDone && html`<button key="submit" class="primary ${action.confirm ? "danger" : ""}" aria-disabled=${Boolean(isBusy)}>
         ${needsPreview ? "Preview" : previewed ? "Apply" : action.label}

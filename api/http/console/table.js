@@ -52,7 +52,9 @@ function unknownFields(schema, answer, list) {
   return [...beyond(answer, schema), ...beyond(answer[list]?.[0], resolve(schema.properties[list]?.items))];
 }
 
-export function Panel({ title, read, values, list, rows: derive, columns, filter, notices, body, optional, actions = [], rowActions, node, act }) {
+export function Panel({
+  title, read, values, list, rows: derive, columns, filter, notices, body, optional, actions = [], rowActions, node, act,
+}) {
   const [{ offset, hasShrunk }, setPage] = useState({ offset: 0 });
   const [wanted, setWanted] = useState("");
   const [order, setOrder] = useState({});
@@ -67,7 +69,8 @@ export function Panel({ title, read, values, list, rows: derive, columns, filter
   let rows = answer && names ? answer[list] ?? [] : [];
   if (derive) rows = rows.flatMap(derive);
   const hasFilter = Boolean(filter || wanted || rows.length > 10);
-  if (wanted && !filter) rows = rows.filter((row) => names.some((name) => text(name, row[name]).toLowerCase().includes(wanted.toLowerCase())));
+  const matches = (row) => names.some((name) => text(name, row[name]).toLowerCase().includes(wanted.toLowerCase()));
+  if (wanted && !filter) rows = rows.filter(matches);
   const total = answer?.of ?? rows.length;
   rows = sorted(rows, order.column ? order : { column: names?.[0] === "number" && "number", sign: -1 });
   if (!isPaged) rows = rows.slice(offset, offset + PAGE_ROWS);
@@ -98,8 +101,10 @@ export function Panel({ title, read, values, list, rows: derive, columns, filter
     <div>${warnings.filter(Boolean).map((warning) => html`<p class="notice warn">${warning}</p>`)}</div>
     <div class="content">
       ${answer && body?.(answer)}
-      ${rows.length > 0 && html`<${Table} columns=${names} rows=${rows} order=${order} onOrder=${setOrder} rowActions=${rowActions} act=${act} />`}
-      ${!error && (!answer || (names && !rows.length)) && html`<p class="empty">${!answer ? "Reading …" : wanted ? "Nothing matches." : "None."}</p>`}
+      ${rows.length > 0 && html`
+        <${Table} columns=${names} rows=${rows} order=${order} onOrder=${setOrder} rowActions=${rowActions} act=${act} />`}
+      ${!answer && !error && html`<p class="empty">Reading …</p>`}
+      ${answer && names && !rows.length && html`<p class="empty">${wanted ? "Nothing matches." : "None."}</p>`}
     </div>
     <${Pages} offset=${offset} total=${total} onTurn=${(to) => setPage({ offset: to })} />
   </section>`;

@@ -10,8 +10,8 @@ const SHOWN_BYTES = 16;
 const DRAW_MS = 100; // however many messages come
 
 function payloadText(payload) {
-  const encoded = payload?.base64;
-  if (typeof encoded === "string" && Object.keys(payload).length === 1 && encoded.length % 4 === 0 && /^[A-Za-z0-9+/]*={0,2}$/.test(encoded)) {
+  const encoded = payload?.base64 && Object.keys(payload).length === 1 && payload.base64; // how the API sends bytes
+  if (typeof encoded === "string" && encoded.length % 4 === 0 && /^[A-Za-z0-9+/]*={0,2}$/.test(encoded)) {
     const raw = atob(encoded);
     const first = [...raw.slice(0, SHOWN_BYTES)].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, "0"));
     return `${bytes(raw.length)}: ${first.join(" ")}${raw.length > SHOWN_BYTES ? " …" : ""}`;
@@ -85,7 +85,8 @@ export function Tail() {
     <header>
       <h2>Tail ${topic && isLive && html`<span class="state good">live</span>`}</h2>
       <form class="actions" onSubmit=${toggle}>
-        <input name="topic" aria-label="Topic or pattern" placeholder="Topic or pattern" required readonly=${Boolean(topic)} autocapitalize="off" />
+        <input name="topic" aria-label="Topic or pattern" placeholder="Topic or pattern"
+          required readonly=${Boolean(topic)} autocapitalize="off" />
         <button>${topic ? "Stop" : "Follow"}</button>
       </form>
     </header>

@@ -52,7 +52,8 @@ export function text(name, value) {
     return parts.join(name === "path" ? " → " : parts.some((part) => part.includes(" ")) ? "\n" : ", ");
   }
   if (typeof value === "object") {
-    return Object.entries(value).filter(([, one]) => !isEmpty(one)).map(([key, one]) => `${key.replace(UNIT, "")}: ${text(key, one)}`).join(" · ");
+    return Object.entries(value).filter(([, one]) => !isEmpty(one))
+      .map(([key, one]) => `${key.replace(UNIT, "")}: ${text(key, one)}`).join(" · ");
   }
   return TIMES.test(name) && /^\d{4}-.*T/.test(value) && Date.parse(value) ? localTime(new Date(value)) : value;
 }

@@ -33,8 +33,10 @@ const overview = [
       slow_clients: slow_clients.length, slow_peers: slow_peers.length,
     }),
   },
-  { title: "Slow clients", read: "status.show", list: "slow_clients", columns: "client gateway waiting_bytes dropped_messages", optional: true },
-  { title: "Slow peers", read: "status.show", list: "slow_peers", columns: "peer channel waiting_bytes dropped_frames", optional: true },
+  { title: "Slow clients", read: "status.show", list: "slow_clients",
+    columns: "client gateway waiting_bytes dropped_messages", optional: true },
+  { title: "Slow peers", read: "status.show", list: "slow_peers",
+    columns: "peer channel waiting_bytes dropped_frames", optional: true },
   {
     title: "Roles", read: "status.show", list: "roles", columns: "role state pid up_s restarts deaths",
     rows: (role) => ({ ...role, deaths: role.deaths?.map(({ ago_s, reason }) => `${duration(ago_s)} ago: ${reason}`) }),
@@ -51,7 +53,8 @@ const mesh = [
     rowActions: [action("Ping", "mesh.ping", probe), action("Trace", "mesh.trace", probe), action("Why", "mesh.why", probe)],
   },
   {
-    title: "Links", read: "links.list", columns: "peer state channel way rtt_ms loss sent_bytes_per_s received_bytes_per_s queue_bytes reason",
+    title: "Links", read: "links.list",
+    columns: "peer state channel way rtt_ms loss sent_bytes_per_s received_bytes_per_s queue_bytes reason",
     rows: (link) => ({ ...link, state: link.is_slow ? "slow" : link.state, isUp: link.state === "up" }),
     rowActions: [action("End link", "links.disconnect", {
       given: pick("peer"), when: (link) => link.isUp, confirm: ({ peer }) => `End the link to ${peer}? Calls under way over it fail.`,
@@ -93,7 +96,9 @@ const functions = [{
 async function changedRule(entered, { name }, node) {
   const { revision, document } = await ask("config.show", { node, defaults: false });
   const rules = document.tunnel?.rules ?? [];
-  if (!rules.some((rule) => rule.name === name)) throw failure("not_found", `the configuration has no rule named ${name}; remove the tunnel and add another`);
+  if (!rules.some((rule) => rule.name === name)) {
+    throw failure("not_found", `the configuration has no rule named ${name}; remove the tunnel and add another`);
+  }
   return { revision, change: { tunnel: { rules: rules.map((rule) => (rule.name === name ? { ...rule, ...entered } : rule)) } } };
 }
 
@@ -135,11 +140,13 @@ const raft = [{
 }];
 
 const elections = [{
-  title: "Candidates", read: "elections.list", filter: "group", columns: "group state node candidate token base_overtime_ms backed_by",
+  title: "Candidates", read: "elections.list", filter: "group",
+  columns: "group state node candidate token base_overtime_ms backed_by",
 }];
 
 const transfers = [{
-  title: "Transfers", read: "transfers.list", columns: "id state direction peer local_path remote_path copied_bytes total_bytes bytes_per_s left_s error",
+  title: "Transfers", read: "transfers.list",
+  columns: "id state direction peer local_path remote_path copied_bytes total_bytes bytes_per_s left_s error",
   rows: (transfer) => ({ ...transfer, copied_bytes: transfer.bytes }),
   actions: [action("Copy files", "transfers.start")],
   rowActions: [action("Cancel transfer", "transfers.cancel", {
@@ -152,7 +159,8 @@ const access = [
   {
     title: "Tokens", read: "tokens.list", columns: "id state note scopes expires last_used",
     actions: [action("Create token", "tokens.create", {
-      result: ({ token, secret }) => html`<p>Copy the secret of token ${token.id} now. It is not shown again.</p><pre class="secret">${secret}</pre>`,
+      result: ({ token, secret }) => html`
+        <p>Copy the secret of token ${token.id} now. It is not shown again.</p><pre class="secret">${secret}</pre>`,
     })],
     rowActions: [action("Revoke", "tokens.revoke", {
       given: ({ id }) => ({ token: id }), when: ({ state }) => state === "active" || state === "used",
@@ -177,7 +185,8 @@ const configuration = [
   },
   { title: "Channels", read: "channels.list", columns: "name type protocol address peer_id tls weight heartbeat_s" },
   {
-    title: "Revisions", read: "config.revisions", columns: "number at who source", rows: (one) => ({ ...one, number: one.revision }),
+    title: "Revisions", read: "config.revisions",
+    columns: "number at who source", rows: (one) => ({ ...one, number: one.revision }),
     rowActions: [action("Roll back", "config.rollback", { given: pick("revision") })],
   },
 ];
