@@ -7,7 +7,8 @@ The table `groups` says who leads. A member that does not lead answers `not_lead
 waits for a leader that has not refused it yet, at most 2 s. A write also waits for room while a majority of disks is full.
 
 If the path to the leader breaks, it is not known whether a write was carried out. It is sent again all the same: each write has
-an id, and a group applies an id once.
+an id, and a group applies an id once. An answer can take another path, whose loss only the leader's node notices. So a request to
+another node is also sent again when its answer is 4 s late.
 
 Only the gateway of the client repeats. The gateway at the leader's node passes `not_leader` back.
 
@@ -59,6 +60,12 @@ LEADER_S: Final = 2.0
 _SETTLING_S: Final = 5.0
 # Seconds for an answer, beyond those that the request itself asks for.
 ANSWER_S: Final = 10.0
+# A request to another node is sent again when its answer is so late: twice within `ANSWER_S`.
+_SILENCE_S: Final = 4.0
+# All requests are searched for late ones at most this often.
+_SEARCH_S: Final = 0.5
+# Late requests fill the queue to a node only so far, as congestion may be what delays them.
+_LATE_BYTES: Final = 256 << 10
 # Parameters of all requests under way. They are kept to send them again.
 _KEPT_BYTES: Final = 64 << 20
 # Requests of one other gateway: those of all its clients.
@@ -94,6 +101,7 @@ class _Asked(msgspec.Struct):
         node: where the request is; empty: it waits for a leader.
         sent_to: the leader to which it was sent last. tried: the last one that has refused it.
         wait_until: when it stops to wait for a leader.
+        repeat_at: when it is sent again, if another node has it.
     """
 
     number: int
@@ -110,6 +118,7 @@ class _Asked(msgspec.Struct):
     sent_to: Leader = NOBODY
     tried: Leader = NOBODY
     wait_until: float = inf
+    repeat_at: float = inf
 
 
 _Pending = PendingCall[Endpoint, str]
@@ -143,6 +152,7 @@ class GroupRequests:
         self._waiting: dict[int, _Pending] = {}
         self._wait_until = inf
         """Not later than the first `wait_until` of those that wait."""
+        self._repeat_at = inf
         self._here: set[Role] = set()
         self._kept_bytes = 0
         self._settled_at = now + _SETTLING_S
@@ -331,13 +341,15 @@ class GroupRequests:
 
     def next_deadline(self) -> float:
         """When `on_timer` has something to do; inf: never."""
-        return min(self._pending.next_deadline(), self._wait_until)
+        return min(self._pending.next_deadline(), self._wait_until, self._repeat_at)
 
     def on_timer(self, now: float) -> None:
-        """Refuse requests whose deadline has come, and those that have waited too long for a leader."""
+        """Refuse requests whose deadline has come, and those that have waited too long for a leader. Repeat late ones."""
         for pending in self._pending.expire(now):
             error = DeadlineExceeded(f"the group {pending.target!r} did not answer in time", group=pending.target)
             self._refuse(pending, error, now)
+        if now >= self._repeat_at:
+            self._repeat_late(now)
         if now < self._wait_until:
             return
         self._wait_until = inf
@@ -395,9 +407,7 @@ class GroupRequests:
             assert isinstance(session, Session)
             self._perform(pending, asked, asked.parameters, Caller(session.who, session.client_id, session.identity.address))
         elif node != self._node_id and (ingress := self._mesh.ingress(node)) is not None:
-            assert isinstance(pending.origin, Session)
-            ask = Ask(pending.id + NUMBERS, asked.operation, MSGPACK, pending.origin.client_id)
-            if not self._egress.call(ingress, encode_frame(ask, asked.parameters), now):
+            if not self._ask_node(ingress, pending, asked, now):
                 self._refuse(pending, Overloaded(f"the queue to node {node!r} is full", retry_after_s=0.25), now)
                 return
         else:
@@ -406,6 +416,29 @@ class GroupRequests:
         asked.node, asked.sent_to = node, to
         if self._waiting.pop(pending.id, None) is not None:
             asked.wait_until = inf
+
+    def _ask_node(self, ingress: RemoteGateway, pending: _Pending, asked: _Asked, now: float) -> bool:
+        """Send a request to another node. False: the queue to it is full."""
+        assert isinstance(pending.origin, Session)
+        asked.repeat_at = now + asked.within_s - ANSWER_S + _SILENCE_S
+        if asked.repeat_at < self._repeat_at:
+            self._chores.are_due = True
+            self._repeat_at = asked.repeat_at
+        ask = Ask(pending.id + NUMBERS, asked.operation, MSGPACK, pending.origin.client_id)
+        return self._egress.call(ingress, encode_frame(ask, asked.parameters), now)
+
+    def _repeat_late(self, now: float) -> None:
+        """Send requests again that other nodes should have answered by now. The first answer counts."""
+        next_at = inf
+        for pending in self._pending:
+            asked = _asked(pending)
+            ingress = self._mesh.ingress(asked.node)
+            if ingress is None:
+                continue  # it is at this node, or waits for a leader
+            if asked.repeat_at <= now and ingress.outbox.bytes + len(asked.parameters) <= _LATE_BYTES:
+                self._repeated += self._ask_node(ingress, pending, asked, now)
+            next_at = min(next_at, asked.repeat_at)
+        self._repeat_at = max(next_at, now + _SEARCH_S)
 
     def _perform(self, pending: _Pending, asked: _Asked, parameters: bytes, caller: Caller) -> None:
         message = OperationRequest(pending.id + NUMBERS, asked.operation, parameters, caller, asked.within_s)

@@ -343,3 +343,50 @@ def test_groups_are_listed_with_leader_and_missing_members() -> None:
     client.send(Request(1, "raft.list", MSGPACK))
     answer = msgspec.msgpack.decode(client.only()[1], type=raft.GroupsAnswer)
     assert answer.groups == (raft.GroupLine("orders", "a", VOTERS, (), ("b",)),)
+
+
+def test_write_is_sent_again_if_only_the_path_of_its_answer_breaks() -> None:
+    cluster = Cluster(leader="a")
+    client = cluster["b"].client()
+    put(client)
+    (first,) = cluster.asked("a")
+    cluster.carries = lambda sent: False
+    cluster.answer("a", first)
+    cluster.carries = lambda sent: True
+    cluster.connect("a", "b", losses=2)
+    cluster.advance(5)
+    (second,) = cluster.asked("a")
+    assert second.parameters == first.parameters
+    cluster.answer("a", second)
+    assert isinstance(client.only()[0], Reply)
+
+
+def test_write_is_sent_again_if_the_leaders_node_did_not_know_the_sender() -> None:
+    cluster = Cluster(leader="a")
+    cluster["a"].switches[0].apply_forwarding({}, ["b"], cluster["a"].now)
+    put(cluster["b"].client())
+    cluster.advance(5)  # longer than frames of an unknown sender are kept
+    cluster.connect("a", "b")
+    cluster.settle()
+    assert len(cluster.asked("a")) == 1
+
+
+def test_slow_write_is_answered_once() -> None:
+    cluster = Cluster(leader="a")
+    client = cluster["b"].client()
+    put(client)
+    cluster.advance(9)
+    requests = cluster.asked("a")
+    assert len(requests) == 3
+    for request in requests:
+        cluster.answer("a", request)
+    assert isinstance(client.only()[0], Reply)
+
+
+def test_silence_repeats_no_large_local_or_waiting_request() -> None:
+    cluster = Cluster(leader="a")
+    put(cluster["b"].client(), value=bytes(500_000))
+    put(cluster["a"].client())
+    cluster["c"].client().send(Request(1, "raft.changes", JSON), b'{"group":"orders","wait_s":20}')
+    cluster.advance(9)
+    assert len(cluster.asked("a")) == 3
