@@ -168,7 +168,8 @@ def _check_depth(text: bytes, nesting: int) -> None:
 
 def _check_thoroughly(text: bytes) -> None:
     try:
-        json.loads(text, object_pairs_hook=_no_key_twice, parse_int=_whole, parse_float=_finite, parse_constant=_no_constant)
+        string = text.decode()  # given bytes, `loads` accepts encoded surrogates and UTF-16
+        json.loads(string, object_pairs_hook=_no_key_twice, parse_int=_whole, parse_float=_finite, parse_constant=_no_constant)
     except (UnicodeDecodeError, json.JSONDecodeError, RecursionError) as error:
         raise _malformed(text, error) from None
     if b"\\u" in text:

@@ -45,7 +45,6 @@ from majula.wire.values import from_exact_json, to_exact_json, to_json_or_base64
 
 _encode = msgspec.json.Encoder().encode
 _MAX_OPEN_REQUESTS = 4096
-_MAX_KNOWN_HEADERS = 1024
 _INT64 = range(-(1 << 63), 1 << 64)
 
 
@@ -123,7 +122,6 @@ class Packages:
         self._number = 0
         self._open: dict[int, _Open] = {}  # by the number in the frame
         self._incoming: dict[int, str] = {}  # calls to this client: number -> function
-        self._publish_heads: dict[tuple[str, bool, Encoding], headers.Publish] = {}
         self._payload_of: Callable[[bytes], tuple[Encoding, bytes]] = _as_json
         self._text_of: Callable[[Encoding, bytes], bytes] = to_json_or_base64
         self._methods: dict[str, Callable[[Package, Taken], None]] = {
@@ -213,7 +211,7 @@ class Packages:
                     if head is not None:
                         self._flush_run(head, run, taken)
                     run, size = [], 0
-                    topic, head = one.topic, self._publish_head(one.topic, encoding, retain=False)
+                    topic, head = one.topic, headers.Publish(one.topic, encoding)
                 run.append(message)
                 size += len(message)
                 continue
@@ -269,22 +267,13 @@ class Packages:
         if self._number != number:
             self._open.pop(self._number, None)
 
-    def _publish_head(self, topic: str, encoding: Encoding, *, retain: bool) -> headers.Publish:
-        key = (topic, retain, encoding)
-        head = self._publish_heads.get(key)
-        if head is None:
-            if len(self._publish_heads) >= _MAX_KNOWN_HEADERS:
-                self._publish_heads.clear()
-            head = self._publish_heads[key] = headers.Publish(topic, encoding, RETAIN if retain else 0)
-        return head
-
     def _publish(self, package: Package, taken: Taken) -> None:
         encoding, args = self._payload_of(bytes(package.args) or b"{}")
         if package.ack or package.id or package.headers:
             number = self._ask(package) if package.ack or package.id else 0
             head = headers.Publish(package.topic, encoding, RETAIN if package.retain else 0, number, "", package.headers)
         else:
-            head = self._publish_head(package.topic, encoding, retain=package.retain)
+            head = headers.Publish(package.topic, encoding, RETAIN if package.retain else 0)
         taken.frames.append(encode_frame(head, encode_run([args])))
 
     def _subscribe(self, package: Package, taken: Taken) -> None:

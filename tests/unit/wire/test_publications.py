@@ -1,6 +1,7 @@
 """Publications that are translated together give what they give one by one."""
 
 import json
+import tracemalloc
 
 import pytest
 from hypothesis import example, given
@@ -123,3 +124,34 @@ def test_a_large_number_is_suspect_outside_strings_only(strings):
     assert jsontext.is_suspect(text)
     with pytest.raises(InvalidRequest, match="beyond"):
         jsontext.check(text)
+
+
+@given(st.lists(st.tuples(topics, values), min_size=1, max_size=3), st.booleans(), st.randoms(use_true_random=True))
+def test_spaces_escapes_and_the_order_of_keys_change_nothing(packages, exact, random):
+    def spaced(text):
+        return text.join(random.choices([b"", b" ", b"\r\n\t"], k=2))
+
+    def spell(**fields):
+        keys = [random.choice([key, key, f"\\u{ord(key[0]):04x}{key[1:]}"]).encode() for key in fields]
+        pairs = [spaced(b'"%b"' % key) + b":" + spaced(value) for key, value in zip(keys, fields.values(), strict=True)]
+        return b"{%b}" % b",".join(random.sample(pairs, len(pairs)))
+
+    inner = [spaced(spell(method=b'"PUBLISH"', topic=topic, args=value)) for topic, value in packages]
+    assert_read_alike(spell(method=b'"BATCH"', packages=b"[%b]" % b",".join(inner)), exact=exact)
+
+
+def test_half_a_surrogate_pair_is_refused_without_an_escape_too():
+    taken = gateway().receive(batch([(b'"a"', b'"\xed\xa0\x80"', b"")]))
+    assert (taken.frames, len(taken.answers)) == ([], 1)
+
+
+def test_refused_topics_are_not_kept():
+    packages = gateway()
+    tracemalloc.start()
+    try:
+        for number in range(100):
+            assert packages.receive(batch([(b'"%d%b"' % (number, b"a" * 100_000), b"1", b"")])).answers
+        kept_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert kept_bytes < 1_000_000
