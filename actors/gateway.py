@@ -121,6 +121,7 @@ class GatewayActor(MajulaActor):
         self._stream_readers = Readers()
         self._measurements = 0
         self._gateways: dict[Address, Role] = {}
+        self._running_roles: set[Role] = set()
         self._links: dict[Address, Role] = {}
         self._readers: dict[Role, FrameReader] = {}
         self._transports: list[Transport] = []
@@ -191,10 +192,12 @@ class GatewayActor(MajulaActor):
         now = self.loop.time()
         self._carry(self._exchange.role_changed(role, address, incarnation, now), now)
         self._admission.role_changed(role, is_here=address is not None)
-        if address is None:
+        if role in self._running_roles:  # it has ended, also if this registry has its successor already
+            self._running_roles.remove(role)
             self.switch.local_requests.role_gone(role, now)
             self.switch.group_requests.role_gone(role, now)
-        else:
+        if address is not None:
+            self._running_roles.add(role)
             self.switch.local_requests.role_here(role)
             self.switch.group_requests.role_here(role, now)
         if role == "telemetry":
