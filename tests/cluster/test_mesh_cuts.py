@@ -14,7 +14,7 @@ import pytest_asyncio
 import majula
 from majula.errors import MajulaError
 from tests.cluster.mesh_load import Stream, ends
-from tests.cluster.mesh_rig import TRIANGLE, MeshRig
+from tests.cluster.mesh_rig import BOTH_LAYOUTS, TRIANGLE, MeshRig
 from tests.cluster.node_clients import Load
 from tests.cluster.node_rig import record_recovery
 
@@ -27,9 +27,10 @@ def _record(role: str, fault: str, seconds: float, name: str) -> None:
     record_recovery(role, fault, seconds, f"tests/cluster/test_mesh_cuts.py::{name}")
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def triangle(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
-    async with MeshRig(tmp_path_factory.mktemp("cuts"), TRIANGLE, relays=[AB, AC]) as started:
+@pytest_asyncio.fixture(scope="module", loop_scope="module", params=BOTH_LAYOUTS)
+async def triangle(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
+    more = {"*": f"mesh: {{links_in: {request.param}}}"}
+    async with MeshRig(tmp_path_factory.mktemp("cuts"), TRIANGLE, relays=[AB, AC], more=more) as started:
         yield started
 
 

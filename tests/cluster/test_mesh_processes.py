@@ -10,7 +10,7 @@ import pytest_asyncio
 
 import majula
 from tests.cluster.mesh_load import CLEAR, Stream, ends
-from tests.cluster.mesh_rig import LINE, PATIENT, MeshRig
+from tests.cluster.mesh_rig import BOTH_LAYOUTS, LINE, MeshRig
 from tests.cluster.node_clients import CALLERS, Load
 from tests.cluster.node_rig import NodeRig, record_recovery
 
@@ -20,16 +20,17 @@ AB = ("b", "a")
 _FILE = "tests/cluster/test_mesh_processes.py"
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def rig(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
+@pytest_asyncio.fixture(scope="module", loop_scope="module", params=BOTH_LAYOUTS)
+async def rig(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
     """a - b - c: whatever a and c say to each other passes b."""
-    async with MeshRig(tmp_path_factory.mktemp("processes"), LINE, relays=[AB], more={"*": PATIENT}) as started:
+    more = {"*": f"mesh: {{links_in: {request.param}, dead_after_s: 60}}"}
+    async with MeshRig(tmp_path_factory.mktemp("processes"), LINE, relays=[AB], more=more) as started:
         yield started
 
 
 def _link_of(node: NodeRig) -> str:
     """The role of its server channel."""
-    return next(str(event["role"]) for event in node.said("link.up"))
+    return next(f"link:{event['channel']}" for event in node.said("link.up"))
 
 
 async def test_traffic_through_a_node_goes_on_while_its_control_actors_are_killed(rig: MeshRig) -> None:
