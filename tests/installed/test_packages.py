@@ -75,6 +75,8 @@ def sdist(tmp_path_factory):
                 shutil.copytree(path, source / target, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
             else:
                 shutil.copy(path, source / target)
+    shutil.copytree(REPOSITORY / "packaging", source / "packaging")
+    (source / "packaging/.env").write_text("MESH_TOKEN=secret\n")
     return build("sdist", source)
 
 
@@ -116,6 +118,12 @@ def test_wheel_and_sdist_hold_every_file_of_the_pages(sdist, wheel):
     with tarfile.open(sdist) as tar, zipfile.ZipFile(wheel) as archive:
         for names in (tar.getnames(), archive.namelist()):
             assert wanted - {name.partition("/")[2] for name in names} == set()
+
+
+def test_sdist_holds_the_container_files_without_their_secret(sdist):
+    with tarfile.open(sdist) as tar:
+        names = {name.partition("/")[2] for name in tar.getnames()}
+    assert "packaging/compose.yaml" in names and "packaging/.env" not in names
 
 
 def test_demo_runs_from_the_wheel_beside_a_foreign_package_api(installed):
