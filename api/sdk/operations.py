@@ -228,7 +228,7 @@ class Operations(Requests):
         """Create a token. Only this answer has its secret.
 
         Args:
-            scopes: `verb:pattern`, with a leading `-` to deny; deny has priority. `*` is everything.
+            scopes: `verb:pattern`, with a leading `-` to deny; deny has priority. `verb:*` is every name, `*:*` everything.
             note: its purpose, for people.
             clients: patterns of the client ids that its sessions may use.
             expires_in_s: seconds from now; 0: never.

@@ -47,8 +47,9 @@ class TokenLine(msgspec.Struct, frozen=True):
 
 
 class TokenCreateRequest(msgspec.Struct, frozen=True):
-    """scopes: `verb:pattern`, with a leading `-` to deny; deny has priority. `*` is everything. note: its purpose, for people.
+    """scopes: `verb:pattern`, with a leading `-` to deny; deny has priority. `verb:*` is every name, `*:*` everything.
 
+    note: its purpose, for people.
     clients: patterns of the client ids that its sessions may use. expires_in_s: seconds from now; 0: never.
     single_use: it is valid for one session only.
     messages_per_s, bytes_per_s: limits for all its sessions together; 0: no limit of its own.
