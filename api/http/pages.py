@@ -39,4 +39,4 @@ def _read() -> Iterator[tuple[str, PageFile]]:
 
 
 PAGE_FILES: Mapping[str, PageFile] = dict(_read())
-"""By the path at which they are served."""
+"""By the path at which they are served. `transport.py` lets GET and HEAD of exactly these paths pass without a token."""

@@ -45,7 +45,7 @@ async def pair(tmp_path_factory):
         await linked(client, far)
         await client.register("label", label, sync=True)
         await client.publish("sensors.cellar", bytes(2048), retain=True, ack=True)
-        scopes = [f"{verb}:*" for verb in ("observe", "admin", "publish", "subscribe", "call", "proxy", "file", "raft")]
+        scopes = [f"{verb}:*" for verb in ("observe", "admin", "publish", "subscribe", "call", "proxy", "file", "raft", "elect")]
         token = (await client.create_token(scopes, note="operator")).secret
         yield SimpleNamespace(house=house, garage=garage, client=client, far=far, token=token, shelf=shelf)
 
@@ -149,7 +149,7 @@ async def test_sorting_scrolling_and_typing_survive_a_refresh_and_a_list_may_shr
         panel = console.panel("Topics")
         await console.press(panel, "Topic")
         await console.press(panel, "Topic")
-        await panel.locator("input").fill("many.*")
+        await panel.locator("input").fill("many.* ")
         await console.sees("1–100 of 150")
         await panel.locator(".scroll").evaluate("(list) => { list.scrollTop = 300; }")
         await reader.subscribe("many.151", sync=True)
@@ -157,7 +157,7 @@ async def test_sorting_scrolling_and_typing_survive_a_refresh_and_a_list_may_shr
         await console.sees("1–100 of 151")
         assert await console.cells("Topics", "topic").all_inner_texts() == [f"many.{number:03}" for number in range(100, 0, -1)]
         assert await panel.locator(".scroll").evaluate("(list) => list.scrollTop") == 300
-        assert await panel.locator("input:focus").input_value() == "many.*"
+        assert await panel.locator("input:focus").input_value() == "many.* "
         await console.press(panel, "Next")
         await console.row("Topics", "many.151").wait_for()
     await pair.client.subscribe("many.last", sync=True)
@@ -182,7 +182,7 @@ async def test_hidden_tab_asks_for_nothing(console):
 
 
 async def test_tail_keeps_200_messages_and_shows_bytes_by_size_and_beginning(console, pair):
-    await console.follow("tail.>")
+    await console.follow(" tail.> ")
     for number in range(248):
         pair.client.publish_nowait("tail.a", number)
     await pair.client.publish("tail.a", 2**63 - 1)
@@ -226,15 +226,15 @@ async def test_node_is_pinged_traced_and_explained(console, pair):
 async def test_message_is_published(console, pair):
     subscription = await pair.client.subscribe("lamp/1?", sync=True)
     await console.open("topics")
-    await console.begin(console.panel("Topics"), "Publish", topic="lamp/1?", message='{"id": 9007199254740993}')
+    await console.begin(console.panel("Topics"), "Publish", topic=" lamp/1? ", message='{"id": 9007199254740993}')
     await console.finish("Publish")
     assert (await anext(aiter(subscription))).payload == {"id": 9007199254740993}
 
 
 async def test_function_is_called_with_its_declared_parameters(console):
     await console.open("functions")
-    await console.begin(console.row("Functions", "label"), "Call", text="12", copies="3", framed="yes")
-    assert json.dumps(["12", 3, True], indent=2) in await console.finish("Call")
+    await console.begin(console.row("Functions", "label"), "Call", text=" 12", copies=" 09007199254740993 ", framed="yes")
+    assert json.dumps([" 12", 2**53 + 1, True], indent=2) in await console.finish("Call")
 
 
 async def test_tunnel_is_added_changed_checked_and_removed(console, pair, target):
@@ -276,6 +276,16 @@ async def test_raft_group_shows_its_status(console, pair):
     assert re.search(r"Keys\s+1\s", await console.finish())
 
 
+async def test_duty_is_given_up_at_the_node_of_its_candidate(console, pair):
+    async with pair.far.election("gate/1") as duty:
+        await console.open("elections")
+        await console.begin(console.row("Candidates", "gate/1"), "Give up")
+        await console.sees(re.compile("End the duty of .+ in gate/1"))
+        token = duty.token
+        assert "at garage" in await console.finish("Give up")
+        assert token not in [one.token for one in (await pair.far.elections()).candidates]
+
+
 async def test_configuration_is_previewed_changed_rolled_back_and_reloaded(console, pair):
     before = await pair.client.config()
     await console.open("configuration")
@@ -304,15 +314,18 @@ async def test_configuration_is_previewed_changed_rolled_back_and_reloaded(conso
 async def test_token_is_created_signs_in_and_leads_back_to_the_question_when_it_is_revoked(console, pair):
     await console.open("access")
     await console.begin(console.panel("Tokens"), "Create token", scopes="observe:*\nadmin:*", note="guest", expires_in_s="600")
+    await console.dialog.get_by_label("clients").fill('["hall, left"]')
     (secret,) = re.findall(r"mjl_\S+", await console.finish("Create token"))
     assert secret not in await console.page.content()
     (token,) = [one for one in (await pair.client.tokens()).tokens if one.note == "guest"]
-    assert set(token.scopes) == {"observe:*", "admin:*"} and token.expires
+    assert set(token.scopes) == {"observe:*", "admin:*"} and token.expires and token.clients == ("hall, left",)
     await console.press(console.page, "Sign out")
     await console.page.reload()
     await console.sign_in("wrong")
     await console.sees("unauthorized")
-    await console.sign_in(secret)
+    await console.sign_in(f"{secret[:12]}…")
+    await console.sees("copy it again")
+    await console.sign_in(f'\t"Bearer {secret}"\N{NO-BREAK SPACE}')
     await console.begin(console.row("Tokens", token.id), "Revoke")
     await console.sees(f"Revoke the token {token.id} (guest)?")
     assert await console.page.context.cookies() == []
@@ -330,6 +343,40 @@ async def test_documentation_page_takes_a_typed_token(console, pair):
 
 
 # --- bad input and faults
+
+
+@pytest.mark.parametrize(
+    ("fields", "said"),
+    [
+        ({"expires_in_s": "24h"}, "expires_in_s needs a number"),
+        ({"messages_per_s": "1,5"}, "messages_per_s needs a number"),
+        ({"expires_in_s": "-1"}, "expires_in_s"),
+        ({"clients": "a,b"}, "clients needs one entry per line"),
+        ({"scopes": "publish:a call:b"}, "scopes needs one entry per line"),
+        ({"scopes": " "}, "scopes is required"),
+        ({"scopes": "observe"}, "verb:pattern"),
+    ],
+)
+async def test_unclear_input_is_refused_where_the_operator_sees_it(console, fields, said):
+    await console.open("access")
+    await console.begin(console.panel("Tokens"), "Create token", **{"scopes": "observe:*"} | fields)
+    await console.dialog.get_by_label("note").press("Enter")
+    alert = console.dialog.get_by_role("alert")
+    text = await alert.inner_text()
+    assert said in text and "Missing scope" not in text
+    box, footer = await alert.bounding_box(), await console.dialog.locator("footer").bounding_box()
+    assert box["y"] + box["height"] <= footer["y"]
+
+
+async def test_malformed_json_is_not_published_but_text_is(console, pair):
+    subscription = await pair.client.subscribe("typed", sync=True)
+    await console.open("topics")
+    await console.begin(console.panel("Topics"), "Publish", topic="typed", message="{'on': True}")
+    await console.press(console.dialog, "Publish")
+    await console.sees("message is not valid JSON")
+    await console.dialog.get_by_label("message").fill("[info] on ")
+    await console.finish("Publish")
+    assert (await anext(aiter(subscription))).payload == "[info] on "
 
 
 async def test_a19_markup_is_inert_text_and_its_client_is_disconnected(console, pair):

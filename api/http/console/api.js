@@ -73,7 +73,8 @@ async function send(url, options, node) {
   const said = await response.json().catch(() => ({})); // a proxy answers with a page of its own
   const isAway = said.code === "no_such_node" || (status > 501 && (node || !said.code));
   const away = isAway && (node || gateway.name);
-  const error = failure(said.code ?? `HTTP ${status}`, said.error ?? response.statusText, { status, away, scope: said.detail?.scope });
+  const scope = status === 403 ? said.detail?.scope : undefined; // other errors name a malformed one
+  const error = failure(said.code ?? `HTTP ${status}`, said.error ?? response.statusText, { status, away, scope });
   if (status === 401 && token === sessionStorage.getItem(TOKEN_KEY)) gateway.onUnauthorized(error);
   throw error;
 }

@@ -1,10 +1,12 @@
 // Signing in, and the frame around the views. The address names the view and the answering node: #mesh?node=garage.
 import { html, render, useLayoutEffect, useMemo, useState } from "./vendor/htm-preact.js";
-import { REFRESH_MS, TOKEN_KEY, gateway, readDocument, refresh, useAnswer } from "./api.js";
+import { REFRESH_MS, TOKEN_KEY, failure, gateway, readDocument, refresh, useAnswer } from "./api.js";
 import { Form } from "./form.js";
 import { Panel } from "./table.js";
 import { Boundary, Problem, heading } from "./values.js";
 import { VIEWS } from "./views.js";
+
+const AROUND_TOKEN = /^[\s"'“‘]*(Bearer\s+)?|[\s"'”’]+$/gi; // what is pasted along with it
 
 const show = (page) => render(html`<${Boundary}>${page}<//>`, document.getElementById("console"));
 const address = (view, node) => `#${view}${node ? `?${new URLSearchParams({ node })}` : ""}`;
@@ -73,15 +75,17 @@ function SignIn({ error }) {
   useLayoutEffect(() => document.getElementById("token").focus(), [error]);
   const submit = (event) => {
     event.preventDefault();
-    sessionStorage.setItem(TOKEN_KEY, event.target.elements.token.value.trim());
+    const token = event.target.elements.token.value.replace(AROUND_TOKEN, "");
+    sessionStorage.setItem(TOKEN_KEY, token);
     event.target.reset();
-    start();
+    if (/^[ -~]+$/.test(token)) start();
+    else signOut(failure("unauthorized", "a token has only ASCII characters; copy it again")); // no header could carry it
   };
   return html`<form class="entrance" onSubmit=${submit}>
     <h1>Majula <small>${gateway.name}</small></h1>
     <div class="field">
       <label for="token">Token</label>
-      <input id="token" type="password" required pattern="[ -~]+" autocomplete="off" />
+      <input id="token" type="password" required autocomplete="off" />
       <small>This tab keeps it until you close it. <code>majula token create</code> makes one.</small>
     </div>
     <${Problem} error=${error} />

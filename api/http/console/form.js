@@ -4,27 +4,55 @@ import { ask, failure, gateway, operation, parse, refresh, resolve } from "./api
 import { Table } from "./table.js";
 import { Problem, heading, isEmpty, prose, shown } from "./values.js";
 
-function jsonOrText(typed) {
+const SEPARATOR_OR_QUOTE = /[\s,;"'“”‘’]/;
+const LIKE_JSON = /^\s*(\{|\[\s*[{"'“‘])/;
+
+// The message of each reader's error follows the name of the field.
+function readJson(typed) {
   try {
     return parse(typed);
-  } catch {
+  } catch (error) {
+    throw new Error(`is not valid JSON: ${error.message}`);
+  }
+}
+
+function readJsonOrText(typed) {
+  try {
+    return readJson(typed);
+  } catch (error) {
+    if (LIKE_JSON.test(typed)) throw new Error(`${error.message}. To send it as text, write it as a JSON string.`);
     return typed;
   }
+}
+
+// A browser's number field drops what it does not expect: it reads 1,5 as 15, and 24h as 24.
+function readNumber(typed) {
+  if (!Number.isFinite(Number(typed))) throw new Error(`needs a number such as 3600 or 1.5, without comma or unit, not ${typed}`);
+  return /^[+-]?\d+$/.test(typed) ? parse(String(BigInt(typed))) : Number(typed);
+}
+
+// Names may contain commas and spaces, so the node would accept `a, b` as one.
+function readLines(typed) {
+  if (LIKE_JSON.test(typed)) return readJson(typed);
+  const lines = typed.split("\n").map((line) => line.trim()).filter(Boolean);
+  const unclear = lines.find((line) => SEPARATOR_OR_QUOTE.test(line));
+  if (unclear) throw new Error(`needs one entry per line, without quotes. If this is one entry, write ${JSON.stringify([unclear])}`);
+  return lines;
 }
 
 // For each kind of field: the value of what was typed, and the text of a value.
 const asJson = (value) => JSON.stringify(value, null, 2);
 const KINDS = {
   string: { read: String, write: String },
-  number: { read: (typed) => (/^-?[1-9]\d*$/.test(typed) ? parse(typed) : Number(typed)), write: String },
+  number: { read: readNumber, write: String },
   boolean: { read: (typed) => typed === "yes", write: (value) => (value ? "yes" : "no") },
   lines: {
-    read: (typed) => typed.split("\n").map((line) => line.trim()).filter(Boolean),
-    write: (value) => value.join("\n"),
+    read: readLines,
+    write: (value) => (value.some((line) => SEPARATOR_OR_QUOTE.test(line)) ? asJson(value) : value.join("\n")),
     hint: "one per line",
   },
-  json: { read: parse, write: asJson, hint: "JSON" },
-  any: { read: jsonOrText, write: asJson, hint: "JSON or text" },
+  json: { read: readJson, write: asJson, hint: "JSON" },
+  any: { read: readJsonOrText, write: asJson, hint: "JSON or text" },
 };
 
 function kindOf(schema) {
@@ -49,11 +77,8 @@ function Field({ id, field: { name, schema, required, description }, typed, onIn
     </select>`;
   } else if (kind.hint) {
     control = html`<textarea ...${shared} placeholder=${usual} rows=${Math.min(10, typed.split("\n").length + 1)} spellcheck=${false} />`;
-  } else if (kind === KINDS.number) {
-    control = html`<input ...${shared} placeholder=${usual} type="number"
-      min=${schema.minimum} max=${schema.maximum} step=${schema.type === "integer" ? 1 : "any"} />`;
   } else {
-    control = html`<input ...${shared} placeholder=${usual} maxlength=${schema.maxLength} autocapitalize="off" />`;
+    control = html`<input ...${shared} placeholder=${usual} autocapitalize="off" />`;
   }
   return html`<div class="field">
     <div><label for=${id}>${name}</label> <small>${[required && "required", kind.hint].filter(Boolean).join(", ")}</small></div>
@@ -62,13 +87,16 @@ function Field({ id, field: { name, schema, required, description }, typed, onIn
   </div>`;
 }
 
-// An empty field is left to its default.
+// An empty field is left to its default. Spaces around a value are dropped, except from text that a program gets.
 function valuesOf(fields, typed) {
-  return Object.fromEntries(fields.flatMap(({ name, schema }, at) => {
+  return Object.fromEntries(fields.flatMap(({ name, schema, required, isPayload }, at) => {
+    const kind = kindOf(schema);
+    const text = kind === KINDS.any || (isPayload && kind === KINDS.string) ? typed[at] : typed[at].trim();
+    if (required && !text) throw failure("invalid_request", `${name} is required`);
     try {
-      return typed[at] === "" ? [] : [[name, kindOf(schema).read(typed[at])]];
+      return text ? [[name, kind.read(text)]] : [];
     } catch (error) {
-      throw failure("invalid_request", `${name} is not valid JSON: ${error.message}`);
+      throw failure("invalid_request", `${name} ${error.message}`);
     }
   }));
 }
@@ -116,6 +144,10 @@ export function Form({ action, row, node, onClose }) {
     dialog.current.showModal();
     if (!fields.length && (needsPreview || declared.method === "GET")) submit();
   }, []);
+
+  useLayoutEffect(() => {
+    dialog.current.querySelector("[role=alert]")?.scrollIntoView(); // a long form would hide it
+  }, [error]);
 
   const field = (one, at) => html`
     <${Field} id="field-${at}" field=${one} typed=${typed[at]} onInput=${({ target }) => setTyped((all) => all.with(at, target.value))} />`;

@@ -56,7 +56,8 @@ export function Panel({
   title, read, values, list, rows: derive, columns, filter, notices, body, optional, actions = [], rowActions, node, act,
 }) {
   const [{ offset, hasShrunk }, setPage] = useState({ offset: 0 });
-  const [wanted, setWanted] = useState("");
+  const [typed, setTyped] = useState("");
+  const wanted = typed.trim();
   const [order, setOrder] = useState({});
   const declared = operation(read);
   const isPaged = declared.takes("offset");
@@ -87,14 +88,15 @@ export function Panel({
     hasShrunk && "The list has become shorter. This is its last page.",
   ];
   const narrow = (event) => {
-    setWanted(event.target.value);
+    setTyped(event.target.value);
     setPage({ offset: 0 });
   };
+  const noMatch = filter ? "Nothing matches. Find does not look for parts of a name." : "Nothing matches.";
   const hint = filter ? `Find ${filter}` : "Filter";
   return html`<section aria-label=${title} aria-busy=${!answer && !error} class=${error && "stale"}>
     <header>
       <h2 title=${declared.command}>${title} ${answer && names && html`<small>${number(total)}</small>`}</h2>
-      ${hasFilter && html`<input type="search" aria-label=${hint} placeholder=${hint} value=${wanted} onInput=${narrow} />`}
+      ${hasFilter && html`<input type="search" aria-label=${hint} placeholder=${hint} value=${typed} onInput=${narrow} />`}
       <div class="actions">${buttons(actions, answer ?? {}, act)}</div>
     </header>
     <${Problem} error=${error} retries />
@@ -104,7 +106,7 @@ export function Panel({
       ${rows.length > 0 && html`
         <${Table} columns=${names} rows=${rows} order=${order} onOrder=${setOrder} rowActions=${rowActions} act=${act} />`}
       ${!answer && !error && html`<p class="empty">Reading …</p>`}
-      ${answer && names && !rows.length && html`<p class="empty">${wanted ? "Nothing matches." : "None."}</p>`}
+      ${answer && names && !rows.length && html`<p class="empty">${wanted ? noMatch : "None."}</p>`}
     </div>
     <${Pages} offset=${offset} total=${total} onTurn=${(to) => setPage({ offset: to })} />
   </section>`;

@@ -79,7 +79,7 @@ export function Tail() {
   }, [topic]);
   const toggle = (event) => {
     event.preventDefault();
-    setTopic(topic ? "" : event.target.elements.topic.value);
+    setTopic(topic ? "" : event.target.elements.topic.value.trim());
   };
   return html`<section aria-label="Tail">
     <header>

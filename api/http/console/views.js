@@ -79,14 +79,13 @@ const topics = [
 ];
 
 const PYTHON_TYPES = { str: "string", int: "integer", float: "number", bool: "boolean" };
+const parameterField = ({ name, type, note }) => ({ name, schema: { type: PYTHON_TYPES[type] ?? type }, description: note, isPayload: true });
 const functions = [{
   title: "Functions", read: "rpc.services", filter: "function", columns: "name provider node takes note",
   rows: (service) => ({ ...service, takes: service.parameters?.map(({ name, type }) => (type ? `${name}: ${type}` : name)).join(", ") }),
   rowActions: [action("Call", "rpc.call", {
     given: ({ name, provider, node }) => ({ function: name, provider, node }),
-    fields: ({ takes, parameters }) => (
-      takes ? parameters.map(({ name, type, note }) => ({ name, schema: { type: PYTHON_TYPES[type] ?? type }, description: note })) : only("rpc.call", "arguments")()
-    ),
+    fields: ({ takes, parameters }) => (takes ? parameters.map(parameterField) : only("rpc.call", "arguments")()),
     values: (entered, { takes }) => (takes ? { arguments: entered } : entered),
     result: ({ result }) => json(result),
   })],
@@ -142,6 +141,11 @@ const raft = [{
 const elections = [{
   title: "Candidates", read: "elections.list", filter: "group",
   columns: "group state node candidate token base_overtime_ms backed_by",
+  rowActions: [action("Give up", "elections.giveup", {
+    // The candidate's node answers. It gets no token, which would say that the holder's work has stopped.
+    given: ({ group, candidate, node }) => ({ group, candidate, node }), fields: none, when: ({ state }) => state === "on_duty",
+    confirm: ({ group, candidate, node }) => `End the duty of ${candidate || node} in ${group}? The next candidate takes over.`,
+  })],
 }];
 
 const transfers = [{
