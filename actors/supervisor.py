@@ -135,9 +135,9 @@ class SupervisorActor(MajulaActor):
         match message:
             case Started():
                 self._step(ChildReady(role=role, incarnation=message.incarnation, pid=message.pid))
-                self._step(ChildAnswered(role=role, statistics=message.statistics, queues={}))
+                self._step(ChildAnswered(role=role, statistics=message.statistics, queues={}, findings=message.findings))
             case Pong():
-                self._step(ChildAnswered(role=role, statistics=message.statistics, queues=message.queues))
+                self._step(ChildAnswered(role, message.statistics, message.queues, message.findings))
             case StartFailed():
                 self._start_errors[role] = message.reason
             case Drained():

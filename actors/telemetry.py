@@ -21,8 +21,8 @@ from majula import roles
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import cpu_seconds
 from majula.actorsystem.serving import Bound, serves
-from majula.datadir import find_damage
 from majula.errors import NotFound, Unavailable
+from majula.findings import Finding, joined, sentences
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import Measured
 from majula.messages.operations import Caller
@@ -30,11 +30,13 @@ from majula.messages.supervision import Status, StatusRequest
 from majula.messages.telemetry import ClientFigures, Event, Look, Looked, NodeFacts, PublishEvent, SetLevel, What
 from majula.operations import Operation
 from majula.rates import next_tick
+from majula.routing.link_state import TEXT
 from majula.routing.operations import CLIENTS, ClientsAnswer, ClientsRequest
 from majula.telemetry import operations
 from majula.telemetry.clients import ClientStatistics
 from majula.telemetry.events import EVENTS, TOPICS
 from majula.telemetry.flight import EventRing, StatisticsHistory, recording, write_recording
+from majula.telemetry.health import OpenFindings, node_findings
 from majula.telemetry.levels import EVERYBODY, LogLevels
 from majula.telemetry.links import LinkStatistics
 from majula.telemetry.operations import (
@@ -57,7 +59,7 @@ from majula.telemetry.operations import (
 )
 from majula.telemetry.operations import StatusRequest as ShowStatus
 from majula.telemetry.prometheus import NodeStatistics, ProcessUse, expose
-from majula.telemetry.roles import LoadMeter, RoleStates, insecure_paths, node_problem
+from majula.telemetry.roles import LoadMeter, RoleStates, insecure_paths
 from majula.telemetry.settings import TelemetrySettings
 
 T = TypeVar("T")
@@ -74,9 +76,7 @@ PUBLISHED_PER_S = 500
 DUMP_AFTER_S = 1.0
 DUMP_EVERY_S = 10.0
 LISTED = 1_024
-# The pause between checks of the data directory grows with their cost: a long audit takes a thousandth of a core.
-FILES_PAUSE_FACTOR = 1_000
-FILES_SHORTEST_S, FILES_LONGEST_S = 30.0, 600.0
+_WATCHED_STATES = ("serving", "degraded", "recovering")
 
 INSPECTIONS = Bound(256, "too many roles are being inspected")
 # A working role responds at once. The supervisor kills one that hangs within 5 s.
@@ -114,7 +114,7 @@ class TelemetryActor(MajulaActor):
         self._unpublished = 0
         self._received = 0
         self._recordings = self._recordings_failed = 0
-        self._has_damaged_files = False
+        self._open_findings = OpenFindings()
         self._arm()
 
     def on_settings(self, config: TelemetrySettings) -> None:
@@ -159,8 +159,6 @@ class TelemetryActor(MajulaActor):
                 if number in self._inspections and not (response := self._inspections[number][1]).done():
                     response.set_result(answer)
             case NodeFacts():
-                if message.data_dir and not self._facts.data_dir:
-                    self.spawn(self._keep_checking_files(Path(message.data_dir)), name="telemetry.files")
                 self._facts, self._runner = message, sender
                 if self._needs_level(roles.RUNNER):
                     self._send_levels([roles.RUNNER])
@@ -197,30 +195,31 @@ class TelemetryActor(MajulaActor):
     def _tick(self, now: float) -> None:
         lines = self._lines()
         self._history.add(lines, time.time())
-        self._report_load(lines, now)
+        self._report_load(lines, self._findings(lines), now)
         self._last_request += 1
         for role in self.roles():
             if role.startswith(roles.SUPERVISORS):
                 self.send_role(role, StatusRequest(self._last_request))
 
-    def _report_load(self, lines: tuple[RoleLine, ...], now: float) -> None:
+    def _report_load(self, lines: tuple[RoleLine, ...], found: tuple[Finding, ...], now: float) -> None:
         """Tell the router the load and health of this node, which it announces to the others."""
         by_pid = {pid: cpu_seconds(pid) for pid in {line.pid for line in lines} if pid}
         cpu_s = {line.role: used_s for line in lines if (used_s := by_pid.get(line.pid)) is not None}
         busy = self._load.measure(lines, cpu_s, clients=len(self._clients), now=now)
         if busy is not None:
-            problem = node_problem(self._facts.state, lines, has_damaged_files=self._has_damaged_files)
+            problem = joined(sentences(found, "problem"), TEXT)
             self.send_role(roles.ROUTER, msgspec.structs.replace(busy, problem=problem))
 
-    async def _keep_checking_files(self, data_dir: Path) -> None:
-        while True:
-            before_s = time.process_time()
-            try:
-                self._has_damaged_files = bool(await asyncio.to_thread(find_damage, data_dir))
-            except OSError:  # a folder cannot be listed
-                self._has_damaged_files = True
-            pause_s = FILES_PAUSE_FACTOR * (time.process_time() - before_s)
-            await asyncio.sleep(min(max(pause_s, FILES_SHORTEST_S), FILES_LONGEST_S))
+    def _findings(self, lines: tuple[RoleLine, ...]) -> tuple[Finding, ...]:
+        """The findings of the node. Each change that a reader can see is an event too."""
+        found = node_findings(self._facts.state, lines, self._facts.findings)
+        # A start or a stop passes through many findings. And without a supervisor's report, its roles would seem to have none.
+        if self._facts.state in _WATCHED_STATES and self._role_states.has_all(self.roles()):
+            started, ended = self._open_findings.update(found)
+            for name, changed in (("finding.ended", ended), ("finding.started", started)):
+                for one in changed:
+                    self.event(name, code=one.code, level=one.level, offender=one.role, subject=one.subject, reason=one.text)
+        return found
 
     # --- events
 
@@ -336,6 +335,7 @@ class TelemetryActor(MajulaActor):
     @serves(operations.STATUS)
     def show_status(self, request: ShowStatus, caller: Caller) -> StatusAnswer:
         lines = self._lines()
+        found = self._findings(lines)
         return StatusAnswer(
             node=self.node_id,
             version=self._facts.version,
@@ -346,8 +346,9 @@ class TelemetryActor(MajulaActor):
             slow_clients=self._clients.slow(),
             peers=self._links.peers(self.loop.time()),
             slow_peers=self._links.slow(self.loop.time()),
-            problem=node_problem(self._facts.state, lines, has_damaged_files=self._has_damaged_files),
-            warnings=tuple(warning for line in lines for warning in operations.role_warnings(line.role, line.statistics)),
+            problem=joined(sentences(found, "problem")),
+            warnings=sentences(found, "warning"),
+            findings=found,
         )
 
     def _lines(self) -> tuple[RoleLine, ...]:
@@ -367,11 +368,12 @@ class TelemetryActor(MajulaActor):
         node = NodeStatistics(
             version=self._facts.version,
             up_s=round(time.monotonic() - self._facts.began_at, 3),
-            is_degraded=self._role_states.is_degraded(),
+            state=self._facts.state,
             insecure=len(self._facts.insecure),
             trees=self._facts.trees,
             event_counts=self._events.counts,
             peers=self._links.samples(self.loop.time()),
+            findings=self._findings(lines),
         )
         uses = {line.role: use for line in lines if (use := _process_use(line.pid)) is not None}
         return MetricsAnswer(expose(lines, uses, node))

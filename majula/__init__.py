@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     )
     from majula.errors import MajulaError
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 __all__ = [
     "Call",

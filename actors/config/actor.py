@@ -14,7 +14,7 @@ import asyncio
 import logging
 import secrets
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -22,7 +22,7 @@ from typing import Literal
 
 from msgspec.structs import asdict
 
-from majula import roles
+from majula import findings, roles
 from majula.actors.config.temporary import TemporaryPorts, audit_notes
 from majula.actors.config.tokens import TokenWriter
 from majula.actors.config.withdrawals import WithdrawalSender
@@ -40,6 +40,7 @@ from majula.config.offers import offers_of
 from majula.config.outcome import Outcome, confirmed_except
 from majula.config.temporary import TemporaryTunnels
 from majula.errors import ConfigError, MajulaError
+from majula.findings import Finding
 from majula.messages.auth import Withdrawn
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Attach, Listening, Prepare, Prepared, Reload, Settings, SettingsApplied, Voters
@@ -143,6 +144,13 @@ class ConfigActor(MajulaActor):
             "config_revision": self._live.revision,
             "config_refused": len(self._live.condition().refused),
         }
+
+    def findings(self) -> Iterator[Finding]:
+        condition = self._live.condition()
+        for error in condition.refused:
+            yield findings.CONFIG_REFUSED(f"configuration refused, revision {condition.revision} stays: {error}")
+        if condition.restart:
+            yield findings.RESTART_NEEDED(f"waits for a restart: {', '.join(condition.restart)}")
 
     # --- operations on tokens and the audit
 
@@ -437,6 +445,7 @@ class ConfigActor(MajulaActor):
                 reached.add(role)
             self._send_runner(message)
         self._send_runner(condition)
+        self.findings_changed()
         return reached
 
     def _send_runner(self, message: Message) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from majula import roles
+from majula import findings, roles
 from majula.actors.identity.removals import Removals
 from majula.actors.identity.renewal import AuthorityClient, keep_renewing, renew_if_due
 from majula.actors.identity.requests import NodeRequests
@@ -26,6 +26,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.datadir import load_file, store_file
 from majula.errors import MajulaError
+from majula.findings import Finding
 from majula.identity.certificate import issuer_node_of
 from majula.identity.decisions import Decision, IdentityDecisions
 from majula.identity.files import KNOWN as KNOWN_FILE
@@ -103,7 +104,6 @@ class IdentityActor(MajulaActor):
         )
         self._changing, self._is_changed, self._writing = asyncio.Lock(), asyncio.Event(), asyncio.Lock()
         self._check_at = now
-        self._members_warning = ""
         self._requests = NodeRequests(self)
         self._removals = Removals(
             self,
@@ -143,7 +143,6 @@ class IdentityActor(MajulaActor):
         now = max(deadline, self.loop.time())
         if now >= self._check_at:
             self._check_at = now + CHECK_S
-            self._members_warning = self._decisions.members_warning(time.time())
             if self._schedule is not None and (event := self._schedule.expiry_event(time.time())):
                 self.event(event.name, **event.fields)
         self._carry_out(self._tables.timer(now))
@@ -159,6 +158,14 @@ class IdentityActor(MajulaActor):
             **self._certificate_statistics(),
             "mode": self._identity.mode,
         }
+
+    def findings(self) -> Iterator[Finding]:
+        if self._schedule is not None and (problem := self._schedule.problem(time.time())):
+            yield findings.CERTIFICATE_NOT_RENEWED(problem)
+        if self._removals.problem:
+            yield findings.REMOVALS_NOT_STORED(self._removals.problem)
+        if warning := self._decisions.members_warning(time.time()):
+            yield findings.MEMBERS_NOT_RENEWING(warning)
 
     # --- operations
 
@@ -219,11 +226,9 @@ class IdentityActor(MajulaActor):
         if decision.register is not None:
             await _on_disk(store_register, self._data_dir, decision.register)
             self._decisions.stored(decision)
-            self._members_warning = self._decisions.members_warning(time.time())
 
     def _apply_removals(self, removed: Mapping[str, Removal]) -> None:
         self._decisions.apply_removals(removed)
-        self._members_warning = self._decisions.members_warning(time.time())
 
     # --- the certificate of this node
 
@@ -257,12 +262,9 @@ class IdentityActor(MajulaActor):
     def _certificate_statistics(self) -> dict[str, int | float | str]:
         if self._schedule is None:
             return {}
-        problem = self._schedule.problem(time.time())
         return {
             "certificate_expiry_seconds": self._schedule.expires_at,
-            "renewal_failing": int(bool(problem)),
-            "problem": "; ".join(filter(None, (problem, self._removals.problem))),
-            "warning": self._members_warning,
+            "renewal_failing": int(bool(self._schedule.problem(time.time()))),
         }
 
     # --- known keys

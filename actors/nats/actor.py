@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from math import inf
 from typing import TYPE_CHECKING
 
+from majula import findings
 from majula.actors.io.nats import REFUSAL_SHOWN_S, VIOLATION, NatsConnection, refusal_text
 from majula.actors.io.own_client import connect_own
 from majula.actors.nats.calls import OPEN_CALLS, IncomingCalls, OutgoingCalls
@@ -18,6 +19,7 @@ from majula.api.sdk.client import Client
 from majula.api.sdk.election import Duty
 from majula.api.sdk.state import State
 from majula.errors import MajulaError, PermissionDenied
+from majula.findings import Finding
 from majula.messages.operations import Caller
 from majula.nats import operations
 from majula.nats.operations import NatsAnswer, NatsRequest
@@ -89,8 +91,19 @@ class NatsActor(MajulaActor):
             "calls_served": shown.calls_served,
             **{f"refused_messages|{reason}": count for reason, count in shown.refused.items()},
             **{f"lost_messages|{reason}": count for reason, count in shown.lost.items()},
-            "problem": shown.problem,
         }
+
+    def findings(self) -> Iterator[Finding]:
+        refusal = self._refusal[0] if self.loop.time() < self._refusal[1] else ""
+        causes = {
+            "node": self._node_problem,
+            "server": self._connection.problem,
+            "permissions": refusal,
+            "duty": self._duty_problem,
+        }
+        for subject, problem in causes.items():
+            if problem:
+                yield findings.BRIDGE_FAILING(problem, subject=subject)
 
     @serves(operations.SHOW)
     async def show(self, request: NatsRequest, caller: Caller) -> NatsAnswer:
@@ -98,12 +111,11 @@ class NatsActor(MajulaActor):
 
     def _shown(self) -> NatsAnswer:
         counts, duty = self._counts, self._duty
-        refusal = self._refusal[0] if self.loop.time() < self._refusal[1] else ""
         return NatsAnswer(
             site=self._settings.connection.site,
             server=self._connection.server,
             on_duty=duty is not None and all(part.is_subscribed for part in duty),
-            problem=self._node_problem or self._connection.problem or refusal or self._duty_problem,
+            problem=findings.joined([one.text for one in self.findings()]),
             exported=counts.exported,
             imported=counts.imported,
             waiting_bytes=duty[0].waiting_bytes if duty else 0,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Awaitable, Set
+from collections.abc import Awaitable, Iterator, Set
 from hashlib import blake2s
 from itertools import islice
 from pathlib import Path
@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from majula import roles
+from majula import findings, roles
 from majula.actors.proxy.acme import find_obstacle
 from majula.actors.proxy.authorities import Authorities, needs_authorities
 from majula.actors.proxy.certificates import Certificates
@@ -33,6 +33,7 @@ from majula.actorsystem.serving import Bound, serves
 from majula.actorsystem.sockets import take_sockets
 from majula.auth.withdrawal import Withdrawals
 from majula.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
+from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, SessionEnded
 from majula.messages.proxy import DialFailed, Outcome
@@ -41,7 +42,7 @@ from majula.proxy import operations
 from majula.proxy.certificates import covering
 from majula.proxy.directives import Machine
 from majula.proxy.entries import Entries, checked_mapping, checked_proxy, target_socket
-from majula.proxy.health import Health, outage
+from majula.proxy.health import Health, outages
 from majula.proxy.nginx import configuration, needs_https, origin
 from majula.proxy.operations import (
     CertificatesAnswer,
@@ -160,12 +161,15 @@ class ProxyManagerActor(MajulaActor):
     def statistics(self) -> dict[str, int | float | str]:
         down = sum(not one.is_up for one in self._targets.health.values())
         found = {"proxies": len(self._store.entries.proxies), "targets_down": down, "nginx_runs": int(bool(self._nginx.text))}
-        problem = self._problem or self._authorities_problem() or self._certificates.problem() or outage(self._targets.health)
-        return {**found, **self._mapped.statistics(), **self._series(), "problem": problem}
+        return {**found, **self._mapped.statistics(), **self._series()}
 
-    def _authorities_problem(self) -> str:
-        problem = self._authorities.problem
-        return problem if problem and any(map(needs_authorities, self._store.entries.proxies.values())) else ""
+    def findings(self) -> Iterator[Finding]:
+        if self._problem:
+            yield findings.NGINX_FAILING(self._problem)
+        if self._authorities.problem and any(map(needs_authorities, self._store.entries.proxies.values())):
+            yield findings.PROXY_AUTHORITIES_UNUSABLE(self._authorities.problem)
+        yield from self._certificates.findings()
+        yield from outages(self._targets.health)
 
     def _series(self) -> dict[str, float]:
         """The metrics with labels."""

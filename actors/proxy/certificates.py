@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import chain
 from pathlib import Path
@@ -13,8 +13,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from majula import findings
 from majula.actors.proxy.acme import AcmeAccount, remove_expired
 from majula.actorsystem.actor import MajulaActor
+from majula.findings import Finding
 from majula.operations import rfc3339
 from majula.proxy.acme import why_unobtainable
 from majula.proxy.certificates import Certificate, covering, is_address, read_certificate, without_name
@@ -115,16 +117,17 @@ class Certificates:
             lines += (self._automatic_line(self._account, host, file) for host, file in self._automatic.items())
         return tuple(lines)
 
-    def problem(self) -> str:
-        """For the node's status: the first certificate that needs its user."""
-        lines = [one for one in self.lines() if one.state != "unobtainable"]
-        bad = [one for one in lines if one.error or (one.hosts and one.state in ("expiring", "expired"))]
-        if not bad:
-            return ""
-        first = bad[0]
-        reason = first.error or f"it {'ended' if first.state == 'expired' else 'ends'} at {first.expires}"
-        more = f" ({len(bad) - 1} more: `majula proxies certificates`)" if len(bad) > 1 else ""
-        return f"certificate of {first.hosts[0] if first.hosts else first.file}: {reason}{more}"
+    def findings(self) -> Iterator[Finding]:
+        """The certificates that need their user."""
+        for one in self.lines():
+            if one.state == "unobtainable":
+                continue
+            name = f"certificate of {one.hosts[0] if one.hosts else one.file}"
+            if one.error:
+                yield findings.PROXY_CERTIFICATE_FAILING(f"{name}: {one.error}", subject=one.file)
+            if one.hosts and one.state in ("expiring", "expired"):
+                end = f"it {'ended' if one.state == 'expired' else 'ends'} at {one.expires}"
+                yield findings.PROXY_CERTIFICATE_EXPIRING(f"{name}: {end}", subject=one.file)
 
     def _line(self, file: str) -> CertificateLine:
         one, refused, now = self.served.get(file, _NONE), self._refused.get(file, _Refusal("")).reason, time.time()

@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import OrderedDict
+from collections.abc import Iterator
 from contextlib import suppress
 from math import inf
 
 from msgspec.structs import replace
 
-from majula import roles
+from majula import findings, roles
 from majula.actors.raft import membership
 from majula.actors.raft.disk import RaftDisk
 from majula.actors.raft.keys import RaftKeys
@@ -25,6 +26,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, Later, serves
 from majula.auth.remote_policy import RemotePolicy
 from majula.errors import ConfigError, Conflict, DiskFull, MajulaError, NotFound, Unavailable
+from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Voters
 from majula.messages.operations import Caller
@@ -291,17 +293,25 @@ class RaftGroupActor(MajulaActor):
         return peers_warning(self.settings.group, self.node_id, self.settings.peers, self._voters or ())
 
     def statistics(self) -> dict[str, int | float | str]:
-        problem = self._problem()
         found: dict[str, int | float | str] = {
             **self._transport.tables.statistics(),
             **self._keys.statistics(),
             "messages_malformed_total": self._transport.core.malformed,
-            "is_working": int(problem is None),
+            "is_working": int(self._problem() is None),
             "has_leader": 0,
-            "problem": problem.text if problem else "",
-            "warning": self._warning(),
         }
         return found if self._member is None else found | self._member.statistics()
+
+    def findings(self) -> Iterator[Finding]:
+        member = self._member
+        if problem := self._problem():
+            yield findings.RAFT_NOT_WORKING(problem.text)
+        elif member is not None and not member.core.leader:
+            yield findings.RAFT_NO_LEADER(f"{self.role} has no leader")
+        if member is not None and (missing := member.missing_voters()):
+            yield findings.RAFT_MEMBERS_MISSING(f"{self.role} cannot reach {' '.join(missing)}")
+        if warning := self._warning():
+            yield findings.RAFT_PEERS_BEHIND(warning)
 
     # --- operations
 

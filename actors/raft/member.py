@@ -154,8 +154,11 @@ class RaftMember:
         """The longest of the last writes to disk."""
         return self.core.syncs.longest_s(self._actor.loop.time())
 
+    def missing_voters(self) -> list[str]:
+        return [node for node, (role, _) in self.core.members().items() if role == "missing" and node in self.core.peers]
+
     def statistics(self) -> dict[str, int | float | str]:
-        missing = [node for node, (role, _) in self.core.members().items() if role == "missing" and node in self.core.peers]
+        missing = self.missing_voters()
         return {
             "has_leader": int(bool(self.core.leader)),
             "members": len(self.core.peers),

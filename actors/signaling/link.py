@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import groupby
 from math import inf
 
-from majula import roles
+from majula import findings, roles
 from majula.actors.io.dialing import DIAL_S, describe, joined
 from majula.actors.io.udp import Ancillary, with_ttl
 from majula.actors.link.actor import LinkActor
@@ -22,6 +22,7 @@ from majula.actors.link.kcp import KcpEndpoint
 from majula.actors.link.sockets import LinkSocket
 from majula.actors.signaling.client import SignalingClient
 from majula.actorsystem.serving import Bound, serves
+from majula.findings import Finding
 from majula.identity.keys import is_node_id
 from majula.kcp.segments import HELLO
 from majula.link.connections import Connection
@@ -92,8 +93,12 @@ class SignalingLinkActor(LinkActor):
 
     def statistics(self) -> dict[str, int | float | str]:
         relayed = sum(path.ways.confirmed is None for path in self._paths.values())
-        problem = f"not registered at the signaling server: {self._client.problem}" if self._client.problem else ""
-        return super().statistics() | {"relayed_peers": relayed, "problem": problem}
+        return super().statistics() | {"relayed_peers": relayed}
+
+    def findings(self) -> Iterator[Finding]:
+        yield from super().findings()
+        if self._client.problem:
+            yield findings.SIGNALING_UNREACHABLE(f"not registered at the signaling server: {self._client.problem}")
 
     @serves(NETCHECK, bound=Bound(4, "checks are under way already"))
     async def netcheck(self, request: NetcheckRequest, caller: Caller) -> NetcheckAnswer:

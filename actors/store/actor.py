@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
+from majula import findings
 from majula.actors.io.nats import NatsConnection
 from majula.actors.io.own_client import connect_own
 from majula.actors.store.capture import Capture
@@ -24,6 +25,7 @@ from majula.api.sdk.incoming import current_call
 from majula.api.sdk.provider import Refusal
 from majula.api.sdk.state import State
 from majula.errors import Conflict, InvalidRequest, MajulaError, Unavailable
+from majula.findings import Finding
 from majula.messages.base import Address, Message
 from majula.messages.operations import Caller
 from majula.messages.store import DescribeStore, StoreDescribed
@@ -248,5 +250,8 @@ class StoreActor(MajulaActor):
             "captured_total": self._capture.stored,
             "capture_lost_total": self._capture.lost,
             "is_working": int(not problem),
-            "problem": problem,
         }
+
+    def findings(self) -> Iterator[Finding]:
+        if problem := self._problem():
+            yield findings.STORE_UNAVAILABLE(problem)

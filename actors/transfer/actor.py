@@ -9,7 +9,7 @@ import os
 import secrets
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from hashlib import blake2s
 from pathlib import Path
@@ -18,6 +18,7 @@ from random import Random
 import msgspec
 from msgspec.structs import replace
 
+from majula import findings
 from majula.actors.io.streams import LinkedStreams
 from majula.actors.transfer.pipe import StreamPipe, in_thread, share_heap
 from majula.actorsystem.actor import MajulaActor
@@ -39,6 +40,7 @@ from majula.errors import (
     Overloaded,
     Unavailable,
 )
+from majula.findings import Finding
 from majula.link.dialing import Backoff
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller
@@ -157,9 +159,12 @@ class TransferActor(MajulaActor):
         self._reset_all(f"node {self.node_id} stops its transfers")
 
     def statistics(self) -> dict[str, int | float | str]:
-        waiting = (f"the transfer {job.id} waits: {job.error}" for job in self._jobs.values() if job.waits_for_room)
-        counts = {"unfinished": len(self._tasks), "served": self._served.total(), **self._streams.statistics()}
-        return {**counts, "problem": next(waiting, "")}
+        return {"unfinished": len(self._tasks), "served": self._served.total(), **self._streams.statistics()}
+
+    def findings(self) -> Iterator[Finding]:
+        for job in self._jobs.values():
+            if job.waits_for_room:
+                yield findings.TRANSFER_WAITING(f"the transfer {job.id} waits: {job.error}", subject=job.id)
 
     # --- operations
 

@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache, partial
 from typing import assert_never
 
-from majula import roles
+from majula import findings, roles
 from majula.actors.io.loopback import listening
 from majula.actors.io.streams import LinkedStreams
 from majula.actors.tunnel.remote_listeners import RemoteListening
@@ -27,6 +27,7 @@ from majula.actorsystem.serving import serves
 from majula.actorsystem.sockets import MOST_SOCKETS, SocketsRefused, take_sockets
 from majula.auth.withdrawal import Withdrawals
 from majula.errors import DeadlineExceeded, LimitReached, MajulaError, NotFound, PermissionDenied, Unavailable
+from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, OperationResponse
 from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome
@@ -174,23 +175,17 @@ class TunnelActor(MajulaActor):
 
     def statistics(self) -> dict[str, int | float | str]:
         counts = {**self._streams.statistics(), **self._udp.statistics()}
-        return {"listening": len(self._tunnels), "connections": len(self._sockets), **counts, "problem": self._problem()}
+        return {"listening": len(self._tunnels), "connections": len(self._sockets), **counts}
 
-    def _problem(self) -> str:
-        """Which tunnels do not work. Those of proxies have checks of their own."""
+    def findings(self) -> Iterator[Finding]:
+        """The tunnels of proxies have checks of their own."""
         now = self.loop.time()
-        failing: list[tuple[str, str]] = []
         for tunnel in self._tunnels.values():
-            remote = self._remote.core.get(tunnel.rule)
+            name, remote = tunnel.rule.name, self._remote.core.get(tunnel.rule)
             if remote is not None and not remote.is_open and remote.error:
-                failing.append((tunnel.rule.name, remote.error))
+                yield findings.TUNNEL_FAILING(f"the tunnel {name} fails: {remote.error}", subject=name)
             elif tunnel.streak.is_problem(now):
-                failing.append((tunnel.rule.name, tunnel.failed))
-        if not failing:
-            return ""
-        name, reason = min(failing)
-        more = f" (and {len(failing) - 1} more)" if len(failing) > 1 else ""
-        return f"the tunnel {name}{more} fails: {reason}"
+                yield findings.TUNNEL_FAILING(f"the tunnel {name} fails: {tunnel.failed}", subject=name)
 
     # --- operations
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -14,11 +14,13 @@ from typing import Any
 import click
 import msgspec
 
-from majula import roles
+import majula
+from majula import findings, roles
 from majula.api.cli import control
 from majula.api.cli.node import RUN_DIR
 from majula.api.cli.output import CLEAR_SCREEN, draw, printable, seconds, size, table
 from majula.api.cli.requests import NodeOptions, ask, mesh_options
+from majula.findings import Finding
 from majula.telemetry import operations as telemetry
 
 _WATCH_S = 1.0
@@ -59,42 +61,46 @@ def status(options: NodeOptions, run_dir: Path | None, watch: bool) -> None:
 
 def render(status: Mapping[str, Any]) -> str:
     """The answer of the control socket as lines of text, without colours. Paths and addresses are quoted for a shell."""
-    details = f"pid {status['pid']}, up {seconds(status['up_s'])}"
-    lines = [
-        *_headline(status["node_id"], status["state"], status.get("problem", ""), details),
+    places = [
         f"  data {quote(status['data_dir'])}",
         f"  run  {quote(status['run_dir'])}",
         *(f"  {quote(address['address']):44} {address['role']}" for address in status["addresses"]),
-        *(f"  insecure: {line}" for line in status.get("insecure", ())),
-        *(f"  {line}" for line in status.get("damaged", ())),
-        *_configuration(status.get("configuration")),
-        *_mesh(status["roles"]),
-        *_certificates(status["roles"]),
-        *_raft_groups(status["roles"]),
-        *_roles(status["roles"]),
     ]
-    return "\n".join(map(printable, lines))
+    found = _findings(status)
+    if "findings" not in status and status.get("version", majula.__version__) != majula.__version__:
+        found.append(findings.other_version(status["version"], majula.__version__))
+    return _render(status, status["node_id"], f"pid {status['pid']}, up {seconds(status['up_s'])}", found, places)
 
 
 def render_answer(answer: telemetry.StatusAnswer) -> str:
     """The answer to `status.show` in the same form. It has no sockets and directories."""
-    roles = msgspec.to_builtins(answer.roles)
+    status = msgspec.to_builtins(answer)
+    return _render(status, answer.node, f"version {answer.version}, up {seconds(answer.uptime_s)}", _findings(status), [])
+
+
+def _findings(status: Mapping[str, Any]) -> list[Finding]:
+    """Nodes before version 0.3 have only texts."""
+    if status.get("findings"):
+        return msgspec.convert(status["findings"], list[Finding])
+    problems = filter(None, (status.get("problem"), *status.get("damaged", ())))
+    return [Finding("", text, "problem") for text in problems] + [
+        Finding("", text, "warning") for text in status.get("warnings", ())
+    ]
+
+
+def _render(status: Mapping[str, Any], node: str, details: str, found: Sequence[Finding], places: Sequence[str]) -> str:
+    problem = findings.joined(findings.sentences(found, "problem"))
+    condition = findings.condition(status["state"], found)
     lines = [
-        *_headline(answer.node, answer.state, answer.problem, f"version {answer.version}, up {seconds(answer.uptime_s)}"),
-        *(f"  insecure: {line}" for line in answer.insecure),
-        *_mesh(roles),
-        *_certificates(roles),
-        *_raft_groups(roles),
-        *_roles(roles),
+        f"node {node}: {condition} ({details})",
+        *([f"  problem: {problem}"] if problem else []),
+        *places,
+        *(f"  insecure: {line}" for line in status.get("insecure", ())),
+        *_mesh(status["roles"]),
+        *(f"  warning: {warning}" for warning in findings.sentences(found, "warning")),
+        *_roles(status["roles"]),
     ]
     return "\n".join(map(printable, lines))
-
-
-def _headline(node: str, state: str, problem: str, details: str) -> list[str]:
-    """`serving` only says that all roles run. With a problem the node is `degraded`, as in `majula nodes`."""
-    if problem and state in ("serving", "degraded"):
-        return [f"node {node}: degraded ({details})", f"  problem: {problem}"]
-    return [f"node {node}: {state} ({details})"]
 
 
 def _mesh(listed: Iterable[Mapping[str, Any]]) -> list[str]:
@@ -110,27 +116,6 @@ def _mesh(listed: Iterable[Mapping[str, Any]]) -> list[str]:
     return lines + [f"  {role}: {figures[role].get('peer_names') or 'no peer'}" for role in links]
 
 
-def _certificates(listed: Iterable[Mapping[str, Any]]) -> list[str]:
-    """At the authority, the members that do not renew."""
-    figures: Mapping[str, Any] = next((role.get("statistics", {}) for role in listed if role["role"] == roles.IDENTITY), {})
-    return [f"  warning: {figures['warning']}"] if figures.get("warning") else []
-
-
-def _raft_groups(listed: Iterable[Mapping[str, Any]]) -> list[str]:
-    """What is wrong with the members of Raft groups. Their processes run all the same."""
-    lines = []
-    for role in listed:
-        if not role["role"].startswith(roles.RAFT_GROUPS):
-            continue
-        figures = role.get("statistics", {})
-        if problem := figures.get("problem"):
-            lines.append(f"  {role['role']} does not work: {problem}")
-        elif figures.get("has_leader") == 0:
-            lines.append(f"  {role['role']} has no leader")
-        lines += [f"  {warning}" for warning in telemetry.role_warnings(role["role"], figures)]
-    return lines
-
-
 def _roles(roles: Iterable[Mapping[str, Any]]) -> list[str]:
     listed = list(roles)
     lines = ["", *table(_COLUMNS, map(_row, listed), 0)]
@@ -144,14 +129,6 @@ def _roles(roles: Iterable[Mapping[str, Any]]) -> list[str]:
         lines += ["", "ended lately:"]
         lines += [f"  {seconds(ago_s):>8} ago  {role}: {reason}" for ago_s, role, reason in sorted(deaths)[:20]]
     return lines
-
-
-def _configuration(found: Mapping[str, Any] | None) -> list[str]:
-    """Changes of the configuration that wait for a restart or were refused; nothing where all is in force."""
-    if not found:
-        return []
-    waiting = [f"  waits for a restart: {', '.join(found['restart'])}"] if found["restart"] else []
-    return waiting + [f"  configuration refused, revision {found['revision']} stays: {line}" for line in found["refused"]]
 
 
 def _row(role: Mapping[str, Any]) -> tuple[str, ...]:

@@ -900,7 +900,7 @@ class Operations(Requests):
         return self._thread.wait(self._async.nats(node=node, timeout_s=timeout_s))
 
     def status(self, *, node: str = "", timeout_s: float = ASK_S) -> StatusAnswer:
-        """Show every role: process, restarts and their reasons, figures.
+        """Show what is wrong, and every role: process, restarts and their reasons, figures.
 
         Args:
             node: the node of the mesh that answers; empty: this client's.

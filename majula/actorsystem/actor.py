@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar
 
 import msgspec
@@ -17,6 +17,7 @@ import msgspec
 from majula.actorsystem.children import Children
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.auth.withdrawal import Withdrawals
+from majula.findings import Finding
 from majula.messages.auth import Audit
 from majula.messages.base import Address, Message, Role
 from majula.roles import CONFIG
@@ -111,6 +112,10 @@ class MajulaActor(Actor):
         """Figures of this actor for `status` and metrics. Called often, so it must be cheap."""
         return {}
 
+    def findings(self) -> Iterable[Finding]:
+        """Everything that is wrong with this actor's work now; see `majula.findings`. Called as often as `statistics`."""
+        return ()
+
     # --- to use
 
     @property
@@ -174,6 +179,10 @@ class MajulaActor(Actor):
         """
         cut = {key: value[:200] if isinstance(value, str) else value for key, value in fields.items()}
         self._mailbox.event(name, cut)
+
+    def findings_changed(self) -> None:
+        """Report the findings now instead of with the next ping, so that a status right after an answer has them."""
+        self._mailbox.report(self.parent)
 
     def audit(self, who: str, what: str, detail: Mapping[str, object], *, id: str = "") -> None:
         """Record a change in the audit. Never blocks. The supervisor keeps a copy until the entry is on disk.

@@ -23,6 +23,7 @@ from majula.actorsystem.endpoint import Endpoint
 from majula.actorsystem.inspector import Inspector, Tap, size_of
 from majula.actorsystem.process import describe, set_title
 from majula.actorsystem.serving import OperationServer
+from majula.findings import Finding, of_role
 from majula.messages.auth import Withdraw
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Settings, SettingsApplied
@@ -215,7 +216,8 @@ class ActorMailbox:
             return
         self.state = State.RUNNING
         self._open = self.has_started = True
-        self.endpoint.send_message(self.parent, self.local_id, Started(actor.incarnation, os.getpid(), self.statistics()))
+        started = Started(actor.incarnation, os.getpid(), self.statistics(), self._findings())
+        self.endpoint.send_message(self.parent, self.local_id, started)
         for role, entry in list(self.role_entries.items()):
             if role != actor.role:
                 actor.on_role(role, entry.address, entry.incarnation)
@@ -278,12 +280,17 @@ class ActorMailbox:
         logging.getLogger().setLevel(min(one.log_level for one in (self, *hosted)))
 
     def _pong(self, ping: Ping, sender: Address) -> None:
+        self.report(sender, ping.sequence)
+
+    def report(self, target: Address, sequence: int = 0) -> None:
+        """Send a Pong."""
         queues = self.endpoint.queues()
         if len(queues) > _QUEUES_SHOWN:
             queues = dict(sorted(queues.items(), key=lambda item: -item[1])[:_QUEUES_SHOWN])
-        self.endpoint.send_message(
-            sender, self.local_id, Pong(sequence=ping.sequence, statistics=self.statistics(), queues=queues)
-        )
+        self.endpoint.send_message(target, self.local_id, Pong(sequence, self.statistics(), queues, self._findings()))
+
+    def _findings(self) -> tuple[Finding, ...]:
+        return of_role(self.actor.role, self.actor.findings()) if self.state == State.RUNNING else ()
 
     def statistics(self) -> dict[str, Figure]:
         """Figures of the mailbox and the actor."""

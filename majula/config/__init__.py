@@ -12,6 +12,7 @@ Modules in reading order. `files`, `load` and `revisions` alone access the file 
 - `derive`: the settings of each role; `children`: actors and sockets that depend on the channels; `channels`: their names and
   addresses, and operations on them.
 - `nats_schema`: the section `nats`; `nats`: its checks and settings.
+- `watched`: the files and folders that the main process checks.
 - `families`: listening on IPv4 and IPv6 at once.
 - `tunnel_schema`: the section `tunnel`; `tunnels`: operations on it; `temporary`: tunnels of programs, which are not in the file.
 - `live`: the configuration of a running node and its changes; `compare`: differences, and which of them need a restart;

@@ -57,6 +57,7 @@ from majula.config.signaling_server import as_written
 from majula.config.temporary import TemporaryTunnels
 from majula.config.tunnel_schema import Tunnel
 from majula.config.tunnels import TunnelChange, tunnel_change
+from majula.config.watched import watched_paths
 from majula.errors import ConfigError, Conflict, InvalidRequest, MajulaError, NotFound
 from majula.messages.base import Role
 from majula.messages.config import Condition, Listening, RunnerSettings, Voters
@@ -456,7 +457,8 @@ class LiveConfiguration:
     def _encoded(self, config: NodeConfig) -> dict[Role, bytes]:
         # Of both: the node uses some files of its start until it restarts, and then those of the newest revision.
         own_paths = (*self._started.own_paths, *self._newest.own_paths, *([str(self._file)] if self._file else []))
-        found = {**self._derive(config, own_paths=own_paths), roles.RUNNER: RunnerSettings(config.drain_s, listening_of(config))}
+        runner = RunnerSettings(config.drain_s, listening_of(config), watched_paths(config))
+        found = {**self._derive(config, own_paths=own_paths), roles.RUNNER: runner}
         if isinstance(tunnel := found.get(roles.TUNNEL), TunnelSettings):
             found[roles.TUNNEL] = self.temporary.with_rights(tunnel)
         return {role: msgspec.msgpack.encode(settings) for role, settings in found.items()}

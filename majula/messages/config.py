@@ -47,12 +47,27 @@ class Listening(msgspec.Struct, frozen=True):
     protocol: str = "tcp"
 
 
+class WatchedPaths(msgspec.Struct, frozen=True):
+    """What the runner checks for findings.
+
+    disks: folders that the node writes to. keys: files for their owner alone. group_keys: their group may read them too, as
+    Debian's `ssl-cert` does. shares: the folders of `files`. written_shares: those with `write: true`.
+    """
+
+    disks: tuple[str, ...] = ()
+    keys: tuple[str, ...] = ()
+    group_keys: tuple[str, ...] = ()
+    shares: tuple[str, ...] = ()
+    written_shares: tuple[str, ...] = ()
+
+
 class RunnerSettings(msgspec.Struct, frozen=True):
     """Settings that the runner applies without a restart. listening: the sockets of all channels; other sockets of channels
     are closed."""
 
     drain_s: float
     listening: tuple[Listening, ...] = ()
+    watched: WatchedPaths = WatchedPaths()
 
 
 class Prepare(Message, frozen=True, array_like=True, tag="config.Prepare"):

@@ -17,6 +17,7 @@ from typing import Literal
 
 import msgspec
 
+from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 
 Strategy = Literal["one_for_one", "rest_for_one", "one_for_all"]
@@ -157,12 +158,13 @@ class Started(Message, frozen=True, array_like=True, tag="supervision.Started"):
     Args:
         incarnation: the one of the Start that this answers.
         pid: the process that the actor lives in.
-        statistics: as in Pong, so that a role is never shown as running without its figures and its problem.
+        statistics, findings: as in Pong, so that a role is never shown as running without them.
     """
 
     incarnation: int
     pid: int
     statistics: dict[str, Figure] = msgspec.field(default_factory=dict)
+    findings: tuple[Finding, ...] = ()
 
 
 class StartFailed(Message, frozen=True, array_like=True, tag="supervision.StartFailed"):
@@ -182,14 +184,15 @@ class Pong(Message, frozen=True, array_like=True, tag="supervision.Pong"):
     """The answer to Ping, with what `status` shows.
 
     Args:
-        sequence: of the Ping.
-        statistics: the actor's `statistics()`.
+        sequence: of the Ping; 0: there was none, but the findings have changed.
+        statistics, findings: what the actor's methods of these names return.
         queues: bytes waiting in its outboxes, by the target's address; the 16 fullest.
     """
 
     sequence: int
     statistics: dict[str, Figure] = msgspec.field(default_factory=dict)
     queues: dict[Address, int] = msgspec.field(default_factory=dict)
+    findings: tuple[Finding, ...] = ()
 
 
 class Drained(Message, frozen=True, array_like=True, tag="supervision.Drained"):
@@ -270,7 +273,7 @@ class ChildStatus(msgspec.Struct, frozen=True):
         retry_in_s: seconds until the next start is tried; negative where none is planned.
         up_s: seconds since it was ready; negative where it does not run.
         silent_s: seconds since its last sign of life.
-        statistics, queues: of its last Pong.
+        statistics, queues, findings: of its last Pong.
     """
 
     role: Role
@@ -285,15 +288,15 @@ class ChildStatus(msgspec.Struct, frozen=True):
     silent_s: float
     statistics: dict[str, Figure] = msgspec.field(default_factory=dict)
     queues: dict[Address, int] = msgspec.field(default_factory=dict)
+    findings: tuple[Finding, ...] = ()
 
 
 class Status(Message, frozen=True, array_like=True, tag="supervision.Status"):
-    """The answer to StatusRequest: the supervisor's children in start order. `degraded` when one is quarantined."""
+    """The answer to StatusRequest: the supervisor's children in start order."""
 
     number: int
     supervisor: Role
     pid: int
-    degraded: bool
     children: tuple[ChildStatus, ...]
 
 

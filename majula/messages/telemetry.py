@@ -15,6 +15,7 @@ from typing import ClassVar, Literal
 
 import msgspec
 
+from majula.findings import Finding
 from majula.messages.base import Message, Role
 from majula.messages.supervision import Figure
 
@@ -94,6 +95,7 @@ class NodeFacts(Message, frozen=True, array_like=True, tag="telemetry.NodeFacts"
         trees: how many trees of actors there were.
         data_dir: where the flight recorder may write.
         insecure: what is served without the protection that it should have, a sentence each.
+        findings: of the machine.
     """
 
     droppable: ClassVar[bool] = True
@@ -105,6 +107,7 @@ class NodeFacts(Message, frozen=True, array_like=True, tag="telemetry.NodeFacts"
     trees: int
     data_dir: str
     insecure: tuple[str, ...] = ()
+    findings: tuple[Finding, ...] = ()
 
 
 class SetLevel(Message, frozen=True, array_like=True, tag="telemetry.SetLevel"):

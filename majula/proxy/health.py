@@ -6,12 +6,14 @@ A target that is out gets no new requests. Those under way go on.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from msgspec import Struct, field
 
+from majula import findings
+from majula.findings import Finding
 from majula.proxy.entries import service_of
 from majula.proxy.operations import Proxy, ProxyTarget, ProxyTargetLine, ProxyTraffic
 
@@ -91,16 +93,13 @@ def tried_targets(targets: Mapping[str, Health]) -> set[str]:
     }
 
 
-def outage(targets: Mapping[str, Health]) -> str:
-    """Which proxies have no target that is up, for the node's status; empty: none."""
+def outages(targets: Mapping[str, Health]) -> Iterator[Finding]:
+    """A finding for each proxy without a target that is up."""
     present = [one for one in targets.values() if one.target in one.proxy.targets]
     served = {one.proxy.name for one in present if one.is_up}
     errors = {one.proxy.name: one.error for one in present if one.proxy.name not in served}
-    if not errors:
-        return ""
-    name = min(errors)
-    more = f" (and of {len(errors) - 1} more)" if len(errors) > 1 else ""
-    return f"all targets of the proxy {name} are down{more}: {errors[name]}"
+    for name, error in sorted(errors.items()):
+        yield findings.PROXY_DOWN(f"all targets of the proxy {name} are down: {error}", subject=name)
 
 
 def open_sockets(targets: Mapping[str, Health]) -> dict[str, tuple[str, str, str]]:

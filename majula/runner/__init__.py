@@ -7,6 +7,7 @@
   - `lock`: one node for each data directory; `process`: Linux calls for the main process.
   - `listeners`: binds the sockets; `socket_passing`: passes them to the actors that serve them.
   - `readiness`: whether the node is ready; `status`: `majula status`; `control`: the control socket.
+  - `machine_checks`: the findings of disks, keys and files; `machine_watch`: runs those checks.
   - `reloading`: changes of the configuration; `telemetry_reports`: events for telemetry; `node_log`: the log.
 - `exits`: the exit codes.
 - `commands`: what else `python -m majula.runner` does. `tokens`: creates a token while the node is stopped; `joining`:

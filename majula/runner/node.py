@@ -30,6 +30,7 @@ from majula.runner.control import ControlSocket
 from majula.runner.exits import BAD_CONFIG, CRASHED, OK, NodeExit
 from majula.runner.listeners import ConnectionRefuser, Listener, Listeners
 from majula.runner.lock import DirectoryLock
+from majula.runner.machine_watch import MachineWatch
 from majula.runner.node_log import LogBridge, LogDescriptor, NodeLog
 from majula.runner.plan import Plan, listener_of
 from majula.runner.process import (
@@ -92,7 +93,8 @@ class Node:
         self._reloader = ConfigReloader(drain_s=self._config.drain_s, send=self._send)
         self._had_terminal = has_terminal()
         self._reports = TelemetryReports(self._config, began_at=self._started_at, send=self._send)
-        self._board = StatusBoard(self._config, plan.listeners, began_at=self._started_at)
+        self._machine = MachineWatch(self._config, self._reports.set_findings)
+        self._board = StatusBoard(self._config, plan.listeners, self._machine, began_at=self._started_at)
 
     def run(self) -> int:
         """Run the node until it stops.
@@ -337,6 +339,7 @@ class Node:
     def _on_roles(self, running: dict[Role, RoleEntry]) -> None:
         for role, entry in running.items():
             self._incarnations[role] = max(entry.incarnation, self._incarnations.get(role, 0))
+        self._machine.start()
         self._readiness.on_registry(running)
         self._update_state()
         self._reloader.on_registry(running)
@@ -433,6 +436,7 @@ class Node:
         """Apply changed settings. `Prepare` has bound new sockets before, except if these settings were sent to an earlier
         tree."""
         self._reloader.drain_s = new.drain_s
+        self._machine.paths = new.watched
         self._plan = self._plan.listening(new.listening)
         problem = self._prepare(new.listening)
         if problem:

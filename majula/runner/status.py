@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import time
 from collections import deque
@@ -14,18 +13,19 @@ from typing import Literal
 import msgspec
 
 import majula
-from majula import roles
+from majula import findings, roles
 from majula.api.console_address import console_url
 from majula.api.local_sockets import run_roots
 from majula.config import NodeConfig
 from majula.messages.base import Role
 from majula.messages.supervision import ChildStatus, Death, RoleEntry, Status
 from majula.runner.listeners import Listener
-from majula.runner.stored_files import damaged_files
+from majula.runner.machine_watch import MachineWatch
 from majula.runner.telemetry_reports import insecure_listeners
 from majula.runner.tree import Tree
+from majula.telemetry.health import node_findings
 from majula.telemetry.operations import RoleLine
-from majula.telemetry.roles import insecure_paths, node_problem, role_line
+from majula.telemetry.roles import insecure_paths, role_line
 
 State = Literal["starting", "serving", "degraded", "recovering", "draining", "stopping"]
 """`degraded`: a role is in quarantine, the others work. `recovering`: a role is down and restarts."""
@@ -38,12 +38,13 @@ class StatusBoard:
     """Asks the supervisors for their status, and keeps the last answer of each in case it does not answer.
 
     Args:
-        config, listeners: of the node.
+        config, listeners, machine: of the node.
         began_at: `time.monotonic()` of the process's start.
     """
 
-    def __init__(self, config: NodeConfig, listeners: tuple[Listener, ...], *, began_at: float) -> None:
+    def __init__(self, config: NodeConfig, listeners: tuple[Listener, ...], machine: MachineWatch, *, began_at: float) -> None:
         self._config, self.listeners, self._began_at = config, listeners, began_at
+        self._machine = machine
         self._known: dict[Role, Status] = {}
         self._tree_ends: deque[Death] = deque(maxlen=8)
 
@@ -62,13 +63,15 @@ class StatusBoard:
             trees: the number of trees since the start of the node.
         """
         lines = [] if tree is None else await self._roles(tree, trees)
-        damaged = await asyncio.to_thread(damaged_files, Path(self._config.data_dir), self._config.node_id)
+        found = node_findings(state, lines, await self._machine.read())
         return {
             "node_id": self._config.node_id,
             "version": majula.__version__,
             "pid": os.getpid(),
             "state": state,
-            "problem": node_problem(state, lines, has_damaged_files=bool(damaged)),
+            "problem": findings.joined(findings.sentences(found, "problem")),
+            "warnings": findings.sentences(found, "warning"),
+            "findings": msgspec.to_builtins(found),
             "up_s": round(time.monotonic() - self._began_at, 3),
             "data_dir": self._config.data_dir,
             "run_dir": self._config.run_dir,
@@ -76,7 +79,7 @@ class StatusBoard:
                 {"name": listener.name, "role": listener.role, "address": address_of(listener)} for listener in self.listeners
             ],
             "insecure": [*insecure_listeners(self._config), *insecure_paths(lines)],
-            "damaged": damaged,
+            "damaged": [one.text for one in found if one.code == findings.FILE_DAMAGED.name],
             "admin_pid": 0 if tree is None else tree.admin_pid,
             "roles": msgspec.to_builtins(lines),
         }

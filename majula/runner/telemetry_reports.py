@@ -12,6 +12,7 @@ import majula
 from majula import roles
 from majula.config import NodeConfig
 from majula.config.signaling_server import ServerNode
+from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.supervision import Figure, RoleEntry
 from majula.messages.telemetry import Event, NodeFacts
@@ -34,7 +35,9 @@ class TelemetryReports:
         self._waiting: deque[Event] = deque(maxlen=_KEPT)
         self._entry: RoleEntry | None = None
         self._ended = 0
-        self._sent_state = ""
+        self._state, self._trees = "starting", 0
+        self._findings: tuple[Finding, ...] = ()
+        self._sent: tuple[str, tuple[Finding, ...]] | None = None
         self._insecure = insecure_listeners(config)
 
     def event(self, name: str, *, role: Role, pid: int, fields: Mapping[str, object]) -> None:
@@ -52,29 +55,39 @@ class TelemetryReports:
         if entry is not None and entry.incarnation <= self._ended:
             entry = None
         if entry != self._entry:
-            self._entry, self._sent_state = entry, ""
+            self._entry, self._sent = entry, None
         self.set_state(state, trees)
         self._flush()
 
     def tree_ended(self) -> None:
         """Keep events until telemetry is back."""
-        self._entry, self._sent_state = None, ""
+        self._entry, self._sent = None, None
 
     def set_state(self, state: str, trees: int) -> None:
         """Report the node's state if it has changed."""
-        if self._entry is None or state == self._sent_state:
+        self._state, self._trees = state, trees
+        self._send_facts()
+
+    def set_findings(self, findings: tuple[Finding, ...]) -> None:
+        """Report the findings of the machine if they have changed."""
+        self._findings = findings
+        self._send_facts()
+
+    def _send_facts(self) -> None:
+        if self._entry is None or (self._state, self._findings) == self._sent:
             return
         facts = NodeFacts(
-            state=state,
+            state=self._state,
             version=majula.__version__,
             began_at=self._began_at,
             pid=os.getpid(),
-            trees=trees,
+            trees=self._trees,
             data_dir=self._config.data_dir,
             insecure=self._insecure,
+            findings=self._findings,
         )
         if self._send(self._entry.address, facts):
-            self._sent_state = state
+            self._sent = (self._state, self._findings)
 
     def _flush(self) -> None:
         while self._waiting and self._entry is not None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from math import inf
 
+from majula.findings import Finding
 from majula.messages.base import Address
 from majula.messages.supervision import ChildSpec, ChildStatus, Death, Figure, RoleState
 from majula.supervision.budget import RestartBudget
@@ -35,6 +36,7 @@ class Child:
         self.is_leaving = False  # to be removed when it has ended
         self.statistics: dict[str, Figure] = {}
         self.queues: dict[Address, int] = {}
+        self.findings: tuple[Finding, ...] = ()
 
     @property
     def is_alive(self) -> bool:
@@ -58,7 +60,7 @@ class Child:
     def set_ended(self) -> None:
         """Its process is gone; the supervisor sets the next state."""
         self.address, self.pid, self.verdict, self.draining = "", 0, "", False
-        self.statistics, self.queues = {}, {}
+        self.statistics, self.queues, self.findings = {}, {}, ()
         self.timer_at = inf
 
     def status(self, now: float) -> ChildStatus:
@@ -78,4 +80,5 @@ class Child:
             silent_s=now - self.heard_at if is_running else -1.0,
             statistics=self.statistics,
             queues=self.queues,
+            findings=self.findings,
         )

@@ -158,7 +158,6 @@ class SupervisorCore:
             number=number,
             supervisor=self._role,
             pid=pid,
-            degraded=any(child.state == "quarantined" for child in self._children.values()),
             children=tuple(child.status(now) for child in self._children.values()),
         )
 
@@ -253,7 +252,7 @@ class SupervisorCore:
         child = self._children.get(event.role)
         if child is not None and child.state in ("starting", "running"):
             child.missed, child.asked, child.heard_at = 0, False, now
-            child.statistics, child.queues = event.statistics, event.queues
+            child.statistics, child.queues, child.findings = event.statistics, event.queues, event.findings
 
     def _on_exited(self, event: ChildExited, now: float) -> None:
         child = self._children.get(event.role)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from majula.findings import Finding
 from majula.messages.base import Address, Role
 from majula.messages.supervision import ChildSpec, Escalate, Figure, Report, Roles, RoleSubtree
 
@@ -46,6 +47,7 @@ class ChildAnswered(Struct, frozen=True):
     role: Role
     statistics: dict[str, Figure]
     queues: dict[Address, int]
+    findings: tuple[Finding, ...] = ()
 
 
 class ChildDrained(Struct, frozen=True):

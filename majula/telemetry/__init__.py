@@ -7,8 +7,9 @@ Read in this order:
 - `lines`: the lines of the log, and the limits of repeated lines and events.
 - `levels`: the log level of each role.
 - `roles`: the state of every role, and the load of the node.
+- `health`: the findings of the whole node, and their starts and ends.
 - `clients`, `links`: statistics of clients and links.
 - `flight`: the flight recorder with the events and statistics of the last minutes.
 - `metrics`: the declaration of every metric; `prometheus`: their text format.
-- `settings`: of the actor. `reference`: generates the reference pages of events and metrics.
+- `settings`: of the actor. `reference`: generates the reference pages of events, findings and metrics.
 """

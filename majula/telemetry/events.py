@@ -42,6 +42,13 @@ _CHILD = {
     "reason": "the reason, as text",
     "in_s": "seconds until the restart that follows",
 }
+_FINDING = {
+    "code": "see [findings](findings.md)",
+    "level": "`problem` or `warning`",
+    "offender": "the role that it concerns",
+    "subject": "the proxy, tunnel, file or the like; may be empty",
+    "reason": "its text",
+}
 _TEMPORARY = {
     "rule": "its name",
     "listen": "its address",
@@ -137,6 +144,8 @@ EVENTS: Final[Mapping[str, EventType]] = {
         {**_CANDIDATE, "reason": "the reason, as text"},
     ),
     "election.won": EventType("info", "A candidate is on duty.", {**_CANDIDATE, "token": "of the duty"}),
+    "finding.ended": EventType("info", "A finding is over.", _FINDING),
+    "finding.started": EventType("warning", "The node has a new finding.", _FINDING),
     "flight.dumped": EventType("info", "The flight recorder was written.", {"file": "its path", "reason": "the reason"}),
     "flight.failed": EventType("warning", "The flight recorder could not be written.", {"reason": "the reason"}),
     "gateway.overloaded": EventType(
@@ -475,6 +484,11 @@ EVENTS: Final[Mapping[str, EventType]] = {
         {"store": "its name", "reason": "what is wrong and what to do, as text"},
     ),
     "store.recovered": EventType("info", "A store works again.", {"store": "its name"}),
+    "store.unread_deleted": EventType(
+        "error",
+        "A store has deleted messages for their size or age before they were consumed. At most one event in ten seconds.",
+        {"store": "its name", "messages": "how many since the last such event"},
+    ),
     "token.created": EventType("info", "A token was created.", {"token": "its id", "who": "who created it"}),
     "token.revoked": EventType("info", "A token was revoked.", {"token": "its id", "who": "who revoked it"}),
     "transfer.ended": EventType(

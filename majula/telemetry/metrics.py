@@ -193,6 +193,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "dead_letters_total": _count("Messages that have become dead letters."),
         "captured_total": _count("Publications that were stored."),
         "capture_lost_total": _count("Publications that matched `capture` and could not be stored."),
+        "unread_deleted_total": _count("Messages that were deleted for size or age before they were consumed."),
         "is_working": Metric("0: the store has a problem, which `stores.list` names."),
     },
     "rpc": {
@@ -405,11 +406,14 @@ ROLE: Final[Mapping[str, Metric]] = {
 
 NODE: Final[Mapping[str, Metric]] = {
     "up_seconds": Metric("Seconds since the node was started."),
-    "degraded": Metric("1 if a role is in quarantine."),
+    "degraded": Metric("1 while `majula status` says `degraded`: the node has a finding that is a problem."),
     "insecure_listeners": Metric("Listeners without the protection that they could have."),
     "trees_total": _count("Starts of the whole tree of actors."),
 }
 """Of the node: `majula_node_<name>`, without labels."""
+
+FINDING_NAME: Final = "majula_finding"
+FINDING: Final = Metric("1 for each code that a role has among its findings; absent otherwise.", labels=("role", "code", "level"))
 
 
 def metric(group: str, name: str) -> Metric:

@@ -8,6 +8,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from majula import roles
+from majula.findings import Finding
 from majula.operations import ListLimit, ListOffset, Operation, PatternText, Seconds
 
 Level = Literal["debug", "info", "warning", "error"]
@@ -31,7 +32,7 @@ class RoleLine(msgspec.Struct, frozen=True):
     state: `starting`, `running`, `waiting`, `quarantined`, `stopping`, `stopped`. last_exit: why it ended last.
     statistics: its own figures. is_fresh: false if its supervisor does not respond. up_s: seconds, negative if it does not run.
     retry_in_s: seconds, negative if no restart is planned. deaths: the last 8, newest first. queues: bytes that wait for other
-    roles.
+    roles. findings: what it reports itself.
     """
 
     role: str
@@ -49,6 +50,7 @@ class RoleLine(msgspec.Struct, frozen=True):
     retry_in_s: float = -1.0
     deaths: tuple[Ending, ...] = ()
     queues: dict[str, int] = {}
+    findings: tuple[Finding, ...] = ()
 
 
 class SlowClient(msgspec.Struct, frozen=True):
@@ -73,8 +75,8 @@ class SlowPeer(msgspec.Struct, frozen=True):
 class StatusAnswer(msgspec.Struct, frozen=True):
     """state: `starting`, `serving`, `degraded` (a role is in quarantine), `recovering`, `draining`, `stopping`. insecure:
     listeners without the protection that they could have. slow_clients, slow_peers: those that do not read fast enough, at most
-    64 of each. peers: the nodes with a link to this one. problem: why the node is not healthy, also while it is `serving`.
-    warnings: what needs attention although the node is healthy.
+    64 of each. peers: the nodes with a link to this one. findings: everything that is wrong, the gravest first. problem: the
+    problems among them as one text, also while the node is `serving`; empty: it is healthy. warnings: the others, as texts.
     """
 
     node: str
@@ -88,16 +90,7 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     slow_peers: tuple[SlowPeer, ...] = ()
     problem: str = ""
     warnings: tuple[str, ...] = ()
-
-
-def role_warnings(role: str, statistics: Mapping[str, int | float | str]) -> list[str]:
-    """The `warnings` of a status that concern this role."""
-    found = []
-    if missing := statistics.get("missing_names"):
-        found.append(f"{role} cannot reach {missing}")
-    if warning := statistics.get("warning"):
-        found.append(f"{role}: {warning}")
-    return found
+    findings: tuple[Finding, ...] = ()
 
 
 class InfoRequest(msgspec.Struct, frozen=True):
@@ -249,7 +242,7 @@ class TapAnswer(msgspec.Struct, frozen=True):
 
 STATUS = Operation(
     name="status.show",
-    summary="Show every role: process, restarts and their reasons, figures.",
+    summary="Show what is wrong, and every role: process, restarts and their reasons, figures.",
     request=StatusRequest,
     answer=StatusAnswer,
     method="GET",

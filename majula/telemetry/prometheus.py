@@ -1,8 +1,8 @@
 """The node's metrics in the Prometheus text format, version 0.0.4.
 
-Labels are `role`; `table` for the metrics of a table; `channel` and `peer` for those of a link. A peer is a node that has
-authenticated itself, and there are 1,024 at most. Proxies declare labels of their own, for a bounded number of series. Nothing
-else that a client chooses becomes a label or a name.
+Labels are `role`; `code` and `level` for findings; `table` for the metrics of a table; `channel` and `peer` for those of a link.
+A peer is a node that has authenticated itself, and there are 1,024 at most. Proxies declare labels of their own, for a bounded
+number of series. Nothing else that a client chooses becomes a label or a name.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from math import inf, isnan
 
 from msgspec import Struct
 
+from majula.findings import Finding, condition
 from majula.messages.base import Role
 from majula.telemetry.events import EVENTS
-from majula.telemetry.metrics import ACTOR, GROUPS, NODE, PEER, ROLE, TABLE, Metric, metric, metric_name
+from majula.telemetry.metrics import ACTOR, FINDING, FINDING_NAME, GROUPS, NODE, PEER, ROLE, TABLE, Metric, metric, metric_name
 from majula.telemetry.operations import RoleLine
 
 Value = int | float
@@ -35,11 +36,12 @@ class NodeStatistics(Struct, frozen=True):
 
     version: str
     up_s: float
-    is_degraded: bool
+    state: str
     insecure: int
     trees: int
     event_counts: Mapping[str, int]
     peers: Sequence[tuple[str, str, Mapping[str, Value]]] = ()
+    findings: Sequence[Finding] = ()
 
 
 class _Page:
@@ -49,7 +51,9 @@ class _Page:
         self._metrics: dict[str, tuple[Metric, list[str]]] = {}
 
     def add(self, group: str, name: str, declared: Metric, value: Value, **labels: str) -> None:
-        full_name = metric_name(group, name, declared.kind)
+        self.add_named(metric_name(group, name, declared.kind), declared, value, **labels)
+
+    def add_named(self, full_name: str, declared: Metric, value: Value, **labels: str) -> None:
         label_text = ",".join(f'{label}="{_escape(text)}"' for label, text in labels.items())
         line = f"{full_name}{{{label_text}}} {_number(value)}" if label_text else f"{full_name} {_number(value)}"
         self._metrics.setdefault(full_name, (declared, []))[1].append(line)
@@ -65,9 +69,11 @@ def expose(roles: Iterable[RoleLine], uses: Mapping[Role, ProcessUse], node: Nod
     """The whole page."""
     page = _Page()
     page.add("build", "info", Metric("Always 1; the version is the label."), 1, version=node.version)
-    values = (node.up_s, int(node.is_degraded), node.insecure, node.trees)
+    values = (node.up_s, int(condition(node.state, node.findings) == "degraded"), node.insecure, node.trees)
     for (name, declared), value in zip(NODE.items(), values, strict=True):
         page.add("node", name, declared, value)
+    for name, code, level in sorted({(one.role, one.code, one.level) for one in node.findings}):
+        page.add_named(FINDING_NAME, FINDING, 1, role=name, code=code, level=level)
     for event, count in sorted(node.event_counts.items()):
         if (known := EVENTS.get(event)) is not None:
             thing, _, happened = event.partition(".")

@@ -6,8 +6,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import get_args
 
 from majula import roles
+from majula.findings import Finding, Level, joined
 from majula.messages.base import Address, Role
 from majula.messages.routing import Busy
 from majula.messages.supervision import ChildStatus, Status
@@ -15,8 +17,6 @@ from majula.telemetry.operations import Ending, RoleLine
 
 # A gateway whose timer is 100 ms late is as busy as one that uses a whole processor.
 _FULL_LAG_MS = 100.0
-# A role has missed several pings of its supervisor by then.
-_SILENT_S = 2.5
 
 
 def insecure_paths(lines: Iterable[RoleLine]) -> tuple[str, ...]:
@@ -26,38 +26,6 @@ def insecure_paths(lines: Iterable[RoleLine]) -> tuple[str, ...]:
         for line in lines
         if (count := line.statistics.get("mapped_paths"))
     )
-
-
-def node_problem(state: str, lines: Sequence[RoleLine], *, has_damaged_files: bool = False) -> str:
-    """Why the node is not healthy; empty: it is. state: of the node, as the runner says."""
-    # Roles that are down come first: they cause problems of others, and other nodes see only the beginning.
-    ordered = sorted(lines, key=lambda line: line.state == "running")
-    problems = [problem for line in ordered if (problem := _role_problem(line))]
-    if not problems and state != "serving":
-        return f"the node is {state}"
-    reporting = {line.supervisor for line in lines}
-    if roles.ROOT_SUPERVISOR not in reporting:
-        problems.append(f"{roles.ROOT_SUPERVISOR} does not answer")
-    if has_damaged_files:
-        problems.append("a stored file is damaged, so the next start fails: see `majula status` there")
-    return "; ".join(dict.fromkeys(problems))
-
-
-def _role_problem(line: RoleLine) -> str:
-    """A role that runs and cannot do its work says so in its figure `problem`."""
-    if not line.is_fresh:
-        return f"{line.role if line.supervisor == roles.RUNNER else line.supervisor} does not answer"
-    if line.state != "running":
-        return f"{line.role} is {line.state}"
-    if line.silent_s > _SILENT_S:
-        return f"{line.role} does not answer"
-    if problem := line.statistics.get("problem"):
-        return f"{line.role}: {problem}"
-    if line.statistics.get("has_leader") == 0:
-        return f"{line.role} has no leader"
-    if line.statistics.get("config_refused"):
-        return "its configuration file was refused"
-    return ""
 
 
 def role_line(child: ChildStatus, *, supervisor: Role, names: Mapping[Address, Role], is_fresh: bool) -> RoleLine:
@@ -74,7 +42,7 @@ def role_line(child: ChildStatus, *, supervisor: Role, names: Mapping[Address, R
         pid=child.pid,
         restarts=child.restarts,
         last_exit=child.deaths[0].reason if child.deaths else "",
-        statistics=child.statistics,
+        statistics=child.statistics and child.statistics | _as_figures(child.findings),
         supervisor=supervisor,
         is_fresh=is_fresh,
         address=child.address,
@@ -84,7 +52,13 @@ def role_line(child: ChildStatus, *, supervisor: Role, names: Mapping[Address, R
         retry_in_s=child.retry_in_s,
         deaths=tuple(Ending(round(death.ago_s, 3), death.reason, death.incarnation) for death in child.deaths),
         queues={names.get(address, address): size for address, size in child.queues.items()},
+        findings=child.findings,
     )
+
+
+def _as_figures(found: Sequence[Finding]) -> dict[str, str]:
+    """Programs and consoles of version 0.2 read the findings of a role here."""
+    return {level: joined([one.text for one in found if one.level == level]) for level in get_args(Level)}
 
 
 class RoleStates:
@@ -107,9 +81,9 @@ class RoleStates:
         for role in self._reports.keys() - supervisors:
             del self._reports[role]
 
-    def is_degraded(self) -> bool:
-        """Whether a role is in quarantine."""
-        return any(status.degraded for status, _ in self._reports.values())
+    def has_all(self, running: Iterable[Role]) -> bool:
+        """Whether each supervisor among these roles has reported."""
+        return all(role in self._reports for role in running if role.startswith(roles.SUPERVISORS))
 
     def lines(self, names: Mapping[Address, Role], now: float, *, trees: int = 1) -> tuple[RoleLine, ...]:
         """Every role, grouped by supervisor; first the root, which the runner supervises.

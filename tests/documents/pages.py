@@ -38,6 +38,7 @@ PAGES: Mapping[str, Callable[[], str]] = {
     "docs/reference/errors.md": _page("majula.api.http.reference", "errors"),
     "docs/reference/events.md": _page("majula.telemetry.reference", "events"),
     "docs/reference/exit-codes.md": _page("majula.runner.exits"),
+    "docs/reference/findings.md": _page("majula.telemetry.reference", "findings"),
     "docs/reference/http.md": _page("majula.api.http.reference", "paths"),
     "docs/reference/metrics.md": _page("majula.telemetry.reference", "metrics"),
     "docs/reference/sdk.md": _page("majula.api.sdk.reference", "reference"),

@@ -162,6 +162,7 @@ def test_every_room_has_its_place_in_the_layer_contracts() -> None:
     allowed = {
         "majula.api",
         "majula.errors",
+        "majula.findings",
         "majula.messages",
         "majula.operations",
         "majula.roles",

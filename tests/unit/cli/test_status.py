@@ -5,8 +5,11 @@ from __future__ import annotations
 import shlex
 from typing import Any
 
+import msgspec
 import pytest
 
+import majula
+from majula import findings
 from majula.api.cli.output import seconds, size
 from majula.api.cli.status import render, render_answer
 from majula.telemetry.operations import RoleLine, StatusAnswer
@@ -126,16 +129,22 @@ def test_reason_that_quotes_a_stranger_cannot_reach_the_terminal_raw() -> None:
     assert "\\x1b[2Jgone\\nrouter: fine" in shown
 
 
-def test_configuration_that_is_in_force_takes_no_line() -> None:
-    plain = {"revision": 3, "restart": [], "refused": [], "warnings": ["w"]}
-    assert render(status() | {"configuration": plain}) == render(status())
+def test_both_answers_name_the_same_findings() -> None:
+    found = (
+        findings.DISK_FULL("the disk of /d is full", role="runner"),
+        findings.PROXY_DOWN("shop is down", role="proxy_manager"),
+        findings.RESTART_NEEDED("waits for a restart: data_dir", role="config"),
+    )
+    answer = StatusAnswer("n1", "1.2", "serving", 60.0, (), findings=found)
+    for text in (render(status() | {"findings": msgspec.to_builtins(found)}), render_answer(answer)):
+        assert text.startswith("node n1: degraded (")
+        assert text.splitlines()[1] == "  problem: the disk of /d is full; proxy_manager: shop is down"
+        assert "  warning: config: waits for a restart: data_dir" in text.splitlines()
 
 
-def test_configuration_that_waits_or_is_wrong_is_shown() -> None:
-    found = {"revision": 3, "restart": ["log.format", "data_dir"], "refused": ["n.yaml:1:1: unknown key 'x'"], "warnings": []}
-    lines = render(status() | {"configuration": found}).splitlines()
-    assert "  waits for a restart: log.format, data_dir" in lines
-    assert "  configuration refused, revision 3 stays: n.yaml:1:1: unknown key 'x'" in lines
+def test_node_that_is_too_old_to_notice_an_upgrade_is_named_by_the_command() -> None:
+    assert f"runs version 0.2.0, but {majula.__version__} is installed" in render(status() | {"version": "0.2.0"})
+    assert "installed" not in render(status() | {"version": majula.__version__})
 
 
 def test_listener_without_protection_is_shown() -> None:
@@ -143,9 +152,9 @@ def test_listener_without_protection_is_shown() -> None:
     assert "  insecure: the gateway on 0.0.0.0:1 is served without TLS" in text.splitlines()
 
 
-def test_damaged_file_is_shown_with_the_way_back() -> None:
+def test_damaged_file_of_an_earlier_version_is_shown_with_the_way_back() -> None:
     text = render({**status(), "damaged": ["/data/boot_epoch is damaged (it is empty): restore it"]})
-    assert "  /data/boot_epoch is damaged (it is empty): restore it" in text.splitlines()
+    assert "  problem: /data/boot_epoch is damaged (it is empty): restore it" in text.splitlines()
 
 
 def test_node_with_a_problem_is_not_shown_as_serving() -> None:

@@ -9,7 +9,7 @@ from majula.proxy.health import (
     first_check_s,
     has_name,
     open_sockets,
-    outage,
+    outages,
     problem_of_answer,
     tried_targets,
 )
@@ -49,8 +49,14 @@ def test_without_a_healthy_target_those_that_may_work_are_tried(check, states, t
 
 def test_status_names_a_proxy_only_when_all_its_targets_are_down():
     down, up = Health(SHOP, TARGET, "refused", failures=2), Health(SHOP, TARGET)
-    assert outage({"a": down, "b": up}) == ""
-    assert outage({"a": down}) == "all targets of the proxy shop are down: refused"
+    assert not list(outages({"a": down, "b": up}))
+    assert [one.text for one in outages({"a": down})] == ["all targets of the proxy shop are down: refused"]
+
+
+def test_each_dead_proxy_is_named():
+    blog = Proxy("blog", ("blog.test",), (TARGET,))
+    dead = {proxy.name: Health(proxy, TARGET, "refused", failures=2) for proxy in (SHOP, blog)}
+    assert [one.subject for one in outages(dead)] == ["blog", "shop"]
 
 
 def test_failures_count_only_in_a_row():

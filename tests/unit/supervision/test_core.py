@@ -187,7 +187,6 @@ def test_restarts_follow_the_back_off() -> None:
 def test_child_that_spends_its_budget_is_quarantined_and_others_go_on() -> None:
     world = World(THREE).begin()
     crash_loop(world, "two")
-    assert world.core.status(0, 1, world.now).degraded
     assert (world.state("one"), world.state("two"), world.state("three")) == ("running", "quarantined", "running")
 
 
@@ -197,7 +196,6 @@ def test_quarantine_ends_when_the_try_after_sixty_seconds_lives() -> None:
     world.broken.clear()
     world.run_for(60.0)
     assert world.state("two") == "running"
-    assert not world.core.status(0, 1, world.now).degraded
 
 
 def test_failed_try_from_quarantine_costs_one_start_a_minute() -> None:

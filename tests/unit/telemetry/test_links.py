@@ -70,7 +70,7 @@ def test_room_of_links_that_have_gone_is_given_to_others() -> None:
 def test_link_is_a_metric_with_channel_and_peer_as_labels() -> None:
     statistics = LinkStatistics()
     statistics.update("link:east", measured("b", queue_bytes=7, is_congested=True), 1.0)
-    figures = NodeStatistics("1", 1.0, is_degraded=False, insecure=0, trees=1, event_counts={}, peers=statistics.samples(1.0))
+    figures = NodeStatistics("1", 1.0, state="serving", insecure=0, trees=1, event_counts={}, peers=statistics.samples(1.0))
     page = expose([], {}, figures)
     found = {
         sample.name: (sample.labels, sample.value)

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-import pytest
-from msgspec.structs import replace
-
 from majula.messages.routing import Busy
 from majula.telemetry.operations import RoleLine
-from majula.telemetry.roles import LoadMeter, node_problem
+from majula.telemetry.roles import LoadMeter
 
 
 def gateway(**statistics: int | float | str) -> RoleLine:
@@ -42,26 +37,3 @@ def test_new_process_of_a_role_does_not_count_backwards() -> None:
     told = meter.measure([], {"gateway:1": 0.5}, clients=0, now=2.0)
     assert told is not None
     assert told.load == told.cpu == 0.0
-
-
-@pytest.mark.parametrize(
-    ("state", "changes", "problem"),
-    [
-        ("serving", {}, ""),
-        ("draining", {}, "the node is draining"),
-        ("degraded", {"state": "quarantined"}, "x is quarantined"),
-        ("serving", {"silent_s": 3.0}, "x does not answer"),
-        ("serving", {"is_fresh": False}, "supervisor:root does not answer"),
-        ("serving", {"statistics": {"problem": "disk full"}}, "x: disk full"),
-        ("serving", {"statistics": {"has_leader": 0}}, "x has no leader"),
-    ],
-)
-def test_node_is_healthy_only_while_every_role_works(state: str, changes: dict[str, Any], problem: str) -> None:
-    role = RoleLine(role="x", state="running", pid=1, restarts=0, supervisor="supervisor:root")
-    assert node_problem(state, [replace(role, **changes)]) == problem
-
-
-def test_role_that_is_down_is_named_before_the_problems_that_it_causes() -> None:
-    tunnel = RoleLine(role="tunnel", state="running", pid=1, restarts=0, statistics={"problem": "no path"})
-    link = RoleLine(role="link:in", state="quarantined", pid=0, restarts=5, supervisor="supervisor:root")
-    assert node_problem("degraded", [tunnel, link]) == "link:in is quarantined; tunnel: no path"

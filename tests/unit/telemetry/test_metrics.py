@@ -17,7 +17,7 @@ from majula.telemetry.prometheus import NodeStatistics, ProcessUse, expose
 
 ROOT = Path(__file__).parents[3]
 NODE = NodeStatistics(
-    version="1.2", up_s=3.5, is_degraded=False, insecure=1, trees=2, event_counts={"client.slow": 4, "no.such": 9}
+    version="1.2", up_s=3.5, state="serving", insecure=1, trees=2, event_counts={"client.slow": 4, "no.such": 9}
 )
 
 

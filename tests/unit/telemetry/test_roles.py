@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
+from majula import findings
 from majula.messages.supervision import ChildStatus, Death, Status
-from majula.telemetry.operations import role_warnings
-from majula.telemetry.roles import RoleStates
+from majula.telemetry.roles import RoleStates, role_line
 
 
-def status(supervisor: str, *roles: str, degraded: bool = False) -> Status:
+def status(supervisor: str, *roles: str) -> Status:
     children = tuple(
         ChildStatus(
             role=role,
@@ -25,7 +27,7 @@ def status(supervisor: str, *roles: str, degraded: bool = False) -> Status:
         )
         for role in roles
     )
-    return Status(number=1, supervisor=supervisor, pid=1, degraded=degraded, children=children)
+    return Status(number=1, supervisor=supervisor, pid=1, children=children)
 
 
 def test_roles_stand_below_their_supervisors_the_root_first() -> None:
@@ -55,14 +57,16 @@ def test_word_of_a_supervisor_that_is_silent_is_marked() -> None:
     assert [states.lines({}, now)[0].is_fresh for now in (3.0, 3.1)] == [True, False]
 
 
-def test_quarantine_below_any_supervisor_makes_the_node_degraded() -> None:
-    states = RoleStates(fresh_s=3.0)
+def test_reports_are_complete_when_each_supervisor_has_answered() -> None:
+    states, running = RoleStates(fresh_s=3.0), ["router", "supervisor:root", "supervisor:data"]
     states.update(status("supervisor:root", "router"), 0.0)
-    assert not states.is_degraded()
-    states.update(status("supervisor:data", "gateway:1", degraded=True), 0.0)
-    assert states.is_degraded()
+    assert not states.has_all(running)
+    states.update(status("supervisor:data", "gateway:1"), 0.0)
+    assert states.has_all(running)
 
 
-def test_missing_members_and_the_warning_of_a_role_are_warnings() -> None:
-    assert role_warnings("identity", {"warning": "", "missing_names": ""}) == []
-    assert role_warnings("r", {"warning": "soon", "missing_names": "b c"}) == ["r cannot reach b c", "r: soon"]
+def test_programs_of_earlier_versions_find_the_findings_of_a_role_among_its_figures() -> None:
+    found = (findings.PROXY_DOWN("shop"), findings.PROXY_DOWN("blog"), findings.RESTART_NEEDED("soon"))
+    child = replace(status("supervisor:data", "x").children[0], statistics={"tasks": 1}, findings=found)
+    line = role_line(child, supervisor="supervisor:data", names={}, is_fresh=True)
+    assert line.statistics == {"tasks": 1, "problem": "shop; blog", "warning": "soon"}

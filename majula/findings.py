@@ -1,0 +1,417 @@
+"""What can be wrong with a node. Each code is declared here once; docs/reference/findings.md is generated from this module.
+
+A role returns all its findings from `MajulaActor.findings`, and `majula.telemetry.health.node_findings` makes the node's list.
+
+    def findings(self) -> Iterator[Finding]:
+        for proxy, error in self._outages():
+            yield PROXY_DOWN(f"all targets of the proxy {proxy} are down: {error}", subject=proxy)
+
+A finding describes the present. It ends by itself with its cause, and a single failure is not one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import groupby
+from typing import Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from majula import roles
+
+Level = Literal["problem", "warning"]
+
+MOST_OF_A_CODE: Final = 20
+"""Findings of one role with one code. They travel with each answer to the supervisor."""
+_TEXT_CHARACTERS: Final = 2_000
+_SHORTEST_SHARE: Final = 50  # a sentence that is cut shorter names nothing
+_BETWEEN: Final = "; "
+
+
+class Finding(Struct, frozen=True):
+    """One thing that is wrong with a node.
+
+    code: for programs; later versions add codes. text: for people. level: a `problem` makes the node degraded, a `warning` does
+    not. role: that it concerns; `runner`: the machine, or the node as a whole. subject: the proxy, tunnel, file or the like,
+    where a role has several.
+    """
+
+    code: str
+    text: str
+    level: Level
+    role: str = ""
+    subject: str = ""
+
+
+class Code(Struct, frozen=True):
+    """The declaration of a code. Call it to make a finding."""
+
+    name: str
+    level: Level
+    meaning: str
+    next_step: str
+
+    def __call__(self, text: str, *, subject: str = "", role: str = "") -> Finding:
+        return Finding(self.name, text, self.level, role, subject)
+
+
+CODES: Final[dict[str, Code]] = {}
+
+
+def _declare(name: str, level: Level, meaning: str, next_step: str) -> Code:
+    CODES[name] = Code(name, level, meaning, next_step)
+    return CODES[name]
+
+
+# --- the tree of roles
+
+NODE_NOT_SERVING: Final = _declare(
+    "node_not_serving",
+    "problem",
+    "The node starts, restarts its roles, or stops.",
+    "Wait; if it lasts, read the node's log.",
+)
+ROLE_DOWN: Final = _declare(
+    "role_down",
+    "problem",
+    "A role starts, stops, or waits for its restart.",
+    "Wait; if it comes back, `majula events child.died` has the reason.",
+)
+ROLE_QUARANTINED: Final = _declare(
+    "role_quarantined",
+    "problem",
+    "A role has died six times in 30 s, and is started again once a minute.",
+    "See its last reason in `majula status`, and the log before that.",
+)
+ROLE_SILENT: Final = _declare(
+    "role_silent",
+    "problem",
+    "A role has not answered its supervisor for 2.5 s, or a supervisor does not answer.",
+    "It is replaced within seconds. If that repeats, look at the load of the machine.",
+)
+
+# --- the machine
+
+DISK_FULL: Final = _declare(
+    "disk_full",
+    "problem",
+    "A disk that the node writes to has no inode left, or less than 1 MiB and less than 1 % free.",
+    "Make room on that disk.",
+)
+DISK_NEARLY_FULL: Final = _declare(
+    "disk_nearly_full",
+    "warning",
+    "Such a disk has less than 5 GiB and less than 10 % free, or less than 1 % of its inodes.",
+    "Make room on that disk, or lower `max_bytes` of stores.",
+)
+DISK_STALLED: Final = _declare(
+    "disk_stalled",
+    "problem",
+    "A look at the node's files or at its shared folders has not returned for 10 s.",
+    "Look at the disk or the network mount; `dmesg` may say why.",
+)
+DATA_DIR_UNUSABLE: Final = _declare(
+    "data_dir_unusable",
+    "problem",
+    "The data directory is gone, or the node cannot write to it.",
+    "Put it back, or mount its disk for writing. A start without it makes a new, empty node.",
+)
+RUN_DIR_GONE: Final = _declare(
+    "run_dir_gone",
+    "problem",
+    "The run directory or its control socket was deleted. Local programs cannot connect by Unix sockets.",
+    "Restart the node, and keep cleaners of temporary files away from `run_dir`.",
+)
+SHARE_GONE: Final = _declare(
+    "share_gone",
+    "problem",
+    "A folder of `files` is missing, or the node cannot read it.",
+    "Mount or create the folder, or take it out of `files`.",
+)
+KEY_READABLE: Final = _declare(
+    "key_readable",
+    "problem",
+    "Other users of the machine have access to a private key.",
+    "Run `chmod 600` on it, and replace the key if somebody may have read it.",
+)
+FILE_DAMAGED: Final = _declare(
+    "file_damaged",
+    "problem",
+    "A file of the data directory is damaged, so the next start fails.",
+    "Restore it as the text says, before the node restarts.",
+)
+VERSION_OUTDATED: Final = _declare(
+    "version_outdated",
+    "warning",
+    "Another version or build of Majula was installed after the node had started.",
+    "Restart the node.",
+)
+
+# --- configuration
+
+CONFIG_REFUSED: Final = _declare(
+    "config_refused",
+    "problem",
+    "The configuration file has an error. The node keeps its last revision, and its next start fails.",
+    "Correct the file; `majula config check FILE` tests it.",
+)
+RESTART_NEEDED: Final = _declare(
+    "restart_needed",
+    "warning",
+    "Changed settings apply only after a restart.",
+    "Restart the node, or take the change back.",
+)
+
+# --- identity and links
+
+CERTIFICATE_NOT_RENEWED: Final = _declare(
+    "certificate_not_renewed",
+    "problem",
+    "The node's certificate is due and its renewal fails, or it has expired.",
+    "Make the authority reachable, and compare the clocks of both machines.",
+)
+MEMBERS_NOT_RENEWING: Final = _declare(
+    "members_not_renewing",
+    "warning",
+    "At the authority: the certificates of members end soon, and they have not asked for new ones.",
+    "Start or upgrade those machines, or remove them by `majula nodes remove`.",
+)
+REMOVALS_NOT_STORED: Final = _declare(
+    "removals_not_stored",
+    "problem",
+    "The removal of a node is enforced, but cannot be written to disk.",
+    "Make room in the data directory before the node restarts.",
+)
+SIGNALING_UNREACHABLE: Final = _declare(
+    "signaling_unreachable",
+    "problem",
+    "The node is not registered at its signaling server, so it gets no new links through NATs.",
+    "Check that the server runs and its port is open; `majula netcheck` tests the way.",
+)
+DUPLICATE_KEY: Final = _declare(
+    "duplicate_key",
+    "problem",
+    "Another machine runs with the name and the key of this node, as after the copy of a disk.",
+    "Stop the copy, delete its data directory, and let it join under a name of its own.",
+)
+MEMBER_DUPLICATED: Final = _declare(
+    "member_duplicated",
+    "warning",
+    "Two other machines use one name and key. This node keeps the first and refuses the second.",
+    "Stop the copy, delete its data directory, and let it join under a name of its own.",
+)
+
+# --- tunnels, files, proxies
+
+TUNNEL_FAILING: Final = _declare(
+    "tunnel_failing",
+    "problem",
+    "Connections through a tunnel have failed for 3 s, or another node does not listen for it.",
+    "Start the service, and check that its node exposes it; `majula tunnels list` has the details.",
+)
+TRANSFER_WAITING: Final = _declare(
+    "transfer_waiting",
+    "problem",
+    "A file transfer waits for room on a disk.",
+    "Make room at its target, or cancel it.",
+)
+NGINX_FAILING: Final = _declare(
+    "nginx_failing",
+    "problem",
+    "nginx is missing, does not start, or refuses its configuration.",
+    "Install nginx, or remove the cause that the text names.",
+)
+PROXY_DOWN: Final = _declare(
+    "proxy_down",
+    "problem",
+    "All targets of a proxy fail their checks, so its visitors get 502.",
+    "Start the service; `majula proxies list` shows each target.",
+)
+PROXY_AUTHORITIES_UNUSABLE: Final = _declare(
+    "proxy_authorities_unusable",
+    "problem",
+    "The authorities that verify https targets cannot be read.",
+    "Correct `proxy.ca_file`, or install the system's certificates.",
+)
+PROXY_CERTIFICATE_EXPIRING: Final = _declare(
+    "proxy_certificate_expiring",
+    "problem",
+    "The certificate of a published host ends soon, or has ended.",
+    "Replace its files; the node reads them by itself.",
+)
+PROXY_CERTIFICATE_FAILING: Final = _declare(
+    "proxy_certificate_failing",
+    "problem",
+    "A certificate for proxies cannot be used, or its order fails.",
+    "Remove the cause that the text names; `majula proxies certificates` lists them all.",
+)
+
+# --- Raft groups
+
+RAFT_NOT_WORKING: Final = _declare(
+    "raft_not_working",
+    "problem",
+    "A member of a Raft group lacks its majority, its copy or its disk.",
+    "Do what the text says; `majula raft status GROUP` shows all members.",
+)
+RAFT_NO_LEADER: Final = _declare(
+    "raft_no_leader",
+    "problem",
+    "A Raft group is electing a leader.",
+    "Wait; if it lasts, look at the links between its members.",
+)
+RAFT_MEMBERS_MISSING: Final = _declare(
+    "raft_members_missing",
+    "warning",
+    "A member of a Raft group does not reach other voters.",
+    "Start those nodes, or replace them by `majula raft members`.",
+)
+RAFT_PEERS_BEHIND: Final = _declare(
+    "raft_peers_behind",
+    "warning",
+    "`peers` in the configuration differs from the voters of the group.",
+    "Run the command that the text names.",
+)
+
+# --- stores and NATS
+
+STORE_UNAVAILABLE: Final = _declare(
+    "store_unavailable",
+    "problem",
+    "A store cannot use its file or stream, or is not offered to clients.",
+    "Remove the cause that the text names.",
+)
+STORE_CONFLICT: Final = _declare(
+    "store_conflict",
+    "problem",
+    "Another node offers a different store with the same name.",
+    "Rename or remove one of them.",
+)
+STORE_FAILING: Final = _declare(
+    "store_failing",
+    "problem",
+    "All appends to a store, or all fetches of a consumer, have failed for 3 s. It ends with a success, or after two minutes.",
+    "Remove the cause that the engine names in the text.",
+)
+STORE_LOSS: Final = _declare(
+    "store_loss",
+    "problem",
+    "The stream of a store was deleted, or has gone back.",
+    "Append the messages again if you can, then run `majula store accept-loss NAME`.",
+)
+QUEUE_FULL: Final = _declare(
+    "queue_full",
+    "problem",
+    "A queue has no room for another message of its usual size, or has just refused one.",
+    "Start or add workers, or raise `max_bytes`.",
+)
+CONSUMER_STALLED: Final = _declare(
+    "consumer_stalled",
+    "problem",
+    "A consumer has 1,000 unfinished messages, and for 5 s has got none of those that wait behind them.",
+    "Find out why its handlers fail or hang, or shorten the delay of their retries.",
+)
+UNREAD_DELETED: Final = _declare(
+    "unread_deleted",
+    "problem",
+    "A store has deleted messages for their size or age before they were consumed. It ends ten minutes after the last loss.",
+    "Start the consumer or forget it, or raise `max_bytes` or `max_age_s`.",
+)
+DEAD_LETTERS_WAITING: Final = _declare(
+    "dead_letters_waiting",
+    "problem",
+    "Messages beyond their attempts cannot be moved to the store of dead letters.",
+    "Consume the store `NAME-dead`, or raise its `max_bytes`.",
+)
+CAPTURE_LOSING: Final = _declare(
+    "capture_losing",
+    "problem",
+    "Publications that a store captures are lost, or were within the last minute.",
+    "Remove the cause that the text names, or append with confirmation instead.",
+)
+FORWARD_FAILING: Final = _declare(
+    "forward_failing",
+    "problem",
+    "A store cannot forward its messages to JetStream, and keeps them.",
+    "Check the NATS server, and that a node offers the target as a store.",
+)
+BRIDGE_FAILING: Final = _declare(
+    "bridge_failing",
+    "problem",
+    "The bridge has no connection to NATS or to its node, or the server forbids a subject.",
+    "Check the NATS server and the permissions of this site's user; `majula nats` has the details.",
+)
+
+
+def other_version(running: str, installed: str) -> Finding:
+    """The node makes this finding, and so does the command for a node that is too old for that."""
+    return VERSION_OUTDATED(f"the node runs version {running}, but {installed} is installed: restart the node", role=roles.RUNNER)
+
+
+def of_role(role: str, found: Iterable[Finding]) -> tuple[Finding, ...]:
+    """The findings of one role as they travel: with its name, and bounded in number and length."""
+    kept: list[Finding] = []
+    for _, group in groupby(sorted(dict.fromkeys(found), key=rank), key=lambda one: one.code):
+        same = list(group)
+        kept += same[:MOST_OF_A_CODE]
+        if more := same[MOST_OF_A_CODE:]:
+            kept.append(replace(more[0], text=f"{len(more)} more with the code {more[0].code}", subject=""))
+    return tuple(
+        replace(one, role=role, text=_cut(_encodable(one.text), _TEXT_CHARACTERS), subject=_encodable(one.subject))
+        for one in kept
+    )
+
+
+_PLACES: Final = {name: place for place, name in enumerate(CODES)}
+
+
+def rank(finding: Finding) -> tuple[bool, int]:
+    """A key for sorting: problems first, and causes such as a role that is down or a full disk before what follows from them."""
+    return finding.level != "problem", _PLACES[finding.code]
+
+
+def sentence(finding: Finding) -> str:
+    """The text, beginning with the role that it concerns."""
+    if finding.role in ("", roles.RUNNER) or finding.text.startswith(f"{finding.role} "):
+        return finding.text
+    return f"{finding.role}: {finding.text}"
+
+
+def sentences(found: Iterable[Finding], level: Level) -> tuple[str, ...]:
+    """Of the findings with this level."""
+    return tuple(sentence(one) for one in found if one.level == level)
+
+
+def joined(texts: Sequence[str], limit: int | None = None) -> str:
+    """The texts as one line. limit: characters that they share, so that a long one hides no other."""
+    whole = _BETWEEN.join(texts)
+    if limit is None or len(whole) <= limit:
+        return whole
+    shown = list(texts[: max(1, limit // _SHORTEST_SHARE - 1)])
+    more = [f"and {len(texts) - len(shown)} more"] if len(texts) > len(shown) else []
+    left = limit - len(_BETWEEN.join([""] * len(shown) + more))
+    for taken, at in enumerate(sorted(range(len(shown)), key=lambda at: len(shown[at]))):
+        shown[at] = _cut(shown[at], left // (len(shown) - taken))
+        left -= len(shown[at])
+    return _BETWEEN.join(shown + more)
+
+
+def condition(state: str, found: Iterable[Finding]) -> str:
+    """The word by which the status sums a node up: `degraded` with a problem, else its state.
+
+    A node that starts or stops keeps that word. So does one that is `recovering`, while the restart is its only problem.
+    """
+    problems = {one.code for one in found if one.level == "problem"}
+    if state == "recovering":
+        problems -= {ROLE_DOWN.name, NODE_NOT_SERVING.name}
+    return "degraded" if problems and state in ("serving", "recovering") else state
+
+
+def _cut(text: str, limit: int) -> str:
+    return text if len(text) <= limit else f"{text[: limit - 1]}…"
+
+
+def _encodable(text: str) -> str:
+    """The name of a file may have bytes that are not UTF-8."""
+    return text.encode(errors="backslashreplace").decode()

@@ -1,0 +1,128 @@
+"""What can be wrong with the machine of a node: disks, directories, keys, stored files, the installed version. All functions
+block, and none writes."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from shlex import quote
+from typing import Final, NamedTuple
+
+import majula
+from majula import findings
+from majula.datadir import copy_of
+from majula.findings import Finding
+from majula.messages.config import WatchedPaths
+from majula.runner.control import NAME as CONTROL_SOCKET
+from majula.runner.stored_files import damaged_files
+
+# A disk is low if it is below both limits: the share suits small disks, the size large ones.
+_FULL_SHARE, _FULL_BYTES = 0.01, 1 << 20
+_LOW_SHARE, _LOW_BYTES = 0.1, 5 << 30
+_LOW_INODES: Final = 0.01
+
+_OWN_KEYS: Final = ("identity.key", "authority/authority.key")
+_ACME_KEYS: Final = ("acme/*/account.key", "acme/*/*.pem")
+_VERSION: Final = re.compile(r'^__version__ = "(.{1,64})"', re.MULTILINE)
+
+
+def directories(data_dir: Path, run_dir: Path) -> Iterator[Finding]:
+    """Whether the node still has its two directories."""
+    if not os.path.isdir(data_dir):
+        yield findings.DATA_DIR_UNUSABLE(f"the data directory {data_dir} is gone")
+    elif not os.access(data_dir, os.W_OK):
+        yield findings.DATA_DIR_UNUSABLE(f"the data directory {data_dir} cannot be written: its disk or its mode is read-only")
+    if not os.path.exists(run_dir / CONTROL_SOCKET):
+        yield findings.RUN_DIR_GONE(f"the run directory {run_dir} is gone, or its sockets are: restart the node")
+
+
+def disks(folders: Iterable[str]) -> Iterator[Finding]:
+    """One finding for each disk that lacks room, named by the first of its folders."""
+    seen = set()
+    for folder in folders:
+        with suppress(OSError):  # a missing folder is made when it is needed, or has a finding of its own
+            device = os.stat(folder).st_dev
+            if device not in seen:
+                seen.add(device)
+                yield from room(folder, os.statvfs(folder))
+
+
+def room(folder: str, disk: os.statvfs_result) -> Iterator[Finding]:
+    """Judge one disk. Blocks that are reserved for root count as used, as in `df`: stores do not take them either."""
+    size_bytes, free_bytes = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
+    # Some file systems report no size, or no inodes. Then no comparison holds.
+    if free_bytes < min(size_bytes * _FULL_SHARE, _FULL_BYTES):
+        yield findings.DISK_FULL(f"the disk of {folder} is full", subject=folder)
+    elif disk.f_files and not disk.f_favail:
+        yield findings.DISK_FULL(f"the disk of {folder} is full: it has no inode left", subject=folder)
+    elif free_bytes < min(size_bytes * _LOW_SHARE, _LOW_BYTES):
+        left = f"{free_bytes / (1 << 20):,.1f} of {size_bytes / (1 << 20):,.0f} MiB are free"
+        yield findings.DISK_NEARLY_FULL(f"the disk of {folder} is nearly full: {left}", subject=folder)
+    elif disk.f_favail < disk.f_files * _LOW_INODES:
+        yield findings.DISK_NEARLY_FULL(f"the disk of {folder} is nearly full: {disk.f_favail} inodes are free", subject=folder)
+
+
+def keys(data_dir: Path, paths: WatchedPaths) -> Iterator[Finding]:
+    """Private keys to which other users have access."""
+    own = [str(path) for name in _OWN_KEYS for path in (data_dir / name, copy_of(data_dir / name))]
+    own += sorted(str(path) for pattern in _ACME_KEYS for path in data_dir.glob(pattern))
+    forbidden = dict.fromkeys(paths.group_keys, 0o007) | dict.fromkeys((*own, *paths.keys), 0o077)
+    for path, bits in forbidden.items():
+        with suppress(OSError):  # whoever needs the key says why it cannot be read
+            mode = stat.S_IMODE(os.stat(path).st_mode)
+            if mode & bits:
+                text = f"other users can read or change the key {path} (mode {mode:04o}): run `chmod 600 {quote(path)}`"
+                yield findings.KEY_READABLE(text, subject=path)
+
+
+def shares(folders: Iterable[str]) -> Iterator[Finding]:
+    """Shared folders that cannot be listed."""
+    for folder in folders:
+        try:
+            os.scandir(folder).close()
+        except FileNotFoundError:
+            yield findings.SHARE_GONE(f"the shared folder {folder} is gone", subject=folder)
+        except OSError as error:
+            yield findings.SHARE_GONE(f"the shared folder {folder} cannot be read: {error.strerror}", subject=folder)
+
+
+def stored_files(data_dir: Path, node_id: str) -> Iterator[Finding]:
+    """Damaged files. It reads them all."""
+    try:
+        damaged = damaged_files(data_dir, node_id)
+    except OSError as error:
+        damaged = (f"{error.filename} cannot be listed: {error.strerror}",)
+    for text in damaged:
+        yield findings.FILE_DAMAGED(text)
+
+
+class Installation(NamedTuple):
+    """Majula as it lies on disk. build: tells two builds of one version apart; 0: a checkout, which has no list of its files."""
+
+    version: str
+    build: int
+
+
+def installation(package: Path = Path(majula.__file__).parent) -> Installation:
+    """What a node would run if it started now. The version is empty if the package is gone."""
+    version, listed = "", []
+    with suppress(OSError):
+        found = _VERSION.search((package / "__init__.py").read_text("utf-8", "replace"))
+        version = found[1] if found else ""
+        for record in package.parent.glob("majula-*.dist-info/RECORD"):  # it has the hash of each file
+            listed += [line for line in record.read_bytes().splitlines() if line.startswith(b"majula/") and b".py," in line]
+    return Installation(version, hash(frozenset(listed)) if listed else 0)
+
+
+def version(running: Installation, installed: Installation) -> Iterator[Finding]:
+    """Roles that restart would load a mixture of both."""
+    if not installed.version:
+        yield findings.VERSION_OUTDATED(f"the node runs version {running.version}, which is not installed any more")
+    elif installed.version != running.version:
+        yield findings.other_version(running.version, installed.version)
+    elif installed.build != running.build:
+        yield findings.VERSION_OUTDATED(f"another build of version {running.version} is installed: restart the node")

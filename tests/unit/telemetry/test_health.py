@@ -1,0 +1,70 @@
+"""The findings of a whole node, their events and their metrics."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from majula import findings
+from majula.findings import sentence
+from majula.telemetry.health import OpenFindings, node_findings
+from majula.telemetry.operations import RoleLine
+from majula.telemetry.prometheus import NodeStatistics, expose
+
+RUNNING = RoleLine(role="x", state="running", pid=1, restarts=0, supervisor="supervisor:root")
+SHOP = findings.PROXY_DOWN("shop: refused", subject="shop", role="x")
+BLOG = findings.PROXY_DOWN("blog: refused", subject="blog", role="x")
+FULL = findings.DISK_FULL("the disk is full", role="runner")
+RESTART = findings.RESTART_NEEDED("log", role="config")
+
+
+@pytest.mark.parametrize(
+    ("state", "changes", "expected"),
+    [
+        ("serving", {}, []),
+        ("draining", {}, ["the node is draining"]),
+        ("recovering", {"state": "waiting"}, ["x is waiting"]),
+        ("degraded", {"state": "quarantined"}, ["x is quarantined"]),
+        ("serving", {"silent_s": 3.0}, ["x does not answer"]),
+        ("serving", {"is_fresh": False}, ["supervisor:root does not answer"]),
+        ("serving", {"supervisor": "supervisor:data"}, ["supervisor:root does not answer"]),
+        ("serving", {"findings": (SHOP, BLOG)}, ["x: shop: refused", "x: blog: refused"]),
+        ("serving", {"findings": (SHOP,), "silent_s": 3.0}, ["x does not answer", "x: shop: refused"]),
+    ],
+)
+def test_node_is_healthy_only_while_every_role_works(state, changes, expected):
+    assert [sentence(one) for one in node_findings(state, [replace(RUNNING, **changes)])] == expected
+
+
+def test_causes_are_named_before_what_follows_from_them():
+    lines = [replace(RUNNING, findings=(RESTART, SHOP)), replace(RUNNING, role="link:in", state="quarantined")]
+    codes = [one.code for one in node_findings("degraded", lines, [FULL])]
+    assert codes == ["role_quarantined", "disk_full", "proxy_down", "restart_needed"]
+
+
+def test_each_subject_starts_and_ends_once_whatever_its_text_says():
+    watched, changed = OpenFindings(), replace(SHOP, text="shop: timed out")
+    assert watched.update([SHOP]) == ([SHOP], [])
+    assert watched.update([changed, BLOG]) == ([BLOG], [])
+    assert watched.update([BLOG]) == ([], [changed])
+    assert watched.update([BLOG]) == ([], [])
+
+
+def test_finding_does_not_end_because_its_role_is_down():
+    watched, down = OpenFindings(), findings.ROLE_DOWN("x is waiting", role="x")
+    watched.update([SHOP, BLOG])
+    assert watched.update([down]) == ([down], [])
+    assert watched.update([SHOP]) == ([], [down, BLOG])
+
+
+@pytest.mark.parametrize(
+    ("found", "samples"),
+    [
+        ([], ["majula_node_degraded 0"]),
+        ([RESTART], ['majula_finding{role="config",code="restart_needed",level="warning"} 1', "majula_node_degraded 0"]),
+        ([SHOP, BLOG], ['majula_finding{role="x",code="proxy_down",level="problem"} 1', "majula_node_degraded 1"]),
+    ],
+)
+def test_metrics_have_one_series_for_each_code_of_a_role(found, samples):
+    page = expose([], {}, NodeStatistics("1", 1.0, "serving", 0, 1, {}, findings=found))
+    assert [line for line in page.splitlines() if line.startswith(("majula_finding", "majula_node_degraded"))] == samples
