@@ -1,4 +1,4 @@
-"""Rates and times: a token bucket, a throttle for events, a sum that fades, a round-trip estimator, and common ticks."""
+"""Rates and times: token bucket, event throttle, streak of failures, fading sum, round-trip estimator, and common ticks."""
 
 from __future__ import annotations
 
@@ -75,6 +75,35 @@ class EventThrottle:
                 return 0
         self._reported[cause] = (now, 0)
         return 1 + (reported[1] if reported is not None else 0)
+
+
+class FailureStreak:
+    """The failures of something since it last worked.
+
+    They are a problem once they have gone on for some seconds: the restart of a service is not. Nothing tells whether an unused
+    thing works again, so they are forgotten when no new one comes for `remembered_s`.
+    """
+
+    LASTING_S: Final = 3.0
+
+    def __init__(self, remembered_s: float = 30.0) -> None:
+        self._remembered_s = remembered_s
+        self.end()
+
+    def end(self) -> None:
+        """It has worked."""
+        self._first_at = self._last_at = -inf
+
+    def add(self, now: float) -> None:
+        if self.is_forgotten(now):
+            self._first_at = now
+        self._last_at = now
+
+    def is_forgotten(self, now: float) -> bool:
+        return now > self._last_at + self._remembered_s
+
+    def is_problem(self, now: float) -> bool:
+        return self._first_at + self.LASTING_S <= self._last_at and not self.is_forgotten(now)
 
 
 class FadingSum:

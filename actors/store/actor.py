@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import Any, Final
 
@@ -43,6 +44,7 @@ _CALLS: Final = 8_192  # under way, waiting fetches included
 _DESCRIBE_S: Final = 4.0
 _BURY_S: Final = 2.0
 _ANSWER_S: Final = 0.25  # a fetch stops waiting so long before its caller does: a message would be taken for nobody
+_LOSS_EVENT_S: Final = 10.0
 _SERIES: Final = 20  # consumers with metrics of their own
 
 
@@ -59,10 +61,12 @@ class StoreActor(MajulaActor):
         self._conflict = self._unmeasured = self._reported = ""
         self._not_offered = "it is not offered yet"
         self._is_connected = False
+        self._started_at = self.loop.time()
+        self._unread_reported, self._unread_reported_at = 0, -inf
         self._forwarder: Forwarder | None = None
         self._engine = self._start_engine()
         self._functions = StoreFunctions(self._store, self._engine, message_bytes=config.message_bytes, bury=self._bury)
-        self._capture = Capture(self._store, self._engine, record_bytes=self._functions.record_bytes)
+        self._capture = Capture(self._store, self._functions.store, record_bytes=self._functions.record_bytes)
         self.spawn(self._capture.write(), name="store.capture")
         self.spawn(self._watch(), name="store.watch")
         await asyncio.wait([self.spawn(self._offer(), name="store.offer")], timeout=_READY_S)
@@ -172,13 +176,16 @@ class StoreActor(MajulaActor):
             self._contents, self._unmeasured = await self._engine.contents(), ""
         except MajulaError as error:
             self._unmeasured = error.message
+            self._functions.health.not_measured()
         else:
+            self._functions.health.measured(self._contents, self.loop.time())
             if not any(consumer.unsettled for consumer in self._contents.consumers):
                 self._functions.problem = ""  # the dead letters have expired, or their consumer is forgotten
 
     async def _watch(self) -> None:
         while True:
             await self._measure()
+            self._report_unread()
             await asyncio.sleep(_LOOK_S)
             if self._is_connected:
                 with suppress(MajulaError):  # a lost gateway is a problem of its own, and the last answer holds
@@ -190,6 +197,13 @@ class StoreActor(MajulaActor):
                 self.event("store.recovered", store=self._store.name)
             self._reported = problem
 
+    def _report_unread(self) -> None:
+        total, now = self._contents.unread_deleted, self.loop.time()
+        is_new = total != self._unread_reported and self._functions.health.last_loss_at > self._started_at
+        if is_new and now >= self._unread_reported_at + _LOSS_EVENT_S:
+            self._unread_reported, self._unread_reported_at = total, now
+            self.event("store.unread_deleted", store=self._store.name, messages=total)
+
     @serves(declared.ACCEPT_LOSS, bound=Bound(4, "the store is already dealing with its loss"))
     async def accept_loss(self, request: AcceptLossRequest, caller: Caller) -> AcceptLossAnswer:
         loss = await self._engine.accept_loss()
@@ -198,23 +212,30 @@ class StoreActor(MajulaActor):
             await self._measure()
         return AcceptLossAnswer(loss)
 
-    def _problem(self) -> str:
-        """A loss lasts until somebody accepts it, so it must hide nothing else."""
-        loss = self._engine.loss
-        advice = loss and f"{loss}: acknowledge that by `{declared.accept_command(self._store.name)}`"
-        return "; ".join(filter(None, (advice, self._obstacle())))
+    def findings(self) -> Iterator[Finding]:
+        yield from self._faults()
+        yield from self._functions.health.limits(self.loop.time())
 
-    def _obstacle(self) -> str:
-        return (
-            self._conflict
-            or self._engine.problem
-            or self._not_offered
-            or ("" if self._is_connected else "it is not connected to its gateway")
-            or self._unmeasured
-            or self._functions.problem
-            or self._capture.problem
-            or (self._forwarder.problem if self._forwarder else "")
-        )
+    def _faults(self) -> Iterator[Finding]:
+        """Where the store does not work as configured."""
+        if loss := self._engine.loss:
+            yield findings.STORE_LOSS(f"{loss}: acknowledge that by `{declared.accept_command(self._store.name)}`")
+        if self._conflict:
+            yield findings.STORE_CONFLICT(self._conflict)
+        if problem := self._engine.problem or self._unmeasured:
+            yield findings.STORE_UNAVAILABLE(problem, subject="engine")
+        if self._not_offered or not self._is_connected:
+            yield findings.STORE_UNAVAILABLE(self._not_offered or "it is not connected to its gateway", subject="gateway")
+        yield from self._functions.health.failures(self.loop.time())
+        if self._functions.problem:
+            yield findings.DEAD_LETTERS_WAITING(self._functions.problem)
+        if self._capture.problem:
+            yield findings.CAPTURE_LOSING(self._capture.problem)
+        if self._forwarder is not None and self._forwarder.problem:
+            yield findings.FORWARD_FAILING(self._forwarder.problem)
+
+    def _problem(self) -> str:
+        return findings.joined([one.text for one in findings.of_role(self.role, self._faults())])
 
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, DescribeStore):
@@ -228,7 +249,9 @@ class StoreActor(MajulaActor):
         except TimeoutError:
             self._unmeasured = f"its engine has not answered within {_DESCRIBE_S:g} s"
         store, figures = self._store, msgspec.structs.asdict(self._contents)
-        line = StoreLine(store.name, store.kind, store.engine, max_bytes=store.max_bytes, problem=self._problem(), **figures)
+        del figures["unread_deleted_ago_s"]
+        figures |= {"problem": self._problem(), "findings": findings.of_role(self.role, self.findings())}
+        line = StoreLine(store.name, store.kind, store.engine, max_bytes=store.max_bytes, **figures)
         self.send(sender, StoreDescribed(number, msgspec.msgpack.encode(line)))
 
     def statistics(self) -> Mapping[str, int | float | str]:
@@ -249,9 +272,6 @@ class StoreActor(MajulaActor):
             "dead_letters_total": functions.dead_letters,
             "captured_total": self._capture.stored,
             "capture_lost_total": self._capture.lost,
+            "unread_deleted_total": contents.unread_deleted,
             "is_working": int(not problem),
         }
-
-    def findings(self) -> Iterator[Finding]:
-        if problem := self._problem():
-            yield findings.STORE_UNAVAILABLE(problem)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import count
 from math import inf
@@ -16,7 +16,7 @@ from majula.api.sdk.message import Message
 from majula.api.sdk.payloads import unwrap_bytes
 from majula.errors import LimitReached, MajulaError, NotNow, TooLarge
 from majula.store import records
-from majula.store.engine import Engine, Record
+from majula.store.engine import Record
 from majula.store.operations import MOST_MESSAGES, PREFIX
 from majula.store.settings import StoreSettings
 
@@ -30,12 +30,14 @@ _PROBLEM_S: Final = 60.0  # for so long a loss is a problem in the node's status
 class Capture:
     """The owner spawns `listen` and `write`.
 
+    Args:
+        store: as `Engine.append`.
     Attributes:
         stored, lost: publications since the start.
     """
 
-    def __init__(self, settings: StoreSettings, engine: Engine, *, record_bytes: int) -> None:
-        self._settings, self._engine, self._record_bytes = settings, engine, record_bytes
+    def __init__(self, settings: StoreSettings, store: Callable[[list[Record]], Awaitable[object]], *, record_bytes: int) -> None:
+        self._settings, self._store, self._record_bytes = settings, store, record_bytes
         self._loop = asyncio.get_running_loop()
         self._ids = map(f"{secrets.token_urlsafe(9)}.{{:012}}".format, count())  # an append may have to be repeated
         self._waiting: deque[Record] = deque()
@@ -121,8 +123,8 @@ class Capture:
     async def _append(self, batch: list[Record]) -> None:
         while True:
             try:
-                await self._engine.append(batch)
-            except NotNow:  # the engine names the problem
+                await self._store(batch)
+            except NotNow:  # the store has a finding
                 await asyncio.sleep(_AGAIN_S)
                 continue
             except MajulaError as error:

@@ -17,9 +17,7 @@ from majula.actors.store.jetstream_api import StreamApi
 from majula.actors.store.sqlite import SqliteEngine
 from majula.errors import MajulaError, TooLarge
 from majula.store.engine import Delivery
-from majula.store.settings import StoreSettings
-
-CONSUMER: Final = "forward"
+from majula.store.settings import FORWARDER, StoreSettings
 
 _BATCH: Final = 100
 # The line of such a site is often slow, and answers and pings wait behind a batch. So batches grow only while they are quick.
@@ -72,16 +70,16 @@ class Forwarder:
 
     async def _reclaim(self) -> None:
         """Messages that were fetched before a crash must come again before newer ones."""
-        if any(line.name == CONSUMER and line.unsettled for line in (await self._source.contents()).consumers):
+        if any(line.name == FORWARDER and line.unsettled for line in (await self._source.contents()).consumers):
             if self._settings.kind == "queue":
-                await self._source.forget(CONSUMER)
+                await self._source.forget(FORWARDER)
             else:  # a log would begin at its first message again
                 await asyncio.sleep(self._settings.ack_s)
         self._failure = ""
 
     async def _forward_batch(self) -> None:
         limit_bytes, clock = self._batch_bytes, asyncio.get_running_loop().time
-        waiting = await self._source.fetch(CONSUMER, limit=_BATCH, limit_bytes=limit_bytes, wait_s=_WAIT_S, start="first")
+        waiting = await self._source.fetch(FORWARDER, limit=_BATCH, limit_bytes=limit_bytes, wait_s=_WAIT_S, start="first")
         file_id = await self._source.file_id()
         while waiting:
             await self._connection.connected()
@@ -90,7 +88,7 @@ class Forwarder:
             sent_bytes = sum(len(delivery.record.data) for delivery in waiting)
             self._batch_bytes = next_batch_bytes(0 if any(failures) else sent_bytes, clock() - began_at)
             outcomes = list(zip(waiting, failures, strict=True))
-            await self._source.settle(CONSUMER, [delivery.receipt for delivery, failure in outcomes if not failure], "done", 0.0)
+            await self._source.settle(FORWARDER, [delivery.receipt for delivery, failure in outcomes if not failure], "done", 0.0)
             waiting = [delivery for delivery, failure in outcomes if failure]
             self._failure = next(filter(None, failures), "")
             if waiting:
@@ -102,7 +100,7 @@ class Forwarder:
             await self._target.append([msgspec.structs.replace(delivery.record, id=f"{file_id}.{delivery.sequence}")])
         except TooLarge as refusal:  # it would hold up all later messages for ever
             try:
-                await self._bury(CONSUMER, delivery)
+                await self._bury(FORWARDER, delivery)
             except MajulaError as error:
                 return f"message {delivery.sequence}: {refusal.message}, and it cannot become a dead letter: {error.message}"
         except MajulaError as error:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final
 
 from majula.errors import MajulaError
 from majula.store import records
-from majula.store.engine import Delivery, Engine
+from majula.store.engine import Delivery, Engine, Record
+from majula.store.health import APPENDS, StoreHealth
 from majula.store.operations import (
     DEAD,
     AppendAnswer,
@@ -31,6 +33,7 @@ class StoreFunctions:
         message_bytes: the limit of an answer.
         bury: appends a message to the store of dead letters.
     Attributes:
+        health: knows the outcome of each append and fetch.
         problem: why the last dead letter was not stored; empty: it was.
     """
 
@@ -40,14 +43,30 @@ class StoreFunctions:
         self._settings, self._engine, self._bury = settings, engine, bury
         self._message_bytes = message_bytes
         self.record_bytes = records.record_bytes(settings.name, message_bytes)
+        self.health = StoreHealth(settings)
         self.problem = ""
         self.appended = self.delivered = self.redelivered = self.dead_letters = 0
 
     async def append(self, request: AppendRequest) -> AppendAnswer:
         """Nothing is stored if one message is invalid."""
-        sequences = await self._engine.append([records.record_of(message, self.record_bytes) for message in request.messages])
+        sequences = await self.store([records.record_of(message, self.record_bytes) for message in request.messages])
         self.appended += len(sequences)
         return AppendAnswer(sequences)
+
+    async def store(self, batch: Sequence[Record]) -> list[int]:
+        """See `Engine.append`."""
+        with self._watched(APPENDS, batch):
+            return await self._engine.append(batch)
+
+    @contextmanager
+    def _watched(self, consumer: str, batch: Sequence[Record] = ()) -> Iterator[None]:
+        try:
+            yield
+        except MajulaError as error:
+            size_bytes = sum(len(record.data) + len(record.topic) for record in batch)
+            self.health.failed(consumer, error, asyncio.get_running_loop().time(), size_bytes=size_bytes)
+            raise
+        self.health.succeeded(consumer)
 
     async def fetch(self, request: FetchRequest) -> FetchAnswer:
         """A message beyond its attempts becomes a dead letter when it would be delivered again."""
@@ -56,9 +75,10 @@ class StoreFunctions:
         limit, limit_bytes = records.fetch_limits(request.limit, self._message_bytes)
         while True:
             wait_s = max(0.0, deadline - loop.time())
-            found = await self._engine.fetch(
-                request.consumer, limit=limit, limit_bytes=limit_bytes, wait_s=wait_s, start=request.start
-            )
+            with self._watched(request.consumer):
+                found = await self._engine.fetch(
+                    request.consumer, limit=limit, limit_bytes=limit_bytes, wait_s=wait_s, start=request.start
+                )
             alive = [one for one in found if not attempts or one.attempt <= attempts]
             if len(alive) < len(found):
                 await self._give_up(request.consumer, [one for one in found if one.attempt > attempts])
@@ -92,3 +112,4 @@ class StoreFunctions:
 
     async def forget(self, request: ForgetRequest) -> None:
         await self._engine.forget(request.consumer)
+        self.health.succeeded(request.consumer)

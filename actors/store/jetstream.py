@@ -22,6 +22,7 @@ from majula.store import streams
 from majula.store.engine import Contents, Delivery, Record
 from majula.store.operations import MOST_CONSUMERS, ConsumerLine, How, Start
 from majula.store.settings import StoreSettings
+from majula.store.unread import UnreadCount
 
 if TYPE_CHECKING:
     from nats.aio.msg import Msg
@@ -58,12 +59,14 @@ class JetStreamEngine:
         self._is_open = False
         self._flowing: set[str] = set()  # consumers whose last pull had messages, so they exist
         self._large = streams.LargeMessages()
+        self._unread = UnreadCount(settings)
         self._stored_at: dict[int, float] = {}  # of the oldest message of each consumer, by sequence
         self._watching = asyncio.create_task(self._watch(), name=f"stream {self._name}")
 
     @property
     def problem(self) -> str:
-        return self._connection.problem or self._connection.refusal or self._problem or self._memory.problem
+        cause = self._connection.problem or self._connection.refusal or self._problem  # the later ones follow from the earlier
+        return "; ".join(filter(None, (cause, self._memory.problem)))
 
     @property
     def loss(self) -> str:
@@ -137,8 +140,9 @@ class JetStreamEngine:
 
     async def contents(self) -> Contents:
         self._require_open()
-        state = (await self._api.ask("STREAM.INFO"))["state"]
-        consumers = await self._consumers()
+        stream = await self._api.ask("STREAM.INFO")
+        state, consumers = stream["state"], await self._consumers()
+        self._unread.look(stream, consumers, time.monotonic())
         oldest = {one["name"]: _oldest_sequence(one, state["first_seq"]) for one in consumers if _backlog(one)}
         known = {**self._stored_at, state["first_seq"]: _seconds(state["first_ts"])} if state["messages"] else {}
         stored_at = {sequence: known.get(sequence) or await self._time_of(sequence) for sequence in set(oldest.values())}
@@ -148,7 +152,8 @@ class JetStreamEngine:
             ConsumerLine(one["name"], _backlog(one), one["num_ack_pending"], ages.get(one["name"], 0.0)) for one in consumers
         ]
         oldest_s = _age_s(known[state["first_seq"]]) if state["messages"] else 0.0
-        return Contents(state["messages"], state["bytes"], state["last_seq"], oldest_s, tuple(lines))
+        unread = self._unread.total, time.monotonic() - self._unread.last_at
+        return Contents(state["messages"], state["bytes"], state["last_seq"], oldest_s, tuple(lines), *unread)
 
     async def close(self) -> None:
         self._watching.cancel()
@@ -231,7 +236,7 @@ class JetStreamEngine:
                 return
             wanted = {**config, "ack_wait": wanted["ack_wait"]}  # workers are told the configured `ack_s`
         try:
-            await self._api.ask("CONSUMER.DURABLE.CREATE", consumer, {"stream_name": self._name, "config": wanted})
+            created = await self._api.ask("CONSUMER.DURABLE.CREATE", consumer, {"stream_name": self._name, "config": wanted})
         except Refusal as refusal:
             if found is None and await self._find("CONSUMER.INFO", consumer) is not None:
                 return  # another worker was first
@@ -239,9 +244,10 @@ class JetStreamEngine:
                 names = ", ".join(one["name"] for one in await self._consumers())
                 raise Conflict(f"the queue {self._name} has the consumer {names}; use that name, or forget it") from None
             if refusal.number == _TOO_MANY_CONSUMERS:
-                message = f"the store {self._name} may have no more consumers; forget one"
+                message = f"{refusal.message}; forget a consumer, or raise `max_consumers` of the stream or the account"
                 raise LimitReached(message, limit="consumers", most=MOST_CONSUMERS) from None
             raise
+        self._unread.created(created)
 
     async def _consumers(self) -> list[dict[str, Any]]:
         found: list[dict[str, Any]] = []

@@ -27,8 +27,9 @@ from msgspec import Struct, field
 from majula.actors.io.loopback import Peer, is_own_address, peer_of
 from majula.actors.tunnel.linger import Linger
 from majula.errors import MajulaError
+from majula.rates import FailureStreak
 from majula.tunnel.expose import allowed_addresses
-from majula.tunnel.failures import BROKEN_OFF, SOCKET_FAILED, Failure, FailureStreak
+from majula.tunnel.failures import BROKEN_OFF, SOCKET_FAILED, Failure
 from majula.tunnel.request import split_target
 from majula.tunnel.settings import Protocol as TunnelProtocol
 from majula.tunnel.settings import Right, Rule, TunnelSettings

@@ -90,8 +90,8 @@ def _print_stores(answer: stores.StoresAnswer) -> None:
         click.echo()
         print_table(("store", "consumer", "backlog", "unsettled", "oldest"), consumers)
     for one in answer.stores:
-        if one.problem:
-            click.echo(printable(f"{one.name}: {one.problem}"))
+        for text in [finding.text for finding in one.findings] or filter(None, [one.problem]):
+            click.echo(printable(f"{one.name}: {text}"))
 
 
 def _figures(line: stores.StoreLine) -> tuple[object, ...]:

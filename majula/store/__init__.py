@@ -7,8 +7,9 @@ are those of calls. In reading order:
     settings     what the configuration says of one store
     engine       what an engine does: it keeps messages, and the progress of each consumer
     records      the limits of messages, and dead letters
+    health       findings of a store whose engine answers: failing requests, a full queue, deleted messages
     offers       whether several nodes may offer one store
     database     the engine `sqlite`: queues and logs in tables; `progress` is one consumer, `file` the format and its damage
     salvage      what a damaged file still has
-    streams      the engine `nats`: how a store looks in JetStream
+    streams      the engine `nats`: how a store looks in JetStream; `unread` counts what the servers have deleted
 """

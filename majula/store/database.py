@@ -12,6 +12,8 @@ import os
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
+from itertools import takewhile
+from math import inf
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,7 +26,7 @@ from majula.store.file import FAILURES, TOTALS, Corrupt, Damaged, StoreFile, Tot
 from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, ConsumerLine, How, Start
 from majula.store.progress import Progress
 from majula.store.salvage import salvage
-from majula.store.settings import StoreSettings
+from majula.store.settings import FORWARDER, StoreSettings
 
 # Most messages that one transaction deletes for their age, as requests wait meanwhile.
 _EXPIRED: Final = 20_000
@@ -94,29 +96,42 @@ class Tables:
         if size > settings.max_bytes:
             raise TooLarge(f"these messages have {size} bytes, the store {settings.name} keeps {settings.max_bytes} in all")
         if excess > 0 and settings.kind == "queue":
-            raise LimitReached(
-                f"the queue {settings.name} is full ({settings.max_bytes} bytes): consume its messages, or raise `max_bytes`",
-                limit="max_bytes",
-            )
+            raise LimitReached(settings.queue_is_full(), limit="max_bytes")
         self._file.claim(size)
         if excess > 0:
             self._drop_oldest(lambda _, __, dropped_bytes: dropped_bytes < excess)
 
     def _drop_oldest(self, goes: Callable[[float, int, int], bool]) -> None:
         """goes: by the time of a message, and the number and bytes of those before it."""
-        last = count = size = 0
+        gone: list[int] = []
+        size = 0
         with closing(self._run("SELECT sequence, stored_at, length(data) FROM messages ORDER BY sequence")) as rows:
             for sequence, stored_at, length in rows:
                 if not isinstance(stored_at, float) or not isinstance(length, int):
                     raise ValueError(f"message {sequence} is malformed")
-                if not goes(stored_at, count, size):
+                if not goes(stored_at, len(gone), size):
                     break
-                last, count, size = sequence, count + 1, size + length
-        if count:
-            self._run("DELETE FROM messages WHERE sequence <= ?", (last,))
-            self.totals.messages -= count
+                gone.append(sequence)
+                size += length
+        if gone:
+            self._run("DELETE FROM messages WHERE sequence <= ?", (gone[-1],))
+            self.totals.messages -= len(gone)
             self.totals.bytes -= size
+            self._count_unread(gone)
             self._changed.add(TOTALS)
+
+    def _count_unread(self, gone: Sequence[int]) -> None:
+        """Count the deleted messages that a consumer has not finished. A log without consumers is kept for nobody."""
+        without_consumers = 0 if self._settings.kind == "queue" else gone[-1]
+        slowest = min((progress.cursor for progress in self._consumers.values()), default=without_consumers)
+        unread = {sequence for sequence in gone if sequence > slowest}
+        for name, progress in self._consumers.items():
+            if not (name == FORWARDER and self._settings.forward):  # the forwarder has its batch in memory, and still sends it
+                progress.drop_before(gone[0])
+                unread.update(takewhile(lambda sequence: sequence <= gone[-1], progress.leases))
+        if unread:
+            self.totals.unread += len(unread)
+            self.totals.unread_at = self.now
 
     def fetch(self, consumer: str, limit: int, limit_bytes: int, start: Start) -> tuple[list[Delivery], float]:
         """Also returns the seconds until the consumer's next lease ends."""
@@ -203,7 +218,8 @@ class Tables:
             unsettled = len(progress.leases)
             backlog = totals.messages if totals.kind == "queue" else unsettled + max(0, newest - progress.cursor)
             lines.append(ConsumerLine(name, backlog, unsettled, self._age_s(next(iter(progress.leases), progress.cursor + 1))))
-        return Contents(totals.messages, totals.bytes, totals.last, self._age_s(first), tuple(lines))
+        unread_s = self.now - totals.unread_at if totals.unread else inf
+        return Contents(totals.messages, totals.bytes, totals.last, self._age_s(first), tuple(lines), totals.unread, unread_s)
 
     def _age_s(self, sequence: int) -> float:
         """Of the first message from this sequence on; 0: there is none."""

@@ -7,6 +7,7 @@ raises only MajulaError. Calls overlap, and each may be cancelled.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import inf
 from typing import Protocol
 
 import msgspec
@@ -35,13 +36,15 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
 
 
 class Contents(msgspec.Struct, frozen=True):
-    """What a store keeps. The fields are those of `StoreLine`."""
+    """What a store keeps. unread_deleted_ago_s: since `unread_deleted` has risen. The other fields are those of `StoreLine`."""
 
     messages: int = 0
     bytes: int = 0
     last_sequence: int = 0
     oldest_s: float = 0.0
     consumers: tuple[ConsumerLine, ...] = ()
+    unread_deleted: int = 0
+    unread_deleted_ago_s: float = inf
 
 
 class Engine(Protocol):

@@ -62,7 +62,8 @@ class Totals(msgspec.Struct, array_like=True):
     """Of a whole store.
 
     file_id: random; sequences of another file with the same name are other messages. last: the newest sequence ever. clock: the
-    store's time at the last write. It never goes back, also if the machine's clock does.
+    store's time at the last write. It never goes back, also if the machine's clock does. unread, unread_at: how many
+    messages were deleted before they were consumed, and when the last one was; version 0.2 ignores both.
     """
 
     file_id: str
@@ -72,6 +73,8 @@ class Totals(msgspec.Struct, array_like=True):
     bytes: int = 0
     consumers: int = 0
     clock: float = 0.0
+    unread: int = 0
+    unread_at: float = 0.0
 
 
 class StoreFile:

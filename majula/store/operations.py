@@ -12,6 +12,7 @@ import msgspec
 
 from majula import roles
 from majula.errors import DiskFull, NotFound, Unavailable
+from majula.findings import Finding
 from majula.operations import END, Operation
 
 PREFIX: Final = "@store."
@@ -147,7 +148,9 @@ class StoreLine(msgspec.Struct, frozen=True):
     """One store that this node offers.
 
     engine: `sqlite` or `nats`. messages, bytes: what it keeps. last_sequence: of the newest message ever stored. oldest_s: age of
-    the oldest message that it keeps. problem: why it does not work as configured; empty: it does.
+    the oldest message that it keeps. problem: why it does not work as configured; empty: it does. unread_deleted: messages
+    that it has deleted for size or age before they were consumed. findings: `problem`, and where its limits stop or delete
+    messages.
     """
 
     name: str
@@ -160,6 +163,8 @@ class StoreLine(msgspec.Struct, frozen=True):
     oldest_s: float = 0.0
     consumers: tuple[ConsumerLine, ...] = ()
     problem: str = ""
+    unread_deleted: int = 0
+    findings: tuple[Finding, ...] = ()
 
 
 class StoresRequest(msgspec.Struct, frozen=True):

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
 
 from majula.nats.settings import NatsSettings
 from majula.store.operations import Kind
+
+FORWARDER: Final = "forward"
+"""The consumer by which a store with `forward` reads itself."""
 
 
 class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,6 +31,10 @@ class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
     replicas: int = 3
     capture: tuple[str, ...] = ()
     forward: str = ""
+
+    def queue_is_full(self) -> str:
+        """For the client whose append is refused, and for the status."""
+        return f"the queue {self.name} is full ({self.max_bytes} bytes): consume its messages, or raise `max_bytes`"
 
 
 class StoreRoleSettings(msgspec.Struct, frozen=True, kw_only=True):

@@ -487,7 +487,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
     "store.unread_deleted": EventType(
         "error",
         "A store has deleted messages for their size or age before they were consumed. At most one event in ten seconds.",
-        {"store": "its name", "messages": "how many since the last such event"},
+        {"store": "its name", "messages": "how many so far, as in `majula_store_unread_deleted_total`"},
     ),
     "token.created": EventType("info", "A token was created.", {"token": "its id", "who": "who created it"}),
     "token.revoked": EventType("info", "A token was revoked.", {"token": "its id", "who": "who revoked it"}),

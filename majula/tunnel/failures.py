@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from math import inf
 from typing import Final
 
 from msgspec import Struct
@@ -37,33 +36,6 @@ _CODE_OF_WORDS: Final = {
     "itself, which tunnels never reach": PermissionDenied.code,
     BROKEN_OFF.reason: BROKEN_OFF.code,
 }
-
-
-_LASTING_S: Final = 3.0
-_REMEMBERED_S: Final = 30.0
-
-
-class FailureStreak:
-    """The failures of a tunnel since it last worked.
-
-    They are a problem of the node once they have gone on for some seconds: the restart of a service is not. Nothing tells
-    whether an unused tunnel works again, so they are forgotten when no new ones come.
-    """
-
-    def __init__(self) -> None:
-        self.end()
-
-    def end(self) -> None:
-        """The service was reached."""
-        self._first_at = self._last_at = -inf
-
-    def add(self, now: float) -> None:
-        if now > self._last_at + _REMEMBERED_S:
-            self._first_at = now
-        self._last_at = now
-
-    def is_problem(self, now: float) -> bool:
-        return self._first_at + _LASTING_S <= self._last_at and now <= self._last_at + _REMEMBERED_S
 
 
 def failure_of_reset(reason: str, code: str) -> Failure:

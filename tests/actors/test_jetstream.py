@@ -386,6 +386,45 @@ async def test_killed_server_is_a_problem_and_comes_back_with_messages_and_ids(o
     assert [one.record.id for one in await fetch_all(engine, 2)] == ["1", "2"]
 
 
+async def test_log_counts_what_its_slowest_consumer_has_missed_whether_that_fetches_or_not(open_engine):
+    engine = await open_engine(kind="log", max_bytes=20_000)
+    await engine.append([record(bytes(9_000))])
+    for consumer in ("fast", "slow"):
+        await engine.settle(consumer, [one.receipt for one in await fetch(engine, consumer)], "done", 0)
+    for _ in range(5):
+        await engine.append([record(bytes(9_000))])
+        await engine.settle("fast", [one.receipt for one in await fetch(engine, "fast")], "done", 0)
+    assert (await engine.contents()).unread_deleted == 3
+    await engine.append([record(bytes(9_000))])
+    assert [one.sequence for one in await fetch_all(engine, 2, consumer="slow")] == [6, 7]
+    assert (await engine.contents()).unread_deleted == 4
+
+
+async def test_retries_and_the_gaps_of_a_forgotten_consumer_are_no_loss(open_engine):
+    engine = await open_engine(max_age_s=3_600)
+    await engine.contents()
+    await engine.append([record()] * 10)
+    _, *others, _ = await fetch_all(engine, 10, consumer="old")
+    await engine.settle("old", [one.receipt for one in others], "done", 0)
+    await engine.contents()
+    await engine.forget("old")
+    await engine.contents()
+    for how in ("retry", "done", "done"):
+        await engine.settle("new", [one.receipt for one in await fetch(engine, "new", limit=1)], how, 0)
+        assert (await engine.contents()).unread_deleted == 0
+
+
+async def test_limit_of_consumers_is_named_in_the_words_of_the_server(open_engine, connection, name):
+    engine = await open_engine(kind="log")
+    wanted = (await StreamApi(connection, name).ask("STREAM.INFO"))["config"] | {"max_consumers": 1}
+    await StreamApi(connection, name).ask("STREAM.DELETE")
+    await StreamApi(connection, name).ask("STREAM.CREATE", request=wanted)
+    await engine.append([record()])
+    await fetch(engine, "first")
+    with pytest.raises(LimitReached, match=r"maximum consumers limit reached.*max_consumers"):
+        await fetch(engine, "second")
+
+
 async def test_permissions_of_the_guide_are_enough(tmp_path):
     table = (REPOSITORY / "docs/guides/jetstream.md").read_text().partition("| subjects | for |")[2].partition("\n\n")[0]
     permissions = {"publish": re.findall(r"`(\S*NAME\S*)`", table), "subscribe": ["_INBOX.test.>"]}

@@ -25,6 +25,7 @@ STORES = {
     "replay": {"kind": "log"},
     "full": {"max_bytes": 20_000},
     "ring": {"kind": "log", "max_bytes": 20_000},
+    "lossy": {"kind": "log", "max_bytes": 20_000},
     "aged": {"max_age_s": 0.2},
     "poison": {"attempts": 2},
     "invalid": {},
@@ -73,6 +74,10 @@ async def line_when(client, store, condition):
             if not line.problem and condition(line):
                 return line
             await asyncio.sleep(0.05)
+
+
+def codes(line):
+    return [one.code for one in line.findings]
 
 
 async def test_messages_come_in_order_as_they_were_appended_and_a_queue_deletes_those_that_are_done(client, engine):
@@ -155,8 +160,9 @@ async def test_full_queue_refuses_until_messages_are_done(client, engine):
     await store.append_many([NewMessage("t", bytes(9_000))] * 2)
     with pytest.raises(LimitReached, match="full"):
         await store.append("t", bytes(9_000))
+    assert codes(await line_when(client, store, lambda line: line.messages == 2)) == ["queue_full"]
     await store.settle("c", await take(store, 2))
-    await line_when(client, store, lambda line: line.messages == 0)
+    await line_when(client, store, lambda line: line.messages == 0 and not line.findings)
     assert await store.append("t", bytes(9_000)) == 3
 
 
@@ -165,12 +171,31 @@ async def test_full_log_drops_its_oldest(client, engine):
     for _ in range(5):
         await store.append("t", bytes(9_000))
     assert [one.sequence for one in await take(store, 2)] == [4, 5]
+    assert codes(await line_when(client, store, lambda line: line.last_sequence == 5)) == []  # it had no consumer
+
+
+async def test_messages_that_a_log_deletes_unread_are_counted_and_reported(client, engine):
+    store = client.store(f"lossy-{engine}")
+    events = await client.subscribe("$SYS.store.unread_deleted")
+    await store.fetch("c")
+    for _ in range(5):
+        await store.append("t", bytes(9_000))
+    assert [one.sequence for one in await take(store, 2)] == [4, 5]
+    line = await line_when(client, store, lambda line: line.last_sequence == 5)
+    assert (line.unread_deleted, codes(line)) == (3, ["unread_deleted"])
+    async with asyncio.timeout(PATIENCE_S):
+        while (await anext(events)).payload["fields"]["store"] != store.name:
+            pass
+        while f'majula_store_unread_deleted_total{{role="store:{store.name}"}} 3' not in await client.metrics():
+            await asyncio.sleep(0.05)
 
 
 async def test_old_messages_expire(client, engine):
     store = client.store(f"aged-{engine}")
+    await line_when(client, store, lambda line: True)
     await store.append("t", 1)
-    await line_when(client, store, lambda line: (line.messages, line.last_sequence) == (0, 1))
+    line = await line_when(client, store, lambda line: (line.messages, line.last_sequence) == (0, 1))
+    assert (line.unread_deleted, codes(line)) == (1, ["unread_deleted"])
 
 
 async def test_message_that_always_fails_becomes_a_dead_letter_and_holds_up_no_other(client, engine):

@@ -27,7 +27,6 @@ async def test_damaged_file_does_not_stop_traffic_but_the_next_start(tmp_path: P
         tokens = node.data_dir / "auth" / "tokens.json"
         tokens.write_bytes(b"")
         assert f"{tokens} is damaged" in (await node.status())["damaged"][0]
-        await node.kill("telemetry")  # it checks the files at its start, and then rarely
         async with asyncio.timeout(PATIENCE_S):
             while "a stored file is damaged" not in str(await client.nodes()):
                 await asyncio.sleep(0.05)

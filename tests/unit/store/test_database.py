@@ -291,3 +291,56 @@ def test_file_of_format_1_opens(open_store, tmp_path):
         (2, 2, Record("photos.resize", 1, b"\x81\xa5photo\x07", {"a": "b"}, "second")),
         (3, 1, Record("t", 0, b"third")),
     ]
+
+
+def unread(store):
+    return store.ask(Tables.contents).unread_deleted
+
+
+def test_log_counts_each_message_that_it_deletes_before_a_consumer_has_finished_it(open_store):
+    store = open_store(kind="log", max_bytes=10_000)
+    store.append(*[bytes(990)] * 10)
+    store.settle(store.fetch(4)[:2])  # 3 and 4 stay with a worker
+    store.fetch(1, "other")
+    store.ask(lambda tables: tables.forget("other"))
+    store.append(*[bytes(990)] * 2)
+    assert unread(store) == 0
+    for _ in range(5):
+        store.append(bytes(990))
+    assert (unread(store), store.fetch()[0].sequence) == (5, 8)
+
+
+def test_message_that_two_consumers_have_missed_counts_once(open_store):
+    store = open_store(kind="log", max_bytes=10_000)
+    store.append(*[bytes(990)] * 10)
+    store.fetch(2), store.fetch(3, "other")
+    store.append(*[bytes(990)] * 4)
+    assert unread(store) == 4
+
+
+@pytest.mark.parametrize(("kind", "lost"), [("queue", 2), ("log", 0)])
+def test_without_a_consumer_only_a_queue_loses_what_expires(open_store, kind, lost):
+    store = open_store(kind=kind, max_age_s=60)
+    store.append(b"a", b"b")
+    store.now += 60
+    store.ask(Tables.expire)
+    assert unread(store) == lost
+
+
+def test_batch_that_the_forwarder_holds_is_not_lost_with_its_rows(open_store):
+    store = open_store(kind="log", max_bytes=10_000, forward="central")
+    store.append(*[bytes(990)] * 10)
+    store.fetch(3, "forward")
+    store.append(*[bytes(990)] * 5)
+    assert unread(store) == 2
+
+
+def test_loss_and_its_age_are_known_after_a_restart(open_store):
+    store = open_store(max_age_s=60)
+    store.append(b"a")
+    store.now += 60
+    store.ask(Tables.expire)
+    store.database.close()
+    store.now += 100
+    contents = store.ask(Tables.contents)
+    assert (contents.unread_deleted, contents.unread_deleted_ago_s) == (1, 100)

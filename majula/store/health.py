@@ -1,0 +1,116 @@
+"""Lasting failures of a store that its engine does not know of: it answers, and still no work gets through."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import inf
+from typing import Final
+
+from majula import findings
+from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, MajulaError, TooLarge
+from majula.findings import Finding
+from majula.rates import FailureStreak
+from majula.store.engine import Contents
+from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED
+from majula.store.settings import StoreSettings
+
+LOSS_SHOWN_S = 600.0
+_FAILURES_SHOWN_S: Final = 120.0  # so that a program that tries once a minute counts
+_REFUSAL_SHOWN_S: Final = 3.0  # a queue at its limit takes and refuses messages in turns
+_FULL_SHARE: Final = 0.9
+_STALLED_S: Final = 5.0
+
+APPENDS: Final = ""
+"""In place of the consumer of a fetch."""
+
+_CALLERS_FAULTS: Final = (InvalidRequest, TooLarge, Conflict)
+
+
+class StoreHealth:
+    """Judges a store by the outcomes of its requests, and by its contents, which the owner measures about once a second."""
+
+    def __init__(self, settings: StoreSettings) -> None:
+        self._settings = settings
+        self._contents = Contents()
+        self._measured_at = -inf
+        self._missed_measurements = 0
+        self._failing: dict[str, tuple[FailureStreak, str]] = {}  # with the last reason, by consumer or APPENDS
+        self._refusal = ""
+        self._refused_at = -inf
+        self._refused_bytes = 0
+        self._at_limit: dict[str, tuple[int, float]] = {}  # how far a consumer has come, and since when it is there
+
+    def measured(self, contents: Contents, now: float) -> None:
+        self._contents, self._measured_at, self._missed_measurements = contents, now, 0
+        self._failing = {who: failing for who, failing in self._failing.items() if not failing[0].is_forgotten(now)}
+        before, self._at_limit = self._at_limit, {}
+        for consumer in contents.consumers:
+            waiting = consumer.backlog - consumer.unsettled
+            if consumer.unsettled >= MOST_UNSETTLED and waiting:
+                reached = contents.last_sequence - waiting
+                former, since = before.get(consumer.name, (-1, now))
+                # JetStream's two figures are not of one moment, so during appends `reached` may be too low.
+                self._at_limit[consumer.name] = (reached, now) if reached > former else (former, since)
+
+    def not_measured(self) -> None:
+        """The engine does not answer. If that lasts, it explains all failures, and they end with it."""
+        self._missed_measurements += 1
+        if self._missed_measurements > 1:
+            self._failing.clear()
+
+    def succeeded(self, consumer: str) -> None:
+        """An append, or a fetch of this consumer."""
+        self._failing.pop(consumer, None)
+        if consumer == APPENDS:
+            self._refused_bytes = 0
+
+    def failed(self, consumer: str, error: MajulaError, now: float, *, size_bytes: int = 0) -> None:
+        """An append of this size, or a fetch of this consumer."""
+        if isinstance(error, _CALLERS_FAULTS) or self._missed_measurements > 1:
+            return
+        if isinstance(error, DiskFull) and self._settings.engine == "sqlite":
+            return  # that engine knows when its disk has room again
+        if isinstance(error, LimitReached) and consumer == APPENDS:
+            self._refusal, self._refused_at, self._refused_bytes = error.message, now, size_bytes
+        elif consumer in self._failing or consumer == APPENDS or len(self._failing) < MOST_CONSUMERS:
+            streak, _ = self._failing.get(consumer) or (FailureStreak(_FAILURES_SHOWN_S), "")
+            streak.add(now)
+            self._failing[consumer] = (streak, error.message)
+
+    def failures(self, now: float) -> Iterator[Finding]:
+        """Requests that the engine keeps refusing."""
+        for consumer, (streak, reason) in self._failing.items():
+            if streak.is_problem(now):
+                requests = "appends" if consumer == APPENDS else f"the fetches of {consumer}"
+                yield findings.STORE_FAILING(f"{requests} keep failing: {reason}", subject=consumer)
+
+    def limits(self, now: float) -> Iterator[Finding]:
+        """Where the store works as configured, and its limits stop or delete messages."""
+        settings, contents = self._settings, self._contents
+        if full := self._why_full(now):
+            yield findings.QUEUE_FULL(full)
+        for name, (_, since) in self._at_limit.items():
+            if self._measured_at - since >= _STALLED_S:
+                cause = f"{MOST_UNSETTLED:,} of its messages wait for a retry or are with workers, so it gets no new ones"
+                yield findings.CONSUMER_STALLED(f"the consumer {name} stands still: {cause}", subject=name)
+        if self.last_loss_at + LOSS_SHOWN_S > now:
+            keys = ["`max_bytes`"] * (settings.kind == "log") + ["`max_age_s`"] * bool(settings.max_age_s)
+            count = f"{contents.unread_deleted:,} so far"
+            yield findings.UNREAD_DELETED(f"unread messages were deleted for {' or '.join(keys) or 'their age'} ({count})")
+
+    @property
+    def last_loss_at(self) -> float:
+        """When the store last deleted a message that was not consumed; -inf: never."""
+        return self._measured_at - self._contents.unread_deleted_ago_s
+
+    def _why_full(self, now: float) -> str:
+        settings, contents = self._settings, self._contents
+        free_bytes = settings.max_bytes - contents.bytes
+        would_refuse_again = contents.messages > 0 and self._refused_bytes > max(free_bytes, 0)
+        if would_refuse_again or now < self._refused_at + _REFUSAL_SHOWN_S:
+            return self._refusal
+        # Also without a refusal: after a restart, or if the appends are made at another node.
+        is_nearly_full = settings.kind == "queue" and contents.bytes >= _FULL_SHARE * settings.max_bytes
+        if is_nearly_full and free_bytes * contents.messages < contents.bytes:
+            return self._refusal or settings.queue_is_full()
+        return ""

@@ -1,0 +1,123 @@
+"""When a store whose engine answers has a finding, and when that ends."""
+
+from __future__ import annotations
+
+import pytest
+
+from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, TooLarge, Unavailable
+from majula.store.engine import Contents
+from majula.store.health import APPENDS, StoreHealth
+from majula.store.operations import ConsumerLine
+from majula.store.settings import StoreSettings
+
+BROKEN = Unavailable("disk I/O error")
+
+
+def health_of(**settings):
+    return StoreHealth(StoreSettings(name="jobs", max_bytes=10_000, **settings))
+
+
+def texts(health, now):
+    return [one.text for one in (*health.failures(now), *health.limits(now))]
+
+
+def codes(health, now):
+    return [one.code for one in (*health.failures(now), *health.limits(now))]
+
+
+def test_appends_that_keep_failing_are_named_with_the_reason_until_one_succeeds():
+    health = health_of()
+    health.failed(APPENDS, BROKEN, 0)
+    assert texts(health, 50) == []
+    health.failed(APPENDS, BROKEN, 60)
+    health.measured(Contents(), 61)  # reading works
+    assert texts(health, 61) == ["appends keep failing: disk I/O error"]
+    health.succeeded(APPENDS)
+    assert texts(health, 61) == []
+
+
+def test_consumer_that_works_does_not_hide_one_that_fails():
+    health = health_of()
+    for now in (0, 3):
+        health.failed("late", BROKEN, now)
+        health.succeeded("early")
+        health.succeeded(APPENDS)
+    assert texts(health, 3) == ["the fetches of late keep failing: disk I/O error"]
+    assert texts(health, 124) == []
+
+
+@pytest.mark.parametrize(
+    ("engine", "error", "expected"),
+    [
+        ("nats", InvalidRequest("x"), []),
+        ("nats", TooLarge("x"), []),
+        ("nats", Conflict("x"), []),
+        ("sqlite", DiskFull("x"), []),
+        ("nats", DiskFull("x"), ["store_failing"]),
+    ],
+)
+def test_mistakes_of_a_caller_and_what_the_engine_reports_are_no_failures(engine, error, expected):
+    health = health_of(engine=engine)
+    for now in (0, 3):
+        health.failed(APPENDS, error, now)
+    assert codes(health, 3) == expected
+
+
+def test_failures_during_an_outage_end_with_it():
+    health = health_of(engine="nats")
+    for now in range(10):
+        health.failed(APPENDS, BROKEN, now)
+        health.not_measured()
+    health.failed(APPENDS, BROKEN, 10)
+    health.failed(APPENDS, BROKEN, 13)
+    health.measured(Contents(), 14)
+    assert codes(health, 14) == []
+
+
+def test_queue_is_full_until_the_refused_message_would_fit():
+    health = health_of()
+    health.measured(Contents(messages=2, bytes=7_000), 0)
+    assert codes(health, 0) == []
+    health.failed(APPENDS, LimitReached("no room"), 0, size_bytes=3_500)
+    assert texts(health, 1_000) == ["no room"]
+    health.measured(Contents(messages=1, bytes=3_500), 1_001)
+    assert codes(health, 1_001) == []
+
+
+def test_queue_at_its_limit_is_full_also_between_two_refusals():
+    health = health_of()
+    health.failed(APPENDS, LimitReached("no room"), 0, size_bytes=100)
+    health.succeeded(APPENDS)
+    assert (codes(health, 2), codes(health, 3)) == (["queue_full"], [])
+
+
+@pytest.mark.parametrize(
+    ("kind", "messages", "size", "expected"),
+    [("queue", 99, 9_950, ["queue_full"]), ("queue", 95, 9_500, []), ("queue", 1, 6_000, []), ("log", 99, 9_950, [])],
+)
+def test_queue_without_room_for_its_usual_message_is_full_before_any_refusal(kind, messages, size, expected):
+    health = health_of(kind=kind)
+    health.measured(Contents(messages, size), 0)
+    assert codes(health, 0) == expected
+
+
+@pytest.mark.parametrize(
+    ("delivered_per_s", "waiting", "unsettled", "expected"),
+    [(0, 1, 1_000, ["consumer_stalled"]), (1, 1, 1_000, []), (0, 0, 1_000, []), (0, 1, 999, [])],
+    ids=["stands still", "busy", "nothing waits", "has no worker"],
+)
+def test_consumer_stands_still_only_if_its_limit_keeps_messages_from_it(delivered_per_s, waiting, unsettled, expected):
+    health = health_of()
+    for now in range(6):
+        assert codes(health, now) == []
+        behind = waiting * (1 + now)  # appends go on
+        line = ConsumerLine("workers", unsettled + behind, unsettled)
+        health.measured(Contents(last_sequence=1_000 + delivered_per_s * now + behind, consumers=(line,)), now)
+    assert codes(health, 5) == expected
+
+
+def test_loss_is_a_finding_for_ten_minutes():
+    health = health_of(kind="log")
+    health.measured(Contents(unread_deleted=1_200, unread_deleted_ago_s=100), 1_000)
+    assert texts(health, 1_499) == ["unread messages were deleted for `max_bytes` (1,200 so far)"]
+    assert texts(health, 1_500) == []
