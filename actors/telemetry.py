@@ -1,7 +1,7 @@
 """The telemetry actor: collects events and statistics of all roles and serves them to operators. Its failure affects no client.
 
-Once a second it asks the supervisors for their status, which contains the statistics of all roles, and keeps the changes for the
-flight recorder. Gateways and links report their clients and peers by themselves. Requests about a single role (stacks, tasks,
+Once a second, and for each reader, it asks the supervisors for the statistics and findings of all roles. It keeps the changes for
+the flight recorder. Gateways and links report their clients and peers by themselves. Requests about a single role (stacks, tasks,
 queues, tap) are passed on to it. The rules are in `majula.telemetry`.
 """
 
@@ -11,6 +11,7 @@ import asyncio
 import os
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from math import inf
 from pathlib import Path
 from typing import TypeVar
@@ -22,7 +23,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import cpu_seconds
 from majula.actorsystem.serving import Bound, serves
 from majula.errors import NotFound, Unavailable
-from majula.findings import Finding, joined, sentences
+from majula.findings import Finding, announcement, joined, sentences
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import Measured
 from majula.messages.operations import Caller
@@ -78,6 +79,11 @@ DUMP_EVERY_S = 10.0
 LISTED = 1_024
 _WATCHED_STATES = ("serving", "degraded", "recovering")
 
+READERS = Bound(4_096, "too many requests for the status are under way")
+# Readers that come within this time share one round of reports, so that they cannot keep the supervisors busy.
+ROUND_PAUSE_S = 0.02
+ROUND_S = 0.5  # after that, the last report of a supervisor counts
+
 INSPECTIONS = Bound(256, "too many roles are being inspected")
 # A working role responds at once. The supervisor kills one that hangs within 5 s.
 INSPECTION_S = 2.0
@@ -106,6 +112,7 @@ class TelemetryActor(MajulaActor):
         self._inspections: dict[int, tuple[Role, asyncio.Future[bytes]]] = {}  # by number; limited by INSPECTIONS
         self._names: dict[Address, Role] = {}
         self._last_request = 0
+        self._first_of_state = 0  # the first request to the supervisors since the node's state has changed
         self._tick_at = self.loop.time()
         self._dump_at = inf
         self._dumped_at = -inf
@@ -114,6 +121,9 @@ class TelemetryActor(MajulaActor):
         self._unpublished = 0
         self._received = 0
         self._recordings = self._recordings_failed = 0
+        self._has_report = asyncio.Event()
+        self._next_round: asyncio.Task[None] | None = None
+        self._round_at = -inf
         self._open_findings = OpenFindings()
         self._arm()
 
@@ -155,10 +165,13 @@ class TelemetryActor(MajulaActor):
                     self._links.update(role, message, self.loop.time())
             case Status():
                 self._role_states.update(message, self.loop.time())
+                self._has_report.set()
             case Looked(number=number, answer=answer):
                 if number in self._inspections and not (response := self._inspections[number][1]).done():
                     response.set_result(answer)
             case NodeFacts():
+                if message.state != self._facts.state:
+                    self._first_of_state = self._ask_supervisors()
                 self._facts, self._runner = message, sender
                 if self._needs_level(roles.RUNNER):
                     self._send_levels([roles.RUNNER])
@@ -196,10 +209,31 @@ class TelemetryActor(MajulaActor):
         lines = self._lines()
         self._history.add(lines, time.time())
         self._report_load(lines, self._findings(lines), now)
+        self._ask_supervisors()
+
+    def _ask_supervisors(self) -> int:
+        """Returns the number of the request."""
         self._last_request += 1
         for role in self.roles():
             if role.startswith(roles.SUPERVISORS):
                 self.send_role(role, StatusRequest(self._last_request))
+        return self._last_request
+
+    async def _fresh_lines(self) -> tuple[RoleLine, ...]:
+        """The roles by new reports, so that the answer is not older than one that the control socket has just given."""
+        self._next_round = self._next_round or self.spawn(self._collect_reports(), name="telemetry.round")
+        await asyncio.shield(self._next_round)
+        return self._lines()
+
+    async def _collect_reports(self) -> None:
+        await asyncio.sleep(max(self._round_at + ROUND_PAUSE_S - self.loop.time(), 0.0))
+        self._next_round, self._round_at = None, self.loop.time()
+        number = self._ask_supervisors()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ROUND_S):
+                while not self._role_states.has_all(self.roles(), number):
+                    self._has_report.clear()
+                    await self._has_report.wait()
 
     def _report_load(self, lines: tuple[RoleLine, ...], found: tuple[Finding, ...], now: float) -> None:
         """Tell the router the load and health of this node, which it announces to the others."""
@@ -207,15 +241,14 @@ class TelemetryActor(MajulaActor):
         cpu_s = {line.role: used_s for line in lines if (used_s := by_pid.get(line.pid)) is not None}
         busy = self._load.measure(lines, cpu_s, clients=len(self._clients), now=now)
         if busy is not None:
-            problem = joined(sentences(found, "problem"), TEXT)
-            self.send_role(roles.ROUTER, msgspec.structs.replace(busy, problem=problem))
+            self.send_role(roles.ROUTER, msgspec.structs.replace(busy, problem=announcement(found, TEXT)))
 
     def _findings(self, lines: tuple[RoleLine, ...]) -> tuple[Finding, ...]:
         """The findings of the node. Each change that a reader can see is an event too."""
         found = node_findings(self._facts.state, lines, self._facts.findings)
-        # A start or a stop passes through many findings. And without a supervisor's report, its roles would seem to have none.
-        if self._facts.state in _WATCHED_STATES and self._role_states.has_all(self.roles()):
-            started, ended = self._open_findings.update(found)
+        # A start or a stop passes through many findings. And a report that is missing or of an earlier state would make some up.
+        if self._facts.state in _WATCHED_STATES and self._role_states.has_all(self.roles(), self._first_of_state):
+            started, ended = self._open_findings.update(found, lines)
             for name, changed in (("finding.ended", ended), ("finding.started", started)):
                 for one in changed:
                     self.event(name, code=one.code, level=one.level, offender=one.role, subject=one.subject, reason=one.text)
@@ -332,9 +365,9 @@ class TelemetryActor(MajulaActor):
     def _audit(self, caller: Caller, operation: Operation, **detail: object) -> None:
         self.audit(caller.who, operation.name, detail)
 
-    @serves(operations.STATUS)
-    def show_status(self, request: ShowStatus, caller: Caller) -> StatusAnswer:
-        lines = self._lines()
+    @serves(operations.STATUS, bound=READERS)
+    async def show_status(self, request: ShowStatus, caller: Caller) -> StatusAnswer:
+        lines = await self._fresh_lines()
         found = self._findings(lines)
         return StatusAnswer(
             node=self.node_id,
@@ -362,9 +395,9 @@ class TelemetryActor(MajulaActor):
     def list_clients(self, request: ClientsRequest, caller: Caller) -> ClientsAnswer:
         return self._clients.answer(request, self.loop.time())
 
-    @serves(operations.METRICS)
-    def show_metrics(self, request: MetricsRequest, caller: Caller) -> MetricsAnswer:
-        lines = self._lines()
+    @serves(operations.METRICS, bound=READERS)
+    async def show_metrics(self, request: MetricsRequest, caller: Caller) -> MetricsAnswer:
+        lines = await self._fresh_lines()
         node = NodeStatistics(
             version=self._facts.version,
             up_s=round(time.monotonic() - self._facts.began_at, 3),

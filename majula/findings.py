@@ -45,12 +45,16 @@ class Finding(Struct, frozen=True):
 
 
 class Code(Struct, frozen=True):
-    """The declaration of a code. Call it to make a finding."""
+    """The declaration of a code. Call it to make a finding.
+
+    announced: what all other nodes read in place of a text that may quote a file, and so a misplaced secret.
+    """
 
     name: str
     level: Level
     meaning: str
     next_step: str
+    announced: str = ""
 
     def __call__(self, text: str, *, subject: str = "", role: str = "") -> Finding:
         return Finding(self.name, text, self.level, role, subject)
@@ -59,8 +63,8 @@ class Code(Struct, frozen=True):
 CODES: Final[dict[str, Code]] = {}
 
 
-def _declare(name: str, level: Level, meaning: str, next_step: str) -> Code:
-    CODES[name] = Code(name, level, meaning, next_step)
+def _declare(name: str, level: Level, meaning: str, next_step: str, *, announced: str = "") -> Code:
+    CODES[name] = Code(name, level, meaning, next_step, announced)
     return CODES[name]
 
 
@@ -140,6 +144,7 @@ FILE_DAMAGED: Final = _declare(
     "problem",
     "A file of the data directory is damaged, so the next start fails.",
     "Restore it as the text says, before the node restarts.",
+    announced="a stored file is damaged, so the next start fails: see `majula status` there",
 )
 VERSION_OUTDATED: Final = _declare(
     "version_outdated",
@@ -155,6 +160,7 @@ CONFIG_REFUSED: Final = _declare(
     "problem",
     "The configuration file has an error. The node keeps its last revision, and its next start fails.",
     "Correct the file; `majula config check FILE` tests it.",
+    announced="its configuration file was refused: see `majula status` there",
 )
 RESTART_NEEDED: Final = _declare(
     "restart_needed",
@@ -395,6 +401,12 @@ def joined(texts: Sequence[str], limit: int | None = None) -> str:
         shown[at] = _cut(shown[at], left // (len(shown) - taken))
         left -= len(shown[at])
     return _BETWEEN.join(shown + more)
+
+
+def announcement(found: Iterable[Finding], limit: int) -> str:
+    """The problems as every node of the mesh may read them, within `limit` characters."""
+    texts = (CODES[one.code].announced or sentence(one) for one in found if one.level == "problem")
+    return joined(list(dict.fromkeys(texts)), limit)
 
 
 def condition(state: str, found: Iterable[Finding]) -> str:

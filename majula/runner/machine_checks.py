@@ -25,8 +25,6 @@ _FULL_SHARE, _FULL_BYTES = 0.01, 1 << 20
 _LOW_SHARE, _LOW_BYTES = 0.1, 5 << 30
 _LOW_INODES: Final = 0.01
 
-DAMAGE: Final = "a stored file is damaged, so the next start fails: "
-
 _OWN_KEYS: Final = ("identity.key", "authority/authority.key")
 _ACME_KEYS: Final = ("acme/*/account.key", "acme/*/*.pem")
 _VERSION: Final = re.compile(r'^__version__ = "(.{1,64})"', re.MULTILINE)
@@ -99,7 +97,7 @@ def stored_files(data_dir: Path, node_id: str) -> Iterator[Finding]:
     except OSError as error:
         damaged = (f"{error.filename} cannot be listed: {error.strerror}",)
     for text in damaged:
-        yield findings.FILE_DAMAGED(DAMAGE + text)
+        yield findings.FILE_DAMAGED(text)
 
 
 class Installation(NamedTuple):

@@ -20,7 +20,6 @@ from majula.config import NodeConfig
 from majula.messages.base import Role
 from majula.messages.supervision import ChildStatus, Death, RoleEntry, Status
 from majula.runner.listeners import Listener
-from majula.runner.machine_checks import DAMAGE
 from majula.runner.machine_watch import MachineWatch
 from majula.runner.telemetry_reports import insecure_listeners
 from majula.runner.tree import Tree
@@ -80,7 +79,7 @@ class StatusBoard:
                 {"name": listener.name, "role": listener.role, "address": address_of(listener)} for listener in self.listeners
             ],
             "insecure": [*insecure_listeners(self._config), *insecure_paths(lines)],
-            "damaged": [one.text.removeprefix(DAMAGE) for one in found if one.code == findings.FILE_DAMAGED.name],
+            "damaged": [one.text for one in found if one.code == findings.FILE_DAMAGED.name],
             "admin_pid": 0 if tree is None else tree.admin_pid,
             "roles": msgspec.to_builtins(lines),
         }

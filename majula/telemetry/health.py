@@ -11,6 +11,8 @@ from majula.telemetry.operations import RoleLine
 
 # A role has missed several pings of its supervisor by then.
 _SILENT_S: Final = 2.5
+_WARM_UP_S: Final = 2.0
+_ABSENCES: Final = (findings.ROLE_DOWN.name, findings.ROLE_QUARANTINED.name, findings.ROLE_SILENT.name)
 
 _Key = tuple[str, str, str]
 
@@ -51,22 +53,19 @@ class OpenFindings:
     def __init__(self) -> None:
         self._open: dict[_Key, Finding] = {}
 
-    def update(self, found: Iterable[Finding]) -> tuple[list[Finding], list[Finding]]:
+    def update(self, found: Iterable[Finding], lines: Iterable[RoleLine]) -> tuple[list[Finding], list[Finding]]:
         """The findings that have started, and those that have ended.
 
-        A role that is down reports nothing, so its own findings stay open until it is back.
+        A role that is down reports nothing, and one that has just started is still connecting. Meanwhile its own findings stay as
+        they were.
         """
+        unsettled = {line.role for line in lines if line.state != "running" or 0 <= line.up_s < _WARM_UP_S}
+
+        def is_frozen(one: Finding) -> bool:
+            return one.role in unsettled and one.code not in _ABSENCES
+
         before = self._open
-        self._open = {(one.role, one.code, one.subject): one for one in found}
+        self._open = {key: one for key, one in before.items() if is_frozen(one)}
+        self._open |= {(one.role, one.code, one.subject): one for one in found if not is_frozen(one)}
         started = [one for key, one in self._open.items() if key not in before]
-        absences = (findings.ROLE_DOWN.name, findings.ROLE_QUARANTINED.name, findings.ROLE_SILENT.name)
-        absent = {one.role for one in self._open.values() if one.code in absences}
-        ended = []
-        for key, one in before.items():
-            if key in self._open:
-                continue
-            if one.role in absent and one.code not in absences:
-                self._open[key] = one
-            else:
-                ended.append(one)
-        return started, ended
+        return started, [one for key, one in before.items() if key not in self._open]

@@ -81,9 +81,10 @@ class RoleStates:
         for role in self._reports.keys() - supervisors:
             del self._reports[role]
 
-    def has_all(self, running: Iterable[Role]) -> bool:
-        """Whether each supervisor among these roles has reported."""
-        return all(role in self._reports for role in running if role.startswith(roles.SUPERVISORS))
+    def has_all(self, running: Iterable[Role], number: int) -> bool:
+        """Whether each supervisor among these roles has answered the request with this number, or a later one."""
+        supervisors = (role for role in running if role.startswith(roles.SUPERVISORS))
+        return all(role in self._reports and self._reports[role][0].number >= number for role in supervisors)
 
     def lines(self, names: Mapping[Address, Role], now: float, *, trees: int = 1) -> tuple[RoleLine, ...]:
         """Every role, grouped by supervisor; first the root, which the runner supervises.

@@ -45,6 +45,12 @@ def test_long_text_does_not_push_others_out_of_an_announcement():
     assert "a" * 100 in line and "; the disk is full; " in line and "b" * 100 in line
 
 
+def test_announcement_has_no_warning_and_quotes_no_file():
+    typos = [findings.CONFIG_REFUSED(f"n.yaml:{line}:1: unknown key 'token=hunter2'") for line in (1, 2)]
+    found = [*typos, findings.PROXY_DOWN("shop", role="x"), findings.RESTART_NEEDED("log")]
+    assert findings.announcement(found, 256) == "its configuration file was refused: see `majula status` there; x: shop"
+
+
 def test_texts_that_do_not_fit_are_counted():
     assert joined([f"proxy {number} is down" * 3 for number in range(30)], 256).endswith("; and 26 more")
 

@@ -159,7 +159,7 @@ async def test_the_runner_hears_what_it_is_to_obey_also_when_it_comes_late(rig: 
         await rig.change({"drain_s": seconds})
         if is_late:
             rig.act(ROLE, Attach())
-        await rig.until(lambda seconds=seconds: rig.runner == RunnerSettings(drain_s=seconds))  # type: ignore[misc]
+        await rig.until(lambda seconds=seconds: rig.runner is not None and rig.runner.drain_s == seconds)  # type: ignore[misc]
 
 
 async def test_of_changes_at_once_for_one_revision_exactly_one_wins(rig: ConfigRig) -> None:

@@ -44,17 +44,24 @@ def test_causes_are_named_before_what_follows_from_them():
 
 def test_each_subject_starts_and_ends_once_whatever_its_text_says():
     watched, changed = OpenFindings(), replace(SHOP, text="shop: timed out")
-    assert watched.update([SHOP]) == ([SHOP], [])
-    assert watched.update([changed, BLOG]) == ([BLOG], [])
-    assert watched.update([BLOG]) == ([], [changed])
-    assert watched.update([BLOG]) == ([], [])
+    assert watched.update([SHOP], [RUNNING]) == ([SHOP], [])
+    assert watched.update([changed, BLOG], [RUNNING]) == ([BLOG], [])
+    assert watched.update([BLOG], [RUNNING]) == ([], [changed])
+    assert watched.update([BLOG], [RUNNING]) == ([], [])
 
 
 def test_finding_does_not_end_because_its_role_is_down():
     watched, down = OpenFindings(), findings.ROLE_DOWN("x is waiting", role="x")
-    watched.update([SHOP, BLOG])
-    assert watched.update([down]) == ([down], [])
-    assert watched.update([SHOP]) == ([], [down, BLOG])
+    watched.update([SHOP, BLOG], [RUNNING])
+    assert watched.update([down], [replace(RUNNING, state="waiting")]) == ([down], [])
+    assert watched.update([], [replace(RUNNING, up_s=0.1)]) == ([], [down])
+    assert watched.update([SHOP], [replace(RUNNING, up_s=2.0)]) == ([], [BLOG])
+
+
+def test_what_a_role_lacks_only_in_its_first_moments_is_no_event():
+    watched = OpenFindings()
+    assert watched.update([SHOP, BLOG, FULL], [replace(RUNNING, up_s=0.1)]) == ([FULL], [])
+    assert watched.update([BLOG, FULL], [replace(RUNNING, up_s=2.0)]) == ([BLOG], [])
 
 
 @pytest.mark.parametrize(

@@ -60,9 +60,9 @@ def test_word_of_a_supervisor_that_is_silent_is_marked() -> None:
 def test_reports_are_complete_when_each_supervisor_has_answered() -> None:
     states, running = RoleStates(fresh_s=3.0), ["router", "supervisor:root", "supervisor:data"]
     states.update(status("supervisor:root", "router"), 0.0)
-    assert not states.has_all(running)
+    assert not states.has_all(running, 1)
     states.update(status("supervisor:data", "gateway:1"), 0.0)
-    assert states.has_all(running)
+    assert states.has_all(running, 1) and not states.has_all(running, 2)
 
 
 def test_programs_of_earlier_versions_find_the_findings_of_a_role_among_its_figures() -> None:
