@@ -185,6 +185,14 @@ async def serve_http(
     assert gateway.crashes == []
 
 
+def counted_calls(switch: Switch) -> tuple[int, dict[str, int]]:
+    """A gateway's figures: all calls, and the failed ones by code."""
+    figures = switch.calls.statistics()
+    failed = {name.partition("|")[2]: count for name, count in figures.items() if "|" in name and count}
+    assert figures["calls_failed_total"] == sum(failed.values())
+    return figures["calls_total"], failed
+
+
 async def exchange(port: int, sent: bytes, *, timeout_s: float = 10.0) -> bytes:
     """Everything that a gateway answers to these bytes until it closes the connection."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)

@@ -13,7 +13,7 @@ from collections import Counter
 import msgspec
 from aiohttp import web
 
-from majula.api.http.request_session import asker_of, attach_for
+from majula.api.http.request_session import CALL_SUBMITTED, asker_of, attach_for
 from majula.api.http.responses import internal_error, json_answer
 from majula.errors import Cancelled, LimitReached, MajulaError, NotFound, Overloaded, from_code
 from majula.gateway.exchange import Exchange
@@ -100,6 +100,7 @@ class StartedCalls:
                     result = to_json_or_base64(header.encoding, body) or b"null"
                     if self._bytes >= _RESULT_BYTES:  # many calls were answered at once
                         reason = "the function was carried out, but its result was dropped: too many results wait to be fetched"
+                        self._context.switch.egress.failed_calls.count(Overloaded.code)
                         self._settle(call, CallLine(call.name, "failed", None, Overloaded(reason, limit="calls").to_dict()))
                         return
                     call.bytes = len(result)
@@ -113,6 +114,7 @@ class StartedCalls:
                 case _:
                     self._settle(call, CallLine(call.name, "failed", None, internal_error().to_dict()))
 
+        http[CALL_SUBMITTED] = True
         call.number = exchange.ask(head, arguments, self._context.loop.time(), on_answer)
         self._context.wake()
         return call

@@ -22,6 +22,7 @@ from majula.api.http.events import OpenStream
 from majula.api.http.mapped_request import MappedRequest, mapped_target
 from majula.api.http.parameters import body_limit
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, internal_error, raw_refusal
+from majula.api.http.routes import is_call_path
 from majula.api.http.rules import Rules, bearer_of, cors_headers, refusal
 from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.api.websocket.handshake import Opening, open_websocket, wants_websocket
@@ -103,8 +104,10 @@ class HttpConnection(asyncio.Protocol):
         self._reader = RequestReader(
             header_bytes=limits.header_bytes,
             body_bytes=body_limit(limits),
-            is_unlimited=lambda head: mapped_target(owner.context, head) is not None,
+            is_unlimited=self._has_no_limit,
         )
+        self._checked_path = ""  # of the head whose size the reader checks; empty once it has passed
+        self._begun_path = ""  # of the last head that has passed
         self._mapped: MappedRequest | None = None  # the last request of this connection
         self._transport: asyncio.Transport | None = None
         self._framework: Answering | None = None
@@ -186,6 +189,7 @@ class HttpConnection(asyncio.Protocol):
             elif self._reader.owes_body:
                 self._refuse_body(piece)
             else:
+                self._count_if_call(self._checked_path, piece)
                 self._refuse(piece)
             if self._ends_at is not None or self._transport is None or self._mapped is not None:
                 return
@@ -221,7 +225,17 @@ class HttpConnection(asyncio.Protocol):
 
     # --- requests ----------------------------------------------------------------------------------------------------------
 
+    def _has_no_limit(self, head: Head) -> bool:
+        self._checked_path = head.path
+        return mapped_target(self._owner.context, head) is not None
+
+    def _count_if_call(self, path: str, error: MajulaError) -> None:
+        """The reader has refused a request, so the middleware does not see its error."""
+        if is_call_path(path):
+            self._owner.context.switch.calls.count_refused(error.code)
+
     def _begin(self, head: Head) -> None:
+        self._checked_path, self._begun_path = "", head.path
         target = mapped_target(self._owner.context, head)
         error = refusal(head, self._owner.rules, is_mapped=target is not None)
         if error is None and target is not None:
@@ -313,6 +327,7 @@ class HttpConnection(asyncio.Protocol):
             self._detach()
             self.started = self.finished
             transport.resume_reading()  # the framework may have paused it
+        self._count_if_call(self._begun_path, error)
         self._refuse(error)
 
     def _linger(self) -> None:

@@ -35,6 +35,10 @@ IDENTITY: web.RequestKey[Identity] = web.RequestKey("identity", Identity)
 """Set by the middleware for every request that was authenticated."""
 
 
+CALL_SUBMITTED: web.RequestKey[bool] = web.RequestKey("call_submitted", bool)
+"""Set when the switch has the request's call, and counts how it ends. The middleware counts calls that fail before that."""
+
+
 def identity_of(http: web.BaseRequest) -> Identity | None:
     """On whose behalf a request is served; None: it was not authenticated."""
     return http.get(IDENTITY)
@@ -80,8 +84,9 @@ def attach_for(
 class RequestSession:
     """Sends requests to the gateway for one HTTP request."""
 
-    def __init__(self, context: GatewayContext, exchange: Exchange) -> None:
+    def __init__(self, context: GatewayContext, http: web.BaseRequest, exchange: Exchange) -> None:
         self._context = context
+        self._http = http
         self._exchange = exchange
 
     @property
@@ -104,6 +109,7 @@ class RequestSession:
                 answer.set_result((header, body))
 
         answer_s = ANSWER_S + wait_s
+        self._http[CALL_SUBMITTED] = isinstance(header, Call)
         self._exchange.ask(header, body, self._context.loop.time(), on_answer)
         self._context.wake()
         try:
@@ -131,7 +137,7 @@ async def attached(context: GatewayContext, http: web.Request, label: str = "") 
     exchange = Exchange(context.switch)
     exchange.open(attach_for(context, http, exchange, label=label))
     try:
-        yield RequestSession(context, exchange)
+        yield RequestSession(context, http, exchange)
     finally:
         context.switch.end(exchange.session, context.loop.time())
         context.wake()

@@ -20,10 +20,12 @@ from majula.api.http.pages import ENTRANCES, HTML_PATHS, PAGE_FILES, POLICY
 from majula.api.http.parameters import path_texts, read_parameters, read_parts, typed_request, without_node
 from majula.api.http.request_session import attached, identity_of, permit
 from majula.api.http.responses import JSON_TYPE, json_answer
+from majula.gateway.group_requests import FUNCTIONS as RAFT_FUNCTIONS
 from majula.gateway.transport import GatewayContext
 from majula.identity.operations import JOIN, RENEW
 from majula.operations import Operation, all_operations
 from majula.raft.operations import WRITES
+from majula.rpc.operations import CALL
 from majula.telemetry.operations import METRICS, MetricsAnswer
 from majula.wire.headers import JSON, Reply
 from majula.wire.headers import Request as WireRequest
@@ -82,6 +84,9 @@ REST_HANDLERS: Mapping[str, RestHandler] = {
 }
 """The handlers below `/majula/v1`, by operation name."""
 
+# The Go API reaches the keys of a Raft group by calls to the provider `raft`. A client id may follow each path.
+_GO_CALL_PATHS = frozenset(BASE + operation.go_path for operation in (CALL, *RAFT_FUNCTIONS.values()))
+
 DOCUMENT_PATH = f"{BASE}/openapi.json"
 METRICS_PATH = "/metrics"
 # Of Prometheus's text format. Its parsers accept no other name for it.
@@ -118,6 +123,11 @@ def _reading_routes() -> frozenset[str]:
         if operation.method == "GET" and not operation.streams:
             found |= {OUTER + operation.path, BASE + operation.go_path}
     return frozenset(found)
+
+
+def is_call_path(path: str) -> bool:
+    """Whether a request to this path, or to this template of a route, calls a function."""
+    return path == OUTER + CALL.path or path in _GO_CALL_PATHS or path.rpartition("/")[0] in _GO_CALL_PATHS
 
 
 def make_routes(context: GatewayContext) -> list[web.RouteDef]:

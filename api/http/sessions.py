@@ -84,6 +84,7 @@ class HttpSession:
         if self._speaks_flows:  # such a client opens the next stream at once when one ends; a web page takes seconds
             session.askable = self
         self._packages = Packages(
+            count_refused_call=self._context.switch.calls.count_refused,
             batches=True,
             client_id=session.client_id,
             secret=session.secret,

@@ -15,9 +15,9 @@ from majula.api.console_address import CONSOLE_PATH
 from majula.api.http.calls import STARTED_CALLS, StartedCalls
 from majula.api.http.connection import IDLE_S, Answering, HttpConnection, HttpTally
 from majula.api.http.pages import ENTRANCES, PAGE_FILES
-from majula.api.http.request_session import IDENTITY
+from majula.api.http.request_session import CALL_SUBMITTED, IDENTITY
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, error_headers, internal_error
-from majula.api.http.routes import CERTIFYING, HEALTH, METRICS_PATH, PAGES, has_effects, make_routes
+from majula.api.http.routes import CERTIFYING, HEALTH, METRICS_PATH, PAGES, has_effects, is_call_path, make_routes
 from majula.api.http.rules import Rules, bearer_of, check_site_is_proven, cors_headers, make_rules, wants_page
 from majula.api.http.sessions import SESSIONS, Sessions
 from majula.api.listener import TcpListener
@@ -206,20 +206,20 @@ class HttpTransport:
                 check_site_is_proven(request.headers, self.rules)
             return await handler(request)
         except MajulaError as error:
-            return _error_answer(error)
+            return self._refuse(request, error)
         except web.HTTPMethodNotAllowed as error:
             if request.method == "OPTIONS":
                 return web.Response(status=204, headers={"Allow": ", ".join(sorted({*error.allowed_methods, "OPTIONS"}))})
-            return _translated(error)
+            return _wrong_method_answer(sorted(error.allowed_methods))
         except web.HTTPException as error:
-            return _translated(error)
+            return self._refuse(request, _translated(error))
         except Exception as error:
             if isinstance(error, ConnectionResetError):
                 raise  # the client has gone
             self.tally.failed += 1
             internal = internal_error()
             log.exception("request.failed", extra={"trace_id": internal.detail["trace_id"], "path": request.path})
-            return _error_answer(internal)
+            return self._refuse(request, internal)
         finally:
             self._in_flight -= 1
             if not self._in_flight:
@@ -227,6 +227,12 @@ class HttpTransport:
             connection = getattr(request.protocol, "connection", None)
             if connection is not None:
                 connection.finished += 1
+
+    def _refuse(self, request: web.Request, error: MajulaError) -> web.Response:
+        resource = request.match_info.route.resource
+        if resource is not None and is_call_path(resource.canonical) and not request.get(CALL_SUBMITTED):
+            self.context.switch.calls.count_refused(error.code)
+        return _error_answer(error)
 
     def _identify(self, request: web.Request) -> None:
         """Authenticate a request. The files of the pages need no token; nor does `/health`, but it says more with one."""
@@ -260,19 +266,21 @@ def _error_answer(error: MajulaError) -> web.Response:
     return web.Response(status=error.status, body=error_body(error), headers=headers)
 
 
-def _translated(error: web.HTTPException) -> web.Response:
+def _wrong_method_answer(allowed: list[str]) -> web.Response:
+    methods = ", ".join(allowed)
+    answer = _error_answer(MethodNotAllowed(f"this path is served for {methods}", allowed=allowed))
+    answer.headers["Allow"] = methods
+    return answer
+
+
+def _translated(error: web.HTTPException) -> MajulaError:
     """Errors of the framework in our form, with our codes."""
     if isinstance(error, web.HTTPNotFound):
-        return _error_answer(NotFound("there is nothing at this path"))
-    if isinstance(error, web.HTTPMethodNotAllowed):
-        allowed = ", ".join(sorted(error.allowed_methods))
-        answer = _error_answer(MethodNotAllowed(f"this path is served for {allowed}", allowed=sorted(error.allowed_methods)))
-        answer.headers["Allow"] = allowed
-        return answer
+        return NotFound("there is nothing at this path")
     if isinstance(error, web.HTTPRequestEntityTooLarge):
-        return _error_answer(TooLarge("the body is too large"))
+        return TooLarge("the body is too large")
     if isinstance(error, web.HTTPUnsupportedMediaType):
-        return _error_answer(UnsupportedMedia())
+        return UnsupportedMedia()
     if error.status < 500:
-        return _error_answer(InvalidRequest(error.reason))
-    return _error_answer(internal_error())
+        return InvalidRequest(error.reason)
+    return internal_error()

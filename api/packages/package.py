@@ -156,8 +156,13 @@ def result_package(function: str, invokeid: int | None, fault: Fault | None, res
 def unreadable(text: bytes, error: Exception) -> bytes:
     """ERROR for a malformed package, with its method and id if they could be read."""
     invalid = error if isinstance(error, InvalidRequest) else InvalidRequest(f"this package is malformed: {error}")
-    try:
-        known = _decode_bare(text)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        known = Bare()
+    known = read_bare(text)
     return error_package(invalid, method=known.method, id=returned_id(bytes(known.id)))
+
+
+def read_bare(text: bytes) -> Bare:
+    """The method and id of a malformed package; empty if they cannot be read."""
+    try:
+        return _decode_bare(text)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return Bare()

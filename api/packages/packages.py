@@ -33,6 +33,7 @@ from majula.api.packages.package import (
     decode_text,
     error_package,
     is_object,
+    read_bare,
     result_package,
     returned_id,
     unreadable,
@@ -47,6 +48,7 @@ from majula.wire.values import from_exact_json, to_exact_json, to_json_or_base64
 
 _encode = msgspec.json.Encoder().encode
 _MAX_OPEN_REQUESTS = 4096
+_CALLING_METHODS = frozenset({"RPC", *raft.FUNCTIONS})
 _INT64 = range(-(1 << 63), 1 << 64)
 
 
@@ -103,6 +105,7 @@ class Packages:
         secret, node_id: for the answer to REGISTER_CLIENT.
         nesting: the largest depth of JSON.
         speaks_flows: the client runs flows of private messages itself.
+        count_refused_call: gets the code of each call that is refused here, and so never becomes a frame.
     """
 
     def __init__(
@@ -114,9 +117,11 @@ class Packages:
         node_id: str = "",
         nesting: int = 64,
         speaks_flows: bool = False,
+        count_refused_call: Callable[[str], None] | None = None,
     ) -> None:
         self._batches = batches
         self._speaks_flows = speaks_flows
+        self._count_refused_call = count_refused_call
         self._client_id = client_id
         self._secret = secret
         self._node_id = node_id
@@ -184,6 +189,7 @@ class Packages:
                 jsontext.check(raw, nesting=self._nesting)
             return package
         except (InvalidRequest, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            self._count_refusal(read_bare(raw).method, InvalidRequest.code)
             taken.answers.append(unreadable(raw, error))
             return None
 
@@ -247,13 +253,15 @@ class Packages:
                 take(package, taken)
             else:
                 raise InvalidRequest(f"there is no method {package.method[:64]!r}")
-        except MajulaError as error:
+        except (MajulaError, msgspec.DecodeError, UnicodeDecodeError) as error:
             self._forget_after(number)
-            taken.answers.append(error_package(error, method=package.method, id=id))
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            self._forget_after(number)
-            invalid = InvalidRequest(f"args of {package.method}: {error}")
-            taken.answers.append(error_package(invalid, method=package.method, id=id))
+            refusal = error if isinstance(error, MajulaError) else InvalidRequest(f"args of {package.method}: {error}")
+            self._count_refusal(package.method, refusal.code)
+            taken.answers.append(error_package(refusal, method=package.method, id=id))
+
+    def _count_refusal(self, method: str, code: str) -> None:
+        if method in _CALLING_METHODS and self._count_refused_call is not None:
+            self._count_refused_call(code)
 
     def _ask(self, package: Package) -> int:
         """Remember a request or call. Returns the number for its frame, which the answer repeats."""
@@ -330,6 +338,7 @@ class Packages:
         except (MajulaError, msgspec.DecodeError) as error:
             self._forget_after(before)
             fault = Fault(error.code if isinstance(error, MajulaError) else InvalidRequest.code, str(error))
+            self._count_refusal(package.method, fault.code)
             taken.answers.append(result_package(package.fun, package.invokeid, fault, b""))
             return
         taken.frames.append(frame)
@@ -398,6 +407,7 @@ class Packages:
                 raise
             self._forget_after(before)  # its program waits for the response
             fault = Fault(error.code if isinstance(error, MajulaError) else InvalidRequest.code, str(error), NOT_APPLIED)
+            self._count_refusal(package.method, fault.code)
             taken.answers.append(raft.response(package.method, package.invokeid, fault, b""))
 
     def _election(self, package: Package, taken: Taken) -> None:

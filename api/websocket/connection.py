@@ -452,7 +452,11 @@ class WebSocketConnection(asyncio.Protocol):
 def _dialect(opening: Opening, context: GatewayContext) -> Dialect:
     if opening.dialect == "msgpack":
         return FrameDialect(frame_limit_bytes=context.switch.frame_limit_bytes)
-    return JsonDialect(batches=opening.dialect == "json", nesting=context.settings.limits.nesting)
+    return JsonDialect(
+        batches=opening.dialect == "json",
+        nesting=context.settings.limits.nesting,
+        count_refused_call=context.switch.calls.count_refused,
+    )
 
 
 def _message_bytes(opening: Opening, context: GatewayContext) -> int:

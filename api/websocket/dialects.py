@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from typing import Protocol
 
 import msgspec
@@ -66,12 +67,14 @@ class JsonDialect:
 
     Args:
         batches: several packages in a message (`majula.v1.json`).
+        nesting, count_refused_call: see `Packages`.
     """
 
-    def __init__(self, *, batches: bool, nesting: int) -> None:
+    def __init__(self, *, batches: bool, nesting: int, count_refused_call: Callable[[str], None] | None = None) -> None:
         self.speaks_flows = False
         self._batches = batches
         self._nesting = nesting
+        self._count_refused_call = count_refused_call
         self._packages = Packages(batches=batches, client_id="", nesting=nesting)
 
     def bind(self, *, client_id: str, secret: str, node_id: str) -> None:
@@ -82,6 +85,7 @@ class JsonDialect:
             node_id=node_id,
             nesting=self._nesting,
             speaks_flows=self.speaks_flows,
+            count_refused_call=self._count_refused_call,
         )
 
     def claim(self, message: Message, client_id: str) -> Claim:

@@ -9,6 +9,7 @@ Read in this order:
 - `mesh_returned`: frames to other nodes that found no room on their path.
 - `routes`: the subscribers of a publication, by its header, and the delivery to them.
 - `calls`: RPC. `plans`: calls under way, and headers that repeat. `builtin`: the functions of the node itself.
+- `failed_calls`: which calls count as failed, and under which code.
 - `messages`: private messages. `client_search`: where their receivers are. `inboxes` and `sending`: for clients without flows.
 - `session_changes`: subscriptions, functions, retained values.
 - `local_requests`: operations, answered here or by an actor. `mesh_requests`: the same between nodes. `operations`: operations

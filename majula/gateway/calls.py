@@ -22,6 +22,7 @@ import msgspec
 
 from majula.auth.remote_policy import RemotePolicy
 from majula.errors import (
+    Cancelled,
     DeadlineExceeded,
     Draining,
     InvalidRequest,
@@ -98,10 +99,13 @@ class Calls:
     ) -> None:
         self.node_id = node_id
         self.is_draining = False
+        self.started = 0
+        """Calls that clients have ever made, refused ones included. `ClientIngress` counts those that it decodes."""
         self.services = Services(role)
         self._role = role
         self._policy = RemotePolicy()
         self._egress = egress
+        self._failed = egress.failed_calls
         self._session_of = session_of
         self._peers = peers
         self._gateway_info = node_info
@@ -113,7 +117,7 @@ class Calls:
         self._peer_plans: dict[tuple[Peer, bytes], PeerCallPlan] = {}
         self._kept: dict[int, bytes] = {}  # arguments of the calls that may get a second attempt, by id
         self._kept_bytes = 0
-        self._started = self._failed = self._repeated = self._stray = 0
+        self._repeated = self._stray = 0
 
     def apply_settings(self, limits: GatewayLimits) -> None:
         """Apply a changed `pending_calls`."""
@@ -158,7 +162,7 @@ class Calls:
             call = pending.add(session, number, target, now + plan.timeout_s, attempt)
         except (LimitReached, KeyError):
             return False
-        self._started += 1
+        self.started += 1
         self._egress.answer(target, call_frame(call.id, tail, body), now)
         self._choice.started(key)
         if attempt.may_repeat or not is_here:
@@ -209,8 +213,8 @@ class Calls:
             # A RESULT would answer the older call of this number.
             error = InvalidRequest(f"call {header.call} is under way already", call=header.call)
             self._egress.refuse(session, 0, "CALL", error, now)
+            self._failed.count(error.code)
             return
-        self._started += 1
         if header.provider == RAFT:
             self._groups.call(session, header, body, now)
             return
@@ -231,6 +235,11 @@ class Calls:
         # `source` is overwritten, so a caller could fill it to make its plans as large as it likes.
         if header.timeout_ms <= _TIMEOUT_LIMIT_MS and header.headers is None and not header.source:
             self._add_plan(session, header)
+
+    def count_refused(self, code: str) -> None:
+        """A transport has refused a call of its client, so no CALL was made of it."""
+        self.started += 1
+        self._failed.count(code)
 
     def call_from_peer(self, peer: Peer, header: Call, body: bytes, now: float) -> None:
         """Another gateway has chosen a provider that is attached here.
@@ -265,12 +274,12 @@ class Calls:
         kept = self._settle(call)
         fault = header.fault
         if fault is not None:
-            self._failed += 1
             # `no_provider` means that the table here was outdated, and no handler has run.
             is_safe = fault.code == NoProvider.code or (fault.code == ProviderLost.code and attempt.may_repeat)
             if is_safe and isinstance(end, Peer):
                 self._repeat(call, kept, from_code(fault.code, fault.message), now)
                 return
+            self._failed.count_for(call.origin, fault.code)
         frame = encode_frame(Result(call.origin_call, header.encoding, fault.cut() if fault is not None else None), body)
         self._egress.answer(call.origin, frame, now)
 
@@ -284,12 +293,14 @@ class Calls:
         if call is not None:
             self._pending.take(call.id)
             self._settle(call)
+            self._failed.count_for(end, Cancelled.code)
             self._egress.answer(call.target, encode_frame(Cancel(call.id)), now)
 
     def end(self, end: Endpoint, now: float) -> None:
         """A client or gateway is gone. Its own calls are cancelled; calls to it are tried elsewhere or fail."""
         for call in self._pending.drop_origin(end):
             self._settle(call)
+            self._failed.count_abandoned(end)
             self._egress.answer(call.target, encode_frame(Cancel(call.id)), now)
         self._end_calls_to(end, "went away", now)
 
@@ -305,7 +316,6 @@ class Calls:
         for call in self._pending.expire(now):
             attempt: Attempt = call.context
             self._settle(call)
-            self._failed += 1
             error = DeadlineExceeded(
                 f"{attempt.provider!r} did not answer {attempt.header.function!r} in time", provider=attempt.provider
             )
@@ -323,8 +333,8 @@ class Calls:
     def statistics(self) -> dict[str, int]:
         return {
             "calls": len(self._pending),
-            "calls_total": self._started,
-            "calls_failed_total": self._failed,
+            "calls_total": self.started,
+            **self._failed.statistics(),
             "calls_repeated_total": self._repeated,
             "stray_results_total": self._stray,
             "functions": len(self.services),
@@ -363,7 +373,6 @@ class Calls:
         for call in self._pending.drop_target(end):
             attempt: Attempt = call.context
             kept = self._settle(call)
-            self._failed += 1
             lost = ProviderLost(f"the provider {attempt.provider!r} {how} before it answered", provider=attempt.provider)
             if attempt.may_repeat:
                 self._repeat(call, kept, lost, now)

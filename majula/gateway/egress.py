@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from majula.errors import MajulaError
+from majula.gateway.failed_calls import FailedCalls
 from majula.gateway.peers import Peer
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
@@ -34,6 +35,7 @@ class Egress:
         self.slow: list[Endpoint] = []
         """Endpoints that have lost their first message."""
         self.dropped_messages = 0
+        self.failed_calls = FailedCalls()
         self._limits = limits
 
     def publish(self, end: Endpoint, frame: bytes, messages: int, now: float) -> bool:
@@ -73,7 +75,8 @@ class Egress:
         self.answer(end, error_frame(error, request=request, method="" if request else method), now)
 
     def fail(self, end: Endpoint, call: int, error: MajulaError, now: float) -> None:
-        """Answer a call by a RESULT with this fault."""
+        """Answer a call by a RESULT with this fault, and count it."""
+        self.failed_calls.count_for(end, error.code)
         after_s = getattr(error, "retry_after_s", 0.0)
         fault = Fault(error.code, error.message[:_SENTENCE_CHARACTERS], outcome_of(error), after_s)
         self.answer(end, encode_frame(Result(call, 0, fault)), now)

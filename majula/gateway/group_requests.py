@@ -365,6 +365,8 @@ class GroupRequests:
         """A client or a gateway of another node is gone, and nobody waits for its answers."""
         for pending in self._pending.drop_origin(end):
             self._forget(pending)
+            if _asked(pending).is_call:
+                self._egress.failed_calls.count_abandoned(end)
 
     def take(self) -> list[tuple[Role, OperationRequest]]:
         """Requests to send to actors. Call `hold` if one is refused."""

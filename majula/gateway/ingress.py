@@ -250,6 +250,8 @@ class ClientIngress:
             self._dispatch(session, header, chunk[span[1] : span[2]], now)
 
     def _dispatch(self, session: Session, header: Header, body: bytes, now: float) -> None:
+        if isinstance(header, Call) and header.call > 0:
+            self._calls.started += 1  # before the checks, as `_refuse` counts it as failed
         if len(body) > MESSAGE_PREFIX_BYTES + self._limits.message_bytes:
             raise TooLarge("this payload is over the limit", limit_bytes=self._limits.message_bytes)
         if session.grants is not None:

@@ -40,7 +40,11 @@ GROUPS: Final[Mapping[str, str]] = {
 
 
 class Metric(Struct, frozen=True):
-    """What a metric counts or measures. labels: beside `role`; in `statistics()` their values follow the name, each after `|`."""
+    """What a metric counts or measures.
+
+    labels: beside `role`. In `statistics()` their values follow the name, each after `|`. The bare name may hold their sum, which
+    is not exported.
+    """
 
     description: str
     kind: Kind = "gauge"
@@ -216,8 +220,10 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "headers": Metric("Headers of publications whose route is cached."),
         "header_misses_total": _count("Publications whose route was not cached."),
         "calls": Metric("Calls that wait for their response."),
-        "calls_total": _count("Calls of clients."),
-        "calls_failed_total": _count("Calls that ended with an error."),
+        "calls_total": _count("Calls of this gateway's clients, refused ones included."),
+        "calls_failed_total": _count(
+            "Calls that ended without a result, by the code of the caller's error; `other`: a provider's own code.", "code"
+        ),
         "calls_repeated_total": _count("Calls that were repeated at another provider."),
         "stray_results_total": _count("Responses to calls that had ended already."),
         "functions": Metric("Functions that clients have registered."),

@@ -1,8 +1,8 @@
 """The node's metrics in the Prometheus text format, version 0.0.4.
 
 Labels are `role`; `code` and `level` for findings; `table` for the metrics of a table; `channel` and `peer` for those of a link.
-A peer is a node that has authenticated itself, and there are 1,024 at most. Proxies declare labels of their own, for a bounded
-number of series. Nothing else that a client chooses becomes a label or a name.
+A peer is a node that has authenticated itself, and there are 1,024 at most. Some metrics declare labels of their own, for a
+bounded number of series. Nothing else that a client chooses becomes a label or a name.
 """
 
 from __future__ import annotations
@@ -104,7 +104,9 @@ def _add_role(page: _Page, line: RoleLine, use: ProcessUse | None) -> None:
             continue
         table, dot, column = name.rpartition(".")  # names of tables have dots
         family, bar, values = name.partition("|")
-        if bar and (declared := metric(group, family)).labels:
+        if (declared := metric(group, family)).labels:
+            if not bar:
+                continue  # the sum of the labelled series, which Prometheus would add to them
             labels = zip(declared.labels, values.split("|", len(declared.labels) - 1), strict=False)
             page.add(group, family, declared, value, role=role, **dict(labels))
         elif dot and column in TABLE:

@@ -9,7 +9,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from tests.local_gateway import RawWebSocket, Served, serve_http
+from tests.local_gateway import RawWebSocket, Served, counted_calls, serve_http
 
 BASE = "/majula/v1/calls"
 
@@ -154,7 +154,7 @@ async def test_results_that_are_kept_are_bounded(web: aiohttp.ClientSession, mon
 
 
 async def test_result_for_which_there_is_no_room_is_told_as_lost_not_as_open(
-    web: aiohttp.ClientSession, provider: RawWebSocket, monkeypatch: pytest.MonkeyPatch
+    served: Served, web: aiohttp.ClientSession, provider: RawWebSocket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("majula.api.http.calls._RESULT_BYTES", 10)
     first, second = await begin(web, "slow"), await begin(web, "slow")
@@ -164,6 +164,7 @@ async def test_result_for_which_there_is_no_room_is_told_as_lost_not_as_open(
     assert (await line(web, first, wait_s=10))["result"] == "x" * 20
     found = await line(web, second, wait_s=10)
     assert (found["state"], found["error"]["code"]) == ("failed", "overloaded")
+    assert counted_calls(served.gateway.switch) == (2, {"overloaded": 1})
 
 
 @pytest.mark.parametrize("wait_s", ["61", "-1", "x", "nan", "inf"])

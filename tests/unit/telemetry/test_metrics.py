@@ -43,6 +43,12 @@ def test_figure_of_a_role_is_a_metric_of_its_room_with_the_role_as_label() -> No
     assert found["majula_gateway_received_messages"].type == "counter"
 
 
+def test_sum_of_a_labelled_figure_is_not_exported_beside_its_series() -> None:
+    found = families(role(statistics={"calls_failed_total": 3, "calls_failed_total|no_provider": 3}))
+    (sample,) = found["majula_gateway_calls_failed"].samples
+    assert (sample.labels, sample.value) == ({"role": "gateway:1", "code": "no_provider"}, 3)
+
+
 def test_figure_of_a_table_has_the_table_as_label() -> None:
     found = families(role("router", statistics={"clients.entries": 3}))
     assert value(found, "majula_table_entries", role="router", table="clients") == 3.0
