@@ -5,14 +5,16 @@ from __future__ import annotations
 import json
 import os
 import socket
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from shlex import quote
 from typing import Any
 from urllib.parse import urlsplit
 
 from majula import roles
-from majula.api.local_sockets import find_sockets, is_listening, is_server, preferred, run_roots, without_servers
+from majula.api import folders
+from majula.api.local_sockets import LOCK, find_sockets, is_listening, is_server, preferred, run_roots, without_servers
 from majula.errors import Conflict, MajulaError, NoSuchNode, Unavailable, from_code
 
 CONTROL = "control.sock"
@@ -68,6 +70,7 @@ def find_control_socket(
         None: MAJULA_ADDRESS names a node that this user does not run on this machine.
     Raises:
         NoSuchNode: no node runs there.
+        Unavailable: a node runs there, but without its control socket.
         Conflict: several nodes run; the message lists them.
     """
     address = environment.get(_ADDRESS, "")
@@ -78,17 +81,21 @@ def find_control_socket(
     if run_dir is not None:
         path = run_dir / CONTROL
         if not is_listening(path):
+            _check_locks(lambda folder: folder == run_dir.resolve())
             raise NoSuchNode(f"no node runs in {run_dir}")
         return path
     if address.startswith(_UNIX):
         path = Path(address.removeprefix(_UNIX).removeprefix("//")).parent / CONTROL
         if is_listening(path):
             return path
+        check_address(address)
     searched = run_roots(os.environ, os.getuid()) if roots is None else roots
     found = [path for path in find_sockets(searched, os.getuid(), CONTROL) if is_listening(path)]
     if address:
         return next((path for path in found if _has_address(path, address)), None)
     if not found:
+        real_roots = [root.resolve() for root in searched]
+        _check_locks(lambda folder: folder.parent in real_roots, or_of_up=True)
         places = " and ".join(map(str, searched))
         raise NoSuchNode(f"no node of this user runs (searched {places}); name a node with --run-dir")
     choose = preferred if prefers_up else without_servers
@@ -97,6 +104,48 @@ def find_control_socket(
         listed = ", ".join(quote(str(path.parent)) for path in found)
         raise Conflict(f"several nodes run: {listed}; name one with --run-dir, or its address in {_ADDRESS}")
     return found[0]
+
+
+def check_address(address: str) -> None:
+    """Raise Unavailable if the address is a Unix socket that is gone while its node runs."""
+    path = Path(address.removeprefix(_UNIX).removeprefix("//"))
+    if address.startswith(_UNIX) and not os.path.exists(path):
+        _check_locks(lambda folder: folder == path.parent.resolve())
+
+
+def _check_locks(is_meant: Callable[[Path], bool], *, or_of_up: bool = False) -> None:
+    """Raise Unavailable if a node holds the lock of a run directory that is meant, and has no control socket.
+
+    Args:
+        or_of_up: the node of `majula up` is meant too, wherever its run directory is.
+    """
+    for pid, locks in _lock_holders():
+        held = [lock.parent for lock in locks]
+        is_of_up = folders.data_dir().resolve() in held
+        is_wanted = any(map(is_meant, held)) or (or_of_up and is_of_up)
+        is_node = len(held) > 1  # a command may lock the data directory, but never a run directory too
+        if not (is_wanted and is_node) or any(is_listening(folder / CONTROL) for folder in held):
+            continue
+        deleted = [str(lock.parent) for lock in locks if lock.name != LOCK]
+        cause = f"{' and '.join(deleted)} was deleted" if deleted else "it starts or stops, or the socket was deleted"
+        step = "run `majula down`, then `majula up`" if is_of_up else f"stop it by `kill {pid}`, then start it again"
+        advice = step if deleted else f"if that lasts, {step}"
+        raise Unavailable(f"a node runs (pid {pid}), but has no control socket: {cause}; {advice}")
+
+
+def _lock_holders() -> Iterator[tuple[int, list[Path]]]:
+    """The processes of this user that hold locks of a node, with these files. The kernel knows them also after their deletion."""
+    try:
+        listed = [line.split() for line in Path("/proc/locks").read_text().splitlines()]  # `1: FLOCK ADVISORY WRITE pid ...`
+    except OSError:
+        return
+    for pid in sorted({int(words[4]) for words in listed if words[1] == "FLOCK"}):
+        files = []
+        with suppress(OSError):  # it has ended, or belongs to another user
+            for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+                with suppress(FileNotFoundError):  # closed meanwhile
+                    files.append(descriptor.readlink())
+        yield pid, [file for file in files if file.name in (LOCK, f"{LOCK} (deleted)")]
 
 
 def find_server() -> str | None:

@@ -3,12 +3,23 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 
 import click
 
 from majula.api.cli.exits import NO_NODE
 from majula.api.cli.lazy import LazyGroup
-from majula.api.cli.output import milliseconds, print_json, print_table, printable, share, size
+from majula.api.cli.output import (
+    draw,
+    milliseconds,
+    print_json,
+    print_table,
+    printable,
+    share,
+    size,
+    table_with_notes,
+    terminal_columns,
+)
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options, show
 from majula.routing import operations as routing
 
@@ -17,27 +28,47 @@ _WATCH = click.option("--watch", is_flag=True, help="Repeat each second until Ct
 
 @click.group(cls=LazyGroup, words="nodes", modules={"remove": "removing"}, invoke_without_command=True)
 @click.option("--all", "with_absent", is_flag=True, help="Also absent members, and when they were last seen.")
+@click.option("--wide", is_flag=True, help="On a terminal too, show all columns: also version, certificate and load.")
 @_WATCH
 @mesh_options
-def nodes(options: NodeOptions, with_absent: bool, watch: bool) -> None:
-    """List the machines of the mesh with their health. Also the way to each, round trip, version, certificate and load."""
+def nodes(options: NodeOptions, with_absent: bool, wide: bool, watch: bool) -> None:
+    """List the machines of the mesh with their health. Also the way to each, its round trip, and why it is not healthy.
+
+    A pipe gets all columns, as with --wide.
+    """
     if click.get_current_context().invoked_subcommand is not None:
         return
-    show(options, routing.NODES, routing.NodesRequest(all=with_absent, measure=True), _print_nodes, watch=watch)
-
-
-def _print_nodes(answer: routing.NodesAnswer) -> None:
-    print_table(
-        (*NODE_COLUMNS, *_MACHINE_COLUMNS), ((*node_row(line), *_machine_row(line)) for line in answer.nodes), first=_FIRST
+    show(
+        options, routing.NODES, routing.NodesRequest(all=with_absent, measure=True), partial(_print_nodes, wide=wide), watch=watch
     )
+
+
+def _print_nodes(answer: routing.NodesAnswer, *, wide: bool) -> None:
+    room = terminal_columns()
+    if room and not wide:
+        draw("\n".join(table_with_notes(_SHORT_COLUMNS, map(_short_row, answer.nodes), room)) + "\n")
+    else:
+        rows = ((*node_row(line), *_machine_row(line)) for line in answer.nodes)
+        print_table((*NODE_COLUMNS, *_MACHINE_COLUMNS), rows, first=_FIRST)
     if answer.absent:
         click.echo(f"\nalso unreachable: {printable(' '.join(answer.absent))} (see `majula nodes --all`)", err=True)
     if any(line.is_self and not line.last_seen for line in answer.nodes):
         click.echo("The node that answers is of an earlier version: it knows neither health nor absent members.", err=True)
 
 
+_SHORT_COLUMNS = ("node", "health", "way", "rtt", "reason")
 _MACHINE_COLUMNS = ("health", "way", "rtt", "certificate ends", "last seen", "reason")
 _FIRST = ("node", "health", "way", "rtt", "version", "certificate ends", "last seen", "reason")
+
+
+def _short_row(line: routing.NodeLine) -> tuple[str, ...]:
+    health, reason = line.health, line.reason
+    if health == "unreachable":
+        seen = f"last seen {line.last_seen}" if line.last_seen else "never seen"
+        reason = "; ".join(filter(None, (reason, seen)))
+    elif not line.is_reachable:  # an earlier version answers, which knows no health
+        health, reason = "unreachable", f"since {line.since}" if line.since else ""
+    return line.node, health, "here" if line.is_self else line.way, milliseconds(line.rtt_ms), reason
 
 
 def _machine_row(line: routing.NodeLine) -> tuple[object, ...]:

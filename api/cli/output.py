@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from base64 import b64encode
 from collections.abc import Iterable, Mapping, Sequence
@@ -22,6 +23,9 @@ _PROSE = 32
 
 _NARROW = 12
 """A sentence is not folded into less, even if the terminal is narrower."""
+
+_BESIDE = 24
+"""With less room beside its row, a note stands below it."""
 
 
 def printable(text: str) -> str:
@@ -46,7 +50,12 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]], *, fir
         order = [columns.index(name) for name in dict.fromkeys((*first, *columns))]
         rows = [[row[at] for at in order] for row in rows]
         columns = [columns[at] for at in order]
-    draw("\n".join(table(columns, rows, get_terminal_size().columns if sys.stdout.isatty() else 0)) + "\n")
+    draw("\n".join(table(columns, rows, terminal_columns())) + "\n")
+
+
+def terminal_columns() -> int:
+    """The width of the terminal at standard output; 0: the output goes to a pipe or file."""
+    return get_terminal_size().columns if sys.stdout.isatty() else 0
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[object]], room: int) -> list[str]:
@@ -64,6 +73,42 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object]], room: int) -
         lines.append(click.style(head, bold=True) if room else head)
         for row in cells:
             lines += _folded([row[at] for at in part], fitted)
+    return lines
+
+
+def table_with_notes(columns: Sequence[str], rows: Iterable[Sequence[object]], room: int) -> list[str]:
+    """The lines of one table for a terminal with `room` columns, with a bold head.
+
+    The first column is a name, and is folded if the others leave too little. The last is a sentence: it is folded beside its
+    row, or in a narrow terminal below it.
+    """
+    cells = [[printable(_cell(value)) for value in row] for row in rows]
+    *widths, note_width = (max(map(_width, column)) for column in zip(columns, *cells, strict=True))
+    others = sum(width + _GAP for width in widths[1:])
+    widths[0] = min(widths[0], max(len(columns[0]), room - others))
+    left = room - widths[0] - others - _GAP
+    is_beside = left >= min(note_width, _BESIDE)
+    widths += [left] if is_beside else []
+    lines = [click.style(_line(columns[: len(widths)], widths), bold=True)]
+    for row in cells:
+        lines += _folded(row[: len(widths)], widths)
+        if not is_beside:
+            lines += [" " * _GAP + line for line in _fold_cell(row[-1], room - _GAP)]
+    return lines
+
+
+def paragraph(text: str, room: int, *, indent: int, hanging: int) -> list[str]:
+    """The lines of a sentence for a terminal with `room` columns. Paths and `commands` stay whole, so that they can be copied.
+
+    Args:
+        indent, hanging: spaces before the first line, and before the others.
+    """
+    lines: list[str] = []
+    for word in re.findall(r"(?:`[^`]*`|\S)+", printable(text)):
+        if lines and _width(f"{lines[-1]} {word}") <= room:
+            lines[-1] += f" {word}"
+        else:
+            lines.append(" " * (hanging if lines else indent) + word)
     return lines
 
 
@@ -106,10 +151,17 @@ def _folded(row: Sequence[str], widths: Sequence[int]) -> list[str]:
     """The lines of a row: cells that are too long go on below."""
     if all(_width(cell) <= width for cell, width in zip(row, widths, strict=True)):
         return [_line(row, widths)]
-    from textwrap import wrap  # noqa: PLC0415  # for this row alone
-
-    folds = [wrap(cell, max(1, width * len(cell) // (_width(cell) or 1))) for cell, width in zip(row, widths, strict=True)]
+    folds = [_fold_cell(cell, width) for cell, width in zip(row, widths, strict=True)]
     return [_line(line, widths) for line in zip_longest(*folds, fillvalue="")]
+
+
+def _fold_cell(cell: str, width: int) -> list[str]:
+    from textwrap import wrap  # noqa: PLC0415  # for long cells alone
+
+    characters = max(1, width)  # `wrap` counts characters, and some take two columns
+    while any(_width(line) > width for line in wrap(cell, characters)) and characters > 1:
+        characters -= 1
+    return wrap(cell, characters)
 
 
 def _line(cells: Sequence[str], widths: Sequence[int]) -> str:

@@ -7,6 +7,7 @@ import json
 import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import product
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -18,7 +19,7 @@ import majula
 from majula import findings, roles
 from majula.api.cli import control
 from majula.api.cli.node import RUN_DIR
-from majula.api.cli.output import CLEAR_SCREEN, draw, printable, seconds, size, table
+from majula.api.cli.output import CLEAR_SCREEN, draw, paragraph, printable, seconds, size, table, terminal_columns
 from majula.api.cli.requests import NodeOptions, ask, mesh_options
 from majula.findings import Finding
 from majula.telemetry import operations as telemetry
@@ -29,25 +30,29 @@ _COLUMNS = ("role", "state", "pid", "up", "restarts", "queue", "last reason")
 
 @click.command()
 @RUN_DIR
+@click.option("--wide", is_flag=True, help="On a terminal too, print what a pipe gets: all problems in one line.")
 @click.option("--watch", is_flag=True, help="Repeat each second until Ctrl-C.")
 @mesh_options
-def status(options: NodeOptions, run_dir: Path | None, watch: bool) -> None:
-    """Show the roles of a node: state, pid, restarts, queues. Also its links, and clients that do not read.
+def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) -> None:
+    """Show what is wrong with a node, and its roles. Also their restarts and queues, links, and clients that do not read.
 
     The node is the one that MAJULA_ADDRESS names, or the only one that you run. On this machine it answers also while its
     gateways are dead. With --node or --address, and on another machine, it is asked through a gateway.
     """
     source = click.get_current_context().get_parameter_source("address")
     is_remote = bool(options.node) or source is click.core.ParameterSource.COMMANDLINE
+    if is_remote:
+        control.check_address(options.address or "")
     socket = None if is_remote else control.find_control_socket(run_dir)
     while True:
         found: Any
+        room = 0 if wide else terminal_columns()
         if socket is None:
             answer: telemetry.StatusAnswer = ask(options, telemetry.STATUS, telemetry.StatusRequest())
-            found, text = msgspec.to_builtins(answer), render_answer(answer)
+            found, text = msgspec.to_builtins(answer), render_answer(answer, room)
         else:
             found = control.ask(socket, {"command": "status"})["status"]
-            text = render(found)
+            text = render(found, room)
         if options.as_json:
             text = json.dumps(found, indent=None if watch else 2)
         elif watch and sys.stdout.isatty():
@@ -59,8 +64,12 @@ def status(options: NodeOptions, run_dir: Path | None, watch: bool) -> None:
         time.sleep(_WATCH_S)
 
 
-def render(status: Mapping[str, Any]) -> str:
-    """The answer of the control socket as lines of text, without colours. Paths and addresses are quoted for a shell."""
+def render(status: Mapping[str, Any], room: int = 0) -> str:
+    """The answer of the control socket as lines of text, without colours. Paths and addresses are quoted for a shell.
+
+    Args:
+        room: columns of the terminal; 0: the form for a pipe.
+    """
     places = [
         f"  data {quote(status['data_dir'])}",
         f"  run  {quote(status['run_dir'])}",
@@ -69,38 +78,65 @@ def render(status: Mapping[str, Any]) -> str:
     found = _findings(status)
     if "findings" not in status and status.get("version", majula.__version__) != majula.__version__:
         found.append(findings.other_version(status["version"], majula.__version__))
-    return _render(status, status["node_id"], f"pid {status['pid']}, up {seconds(status['up_s'])}", found, places)
+    return _render(status, status["node_id"], f"pid {status['pid']}, up {seconds(status['up_s'])}", found, places, room=room)
 
 
-def render_answer(answer: telemetry.StatusAnswer) -> str:
+def render_answer(answer: telemetry.StatusAnswer, room: int = 0) -> str:
     """The answer to `status.show` in the same form. It has no sockets and directories."""
     status = msgspec.to_builtins(answer)
-    return _render(status, answer.node, f"version {answer.version}, up {seconds(answer.uptime_s)}", _findings(status), [])
+    return _render(
+        status, answer.node, f"version {answer.version}, up {seconds(answer.uptime_s)}", _findings(status), [], room=room
+    )
 
 
 def _findings(status: Mapping[str, Any]) -> list[Finding]:
     """Nodes before version 0.3 have only texts."""
     if status.get("findings"):
         return msgspec.convert(status["findings"], list[Finding])
-    problems = filter(None, (status.get("problem"), *status.get("damaged", ())))
-    return [Finding("", text, "problem") for text in problems] + [
-        Finding("", text, "warning") for text in status.get("warnings", ())
-    ]
+    problems, warnings = [status.get("problem"), *status.get("damaged", ())], list(status.get("warnings", ()))
+    if "warnings" not in status:  # their control socket has these only in its details
+        config = status.get("configuration") or {}
+        problems += [f"configuration refused, revision {config['revision']} stays: {line}" for line in config.get("refused", ())]
+        warnings += [f"waits for a restart: {', '.join(config['restart'])}"] if config.get("restart") else []
+        for role, (key, words) in product(status["roles"], (("missing_names", " cannot reach "), ("warning", ": "))):
+            warnings += [f"{role['role']}{words}{text}"] if (text := role.get("statistics", {}).get(key)) else []
+    return [Finding("", text, "problem") for text in problems if text] + [Finding("", text, "warning") for text in warnings]
 
 
-def _render(status: Mapping[str, Any], node: str, details: str, found: Sequence[Finding], places: Sequence[str]) -> str:
-    problem = findings.joined(findings.sentences(found, "problem"))
-    condition = findings.condition(status["state"], found)
-    lines = [
-        f"node {node}: {condition} ({details})",
-        *([f"  problem: {problem}"] if problem else []),
+def _render(
+    status: Mapping[str, Any], node: str, details: str, found: Sequence[Finding], places: Sequence[str], *, room: int
+) -> str:
+    if room:
+        first, last = _each_finding(found, room), []
+    else:
+        problem = findings.joined(findings.sentences(found, "problem"))
+        first = [f"  problem: {problem}"] if problem else []
+        last = [f"  warning: {warning}" for warning in findings.sentences(found, "warning")]
+    rest = [
         *places,
         *(f"  insecure: {line}" for line in status.get("insecure", ())),
         *_mesh(status["roles"]),
-        *(f"  warning: {warning}" for warning in findings.sentences(found, "warning")),
-        *_roles(status["roles"]),
+        *last,
     ]
-    return "\n".join(map(printable, lines))
+    headline = f"node {node}: {findings.condition(status['state'], found)} ({details})"
+    gap = [""] if room and first and rest else []
+    return "\n".join(map(printable, [headline, *first, *gap, *rest, *_roles(status["roles"])]))
+
+
+def _each_finding(found: Iterable[Finding], room: int) -> list[str]:
+    """The findings with one code stand together, and its next step below them."""
+    by_code: dict[str, list[Finding]] = {}
+    for one in found:
+        by_code.setdefault(one.code, []).append(one)
+    lines = []
+    for code, same in by_code.items():
+        for one in same:
+            lines += paragraph(
+                f"{one.level}: {findings.sentence(one)}" + (f" [{code}]" if code else ""), room, indent=2, hanging=11
+            )
+        if code in findings.CODES:  # a later version may have more
+            lines += paragraph(f"next: {findings.CODES[code].next_step}", room, indent=5, hanging=11)
+    return lines
 
 
 def _mesh(listed: Iterable[Mapping[str, Any]]) -> list[str]:

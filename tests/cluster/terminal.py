@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import subprocess
 import sys
+import termios
 from collections.abc import Mapping
+from contextlib import suppress
 
 from click.testing import CliRunner
 
@@ -31,6 +35,24 @@ async def run_majula(*words: str, given: str = "") -> tuple[int, str, str]:
         out, error = await process.communicate(given.encode())
     assert process.returncode is not None
     return process.returncode, out.decode(), error.decode()
+
+
+def run_on_terminal(*words: str, columns: int) -> str:
+    """What a command that succeeds shows on a real terminal of this width."""
+    screen, terminal = os.openpty()
+    termios.tcsetwinsize(terminal, (24, columns))
+    environment = {name: value for name, value in os.environ.items() if name != "COLUMNS"}
+    shown = b""
+    with subprocess.Popen(
+        [*MAJULA, *words], stdin=subprocess.DEVNULL, stdout=terminal, stderr=terminal, cwd=REPOSITORY, env=environment
+    ) as process:
+        os.close(terminal)
+        with suppress(OSError):  # EIO: the process has ended
+            while chunk := os.read(screen, 1 << 16):
+                shown += chunk
+    os.close(screen)
+    assert process.returncode == 0, shown
+    return shown.decode().replace("\r\n", "\n")
 
 
 class Terminal:

@@ -163,3 +163,52 @@ def test_node_with_a_problem_is_not_shown_as_serving() -> None:
     for text in (render(status(role()) | {"problem": problem}), render_answer(answer)):
         assert text.startswith("node n1: degraded (")
         assert text.splitlines()[1] == f"  problem: {problem}"
+
+
+def test_terminal_begins_with_each_finding_and_one_next_step_for_a_code() -> None:
+    found = (
+        findings.PROXY_DOWN("shop is down", role="proxy_manager"),
+        findings.Finding("later", "a \x1b[2J\nb", "problem", "runner"),
+        findings.PROXY_DOWN("blog is down", role="proxy_manager"),
+        findings.RESTART_NEEDED("waits for a restart: data_dir", role="config"),
+    )
+    answer = StatusAnswer("n1", "1.2", "serving", 60.0, (), findings=found)
+    for text in (render(status() | {"findings": msgspec.to_builtins(found)}, 80), render_answer(answer, 80)):
+        assert text.startswith("node n1: degraded (")
+        assert text.splitlines()[1:8] == [
+            "  problem: proxy_manager: shop is down [proxy_down]",
+            "  problem: proxy_manager: blog is down [proxy_down]",
+            f"     next: {findings.PROXY_DOWN.next_step}",
+            "  problem: a \\x1b[2J\\nb [later]",
+            "  warning: config: waits for a restart: data_dir [restart_needed]",
+            f"     next: {findings.RESTART_NEEDED.next_step}",
+            "",
+        ]
+        assert text.count("waits for a restart") == 1
+
+
+def test_narrow_terminal_keeps_paths_and_commands_of_a_finding_whole() -> None:
+    path = f"/{'a' * 50}"
+    shown = render(status() | {"problem": f"others can read the key {path}: run `chmod 600 '/a  b'` now"}, 30)
+    assert [line.strip() for line in shown.splitlines()[1:7]] == [
+        *("problem: others can read the", "key", f"{path}:", "run", "`chmod 600 '/a  b'`", "now")
+    ]
+
+
+def test_healthy_node_is_the_same_on_a_terminal_and_in_a_pipe() -> None:
+    assert render(status(role()), 80) == render(status(role()))
+
+
+@pytest.mark.parametrize("room", [0, 200])
+def test_control_socket_of_an_earlier_version_is_shown_with_what_its_details_say(room: int) -> None:
+    old = status(
+        role(role="identity", statistics={"warning": "b does not renew"}),
+        role(role="raft_group:g", statistics={"missing_names": "b c"}),
+    )
+    shown = render(old | {"configuration": {"revision": 3, "restart": ["a", "b"], "refused": ["line 2"]}}, room)
+    assert [line for line in shown.splitlines() if line.startswith(("  problem", "  warning"))] == [
+        "  problem: configuration refused, revision 3 stays: line 2",
+        "  warning: waits for a restart: a, b",
+        "  warning: identity: b does not renew",
+        "  warning: raft_group:g cannot reach b c",
+    ]
