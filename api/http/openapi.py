@@ -34,6 +34,7 @@ from majula.errors import (
     UnsupportedMedia,
     WrongHost,
 )
+from majula.findings import CODES
 from majula.identity.operations import JOIN, RENEW
 from majula.operations import Operation, all_operations, read_docstring
 
@@ -150,6 +151,10 @@ class _Document:
             "servers": [{"url": "/"}],
             "security": self._security(),
             "tags": [{"name": tag} for tag in dict.fromkeys(o.name.partition(".")[0] for o in self._operations if o.path)],
+            "x-findings": [
+                {"code": code.name, "level": code.level, "meaning": code.meaning, "next_step": code.next_step}
+                for code in CODES.values()
+            ],
             "paths": dict(sorted(self._paths.items())),
             "components": {
                 "schemas": {name: schema for name, schema in sorted(self._schemas.items()) if name in used} | _ERROR_SCHEMA,

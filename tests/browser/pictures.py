@@ -51,9 +51,9 @@ class Machine:
 
 @asynccontextmanager
 async def mesh(folder):
-    """`home` offers things, the bridge of `garage` finds no NATS, and `laptop` is switched off."""
+    """`home` offers things, the bridge of `garage` finds no NATS, and `laptop`, to which a tunnel leads, is switched off."""
     vps, home, garage, laptop = (Machine(folder, name) for name in ("vps", "home", "garage", "laptop"))
-    public, proxy, closed = free_ports(3)
+    public, proxy, closed, tunnel = free_ports(4)
 
     async def join(machine):
         await machine.start(stack, "join", "--token", "-", typed=await vps.run("invite", machine.name))
@@ -74,6 +74,8 @@ async def mesh(folder):
         await vps.client.change_config({"proxy": {"http": f"127.0.0.1:{proxy}"}, "stores": [{"name": "jobs"}]})
         await vps.client.set_proxy("photos", "photos.example.org", ProxyTarget(f"http://127.0.0.1:{site.port}", "home"))
         await garage.client.ask(CONNECT, ConnectNodeRequest("home"))
+        rule = {"name": "ssh-laptop", "listen": f"127.0.0.1:{tunnel}", "node": "laptop", "target": "127.0.0.1:22"}
+        await vps.client.change_config({"tunnel": {"rules": [rule]}})
         await laptop.client.close()
         await laptop.run("down")
         yield SimpleNamespace(vps=vps, home=home, garage=garage)

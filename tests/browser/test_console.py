@@ -455,9 +455,11 @@ async def test_a19_markup_is_inert_text_and_its_client_is_disconnected(console, 
 
 
 async def test_warnings_of_the_status_stand_at_the_top(console):
-    await console.alter("status", lambda answer: answer | {"warnings": [f"raft_group:orders cannot reach {MARKUP}"]})
+    await console.alter(
+        "status", lambda answer: answer | {"findings": [], "warnings": [f"raft_group:orders cannot reach {MARKUP}"]}
+    )
     await console.open("machines")
-    await console.sees(f"house: raft_group:orders cannot reach {MARKUP}", console.problems)
+    await console.sees(f"house: Raft group orders cannot reach {MARKUP}", console.problems)
 
 
 async def test_answers_of_another_version_give_messages_and_the_rest_is_shown(console):

@@ -64,29 +64,22 @@ async def console(browser, cluster):
 async def test_console_opens_on_machines_with_their_health_and_offers_and_problems_stand_above_every_view(console, cluster):
     await console.page.goto(console.url)
     home, laptop = console.machine("home"), console.machine("laptop")
-    await console.sees(re.compile("^nats: "), home)
     await home.locator(".state.bad", has_text="degraded").wait_for()
     await console.machine("vps").locator(".state.good", has_text="healthy").wait_for()
     await laptop.locator(".state.bad", has_text="unreachable").wait_for()
     await console.sees("never", laptop)
+    await console.sees("Nothing is known to depend on it", laptop)
     for text in ("direct", "port 22 to all", f"{cluster.shared} to all, writable", "1 not shown: only for other machines"):
         await console.sees(text, home)
     assert "5432" not in await home.inner_text()
     await console.open("stores")
     await console.sees("queue", console.row("Stores", "jobs"))
-    for text in ("home is degraded: nats: ", "laptop is unreachable: no path"):
+    for text in ("home is degraded: NATS bridge: ", "laptop is unreachable: no path"):
         await console.sees(text, console.problems)
     await console.open("bridge")
     await console.sees("This node has no bridge")
     await console.open("bridge?node=home")
     await console.panel("Bridge to NATS").locator(".state.bad", has_text="degraded").wait_for()
-
-
-async def test_own_row_is_degraded_as_soon_as_the_status_has_a_problem(console):
-    await console.alter("status", lambda status: status | {"problem": "the disk is full"})
-    await console.open("machines")
-    await console.sees("the disk is full", console.machine("vps"))
-    assert await console.machine("vps").locator(".state").all_inner_texts() == ["degraded"]
 
 
 async def test_sites_are_links_at_their_machine_and_a_refusal_is_named(console):

@@ -1,6 +1,7 @@
 // The mesh as a ring of machines, with a line for each link. Links that routes of the answering node use are bold.
 import { html } from "./vendor/htm-preact.js";
-import { useAnswer, useMachines } from "./api.js";
+import { useAnswer } from "./api.js";
+import { useHealth } from "./findings.js";
 import { tone } from "./values.js";
 
 const MOST_NODES = 60;
@@ -52,9 +53,8 @@ function ring(machines, paths) {
 }
 
 export function Drawing({ node }) {
-  const { answer, error, isLate } = useMachines(node);
+  const { machines, error, isLate } = useHealth(node);
   const routed = useAnswer("routes.list", { node });
-  const machines = answer?.nodes ?? [];
   if (machines.length < 2) return null;
   const paths = routed.answer?.routes.map((route) => route.path) ?? [];
   return html`<section aria-label="Drawing" class=${(error || isLate) && "stale"}>

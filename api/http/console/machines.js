@@ -1,9 +1,11 @@
 // The first view: each machine of the mesh, as the answering node sees it.
 import { html, useState } from "./vendor/htm-preact.js";
-import { useAnswer, useMachines } from "./api.js";
+import { useAnswer } from "./api.js";
+import { Dependents } from "./dependents.js";
+import { reasonInWords, useHealth } from "./findings.js";
 import { invite, removal } from "./membership.js";
 import { Offers, useOffers } from "./offers.js";
-import { withOwnProblem } from "./problems.js";
+import { WORST_FIRST } from "./problems.js";
 import { Pages } from "./table.js";
 import { Problem, duration, number, prose, shown, text } from "./values.js";
 
@@ -24,32 +26,39 @@ function lastSeen({ is_reachable, last_seen }, now, isStale) {
 }
 
 export function Machines({ node, act }) {
-  const { answer, error, isLate } = useMachines(node);
+  const { answer, error, isLate, machines } = useHealth(node);
   const identity = useAnswer("cluster.identity", { node });
-  const status = useAnswer("status.show", { node });
   const [typed, setTyped] = useState("");
   const [turnedTo, turn] = useState(0);
   const isStale = Boolean(error || isLate);
-  const all = withOwnProblem(answer?.nodes ?? [], status.answer).toSorted((a, b) => b.is_self - a.is_self);
+  const all = machines.toSorted((a, b) => b.is_self - a.is_self);
   const wanted = typed.trim().toLowerCase();
   const matching = all.filter((one) => `${one.node} ${one.health}`.toLowerCase().includes(wanted));
   const offset = turnedTo < matching.length ? turnedTo : 0;
   const page = matching.slice(offset, offset + PAGE_ROWS);
-  const found = useOffers([...new Set([...all.slice(0, 1), ...page])].filter((one) => one.is_reachable).map((one) => one.node));
+  const reachable = (list) => [...new Set(list.filter((one) => one.is_reachable).map((one) => one.node))];
+  const hasAbsent = page.some((one) => !one.is_reachable); // any machine may depend on that one
+  const found = useOffers(reachable([...all.slice(0, 1), ...page, ...(hasAbsent ? all : [])]).slice(0, PAGE_ROWS + 1), hasAbsent);
 
   const line = (machine) => {
     const { node: name, is_self, is_reachable, version, reason } = machine;
     const health = isStale ? "unknown" : machine.health ?? (is_reachable ? "unknown" : "unreachable"); // earlier versions have none
+    const isAbove = WORST_FIRST.includes(health); // then its reason stands above the view
     const notes = [is_self && !node && "this machine", name === identity.answer?.authority && "authority", version];
     return html`<tr key=${name}>
       <td class="column-machine">
         <a href="#roles?${new URLSearchParams({ node: is_self ? node : name })}">${name}</a>
         <small>${notes.filter(Boolean).map((note, at) => html`${at > 0 && " · "}<span>${note}</span>`)}</small>
       </td>
-      <td class="column-health">${shown("health", health)}${reason && !isStale && html`<small>${prose(reason)}</small>`}</td>
+      <td class="column-health" title=${isAbove ? reasonInWords(reason) : ""}>
+        ${shown("health", health)}${reason && !isStale && !isAbove && html`<small>${prose(reason)}</small>`}
+      </td>
       <td class="column-way" data-label="Connection">${way(machine)}</td>
       <td class="column-seen" data-label="Last seen">${lastSeen(machine, all[0].last_seen, isStale)}</td>
-      <td class="column-offers"><${Offers} name=${name} found=${found} /></td>
+      <td class="column-offers">
+        ${is_reachable ? html`<${Offers} name=${name} found=${found} />`
+        : html`<${Dependents} name=${name} found=${found} reachable=${reachable(all)} identity=${identity} />`}
+      </td>
       <td class="actions">
         ${!is_self && html`<button class="danger" onClick=${() => act({ action: removal(identity), row: machine })}>Remove</button>`}
       </td>

@@ -7,20 +7,31 @@ const EVERY_MS = 10000;
 const WAIT_MS = 5000;
 const AT_ONCE = 2; // a browser has six connections to the gateway, and machines that hang must not take them all
 
-async function read(node) {
-  const tried = (name) => ask(name, { node }, AbortSignal.timeout(WAIT_MS)).catch((error) => ({ error }));
-  return { offers: await tried("offers.list"), sites: await tried("proxies.list") };
+const OFFERS = { offers: "offers.list", sites: "proxies.list" };
+const DEPENDENTS = { tunnels: "tunnels.list", transfers: "transfers.list" };
+const OF_MESH = { raft: "raft.list" }; // one machine answers for all
+
+// refused: the answers that are not asked for again, since each refusal counts as an error at its node.
+async function read(node, operations, refused) {
+  const answers = {};
+  for (const [key, name] of Object.entries(operations)) {
+    answers[key] = refused.get(`${name} ${node}`) ?? await ask(name, { node }, AbortSignal.timeout(WAIT_MS)).catch((error) => ({ error }));
+    if (!(key in OFFERS) && answers[key].error?.status === 403) refused.set(`${name} ${node}`, answers[key]);
+  }
+  return answers;
 }
 
-// The answers of these machines, by name.
-export function useOffers(names) {
+// The answers of these machines, by name. withDependents: also those that `dependents.js` needs.
+export function useOffers(names, withDependents) {
   const [found, setFound] = useState(new Map());
   useRefresh((isWanted) => {
     let dueAt = 0;
+    const refused = new Map();
     const work = async (waiting) => {
       while (waiting.length && isWanted()) {
         const name = waiting.shift();
-        const answers = await read(name);
+        const more = withDependents && { ...DEPENDENTS, ...(name === names[0] && OF_MESH) };
+        const answers = await read(name, { ...OFFERS, ...more }, refused);
         if (isWanted()) setFound((all) => new Map([...all, [name, answers]].filter(([one]) => names.includes(one))));
       }
     };
@@ -30,11 +41,11 @@ export function useOffers(names) {
       const waiting = [...names];
       Promise.all(Array.from({ length: AT_ONCE }, () => work(waiting))).then(() => { dueAt = performance.now() + EVERY_MS; });
     };
-  }, names.join());
-  return new Map([...found].filter(([name]) => names.includes(name)));
+  }, `${withDependents} ${names}`);
+  return new Map(names.filter((name) => found.has(name)).map((name) => [name, found.get(name)]));
 }
 
-const aside = (...words) => html` <span class="faint">${words.filter(Boolean).join(", ")}</span>`;
+export const aside = (...words) => html` <span class="faint">${words.filter(Boolean).join(", ")}</span>`;
 const whom = (nodes) => (nodes.includes("*") ? "to all" : `to ${nodes.join(", ")}`);
 
 function service({ address, ports, nodes }) {

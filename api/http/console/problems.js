@@ -1,40 +1,49 @@
-// What stands above every view: the node's own words from `majula status` and `majula nodes`. Nothing is judged here.
+// What stands above every view: the findings of the answering node, and the machines that are not well. No view repeats them.
 import { html } from "./vendor/htm-preact.js";
-import { gateway, useAnswer, useMachines } from "./api.js";
+import { gateway } from "./api.js";
+import { condition, findingInWords, findingsOf, isProblem, nextStep, reasonInWords, useHealth } from "./findings.js";
 import { Problem, prose, tone } from "./values.js";
 
 const UNFOLDED = 4;
-const WORST_FIRST = ["degraded", "silent", "unreachable"];
+export const WORST_FIRST = ["degraded", "silent", "unreachable"];
 
-// The status names a problem of the answering node some seconds before the list of machines does.
-export function withOwnProblem(machines, status) {
-  return machines.map((one) => (status?.problem && one.node === status.node ? { ...one, health: "degraded", reason: status.problem } : one));
-}
-
-function lines(machines, status) {
-  const all = withOwnProblem(machines.length ? machines : [{ node: status?.node }], status).toSorted((a, b) => b.is_self - a.is_self);
-  const { warnings = [], insecure = [], slow_clients = [], slow_peers = [] } = status ?? {};
+function ownLines(status) {
+  const { node, insecure = [], slow_clients = [], slow_peers = [] } = status;
+  const word = condition(status);
+  const found = findingsOf(status).map((one, at, all) => ({
+    ...(isProblem(one) ? { colour: tone(word), subject: `${node} is ${word}` } : { colour: "warn", subject: node }),
+    isProblem: isProblem(one),
+    reason: findingInWords(one),
+    step: all.findIndex(({ code }) => code === one.code) === at && nextStep(one.code),
+  }));
   const notes = [
-    ...warnings,
     ...insecure.map((listener) => `insecure: ${listener}`),
     ...slow_peers.map(({ peer }) => `the link to ${peer} is too slow for its messages`),
     ...slow_clients.map(({ client }) => `the client ${client} is too slow to read its messages`),
   ];
+  return [...found, ...notes.map((reason) => ({ colour: "warn", subject: node, reason }))];
+}
+
+function lines(machines, status) {
+  const own = status ? ownLines(status) : [];
+  const problems = own.filter((one) => one.isProblem);
+  const others = machines.filter(({ node }) => !problems.length || node !== status.node).toSorted((a, b) => b.is_self - a.is_self);
   return [
-    ...WORST_FIRST.flatMap((health) => all.filter((one) => one.health === health))
-      .map(({ node, health, reason }) => ({ colour: tone(health), subject: `${node} is ${health}`, reason })),
-    ...notes.map((reason) => ({ colour: "warn", subject: status.node, reason })),
+    ...problems,
+    ...WORST_FIRST.flatMap((health) => others.filter((one) => one.health === health))
+      .map(({ node, health, reason }) => ({ colour: tone(health), subject: `${node} is ${health}`, reason: reasonInWords(reason) })),
+    ...own.filter((one) => !one.isProblem),
   ];
 }
 
 export function Problems({ node }) {
-  const machines = useMachines(node);
-  const status = useAnswer("status.show", { node });
-  const error = machines.error ?? status.error;
-  const isLate = machines.isLate || status.isLate;
+  const { machines, status, ...listed } = useHealth(node);
+  const error = listed.error ?? status.error;
+  const isLate = listed.isLate || status.isLate;
   const isStale = isLate || Boolean(error && error.status !== 403); // then the style sheet leaves nothing green
-  const found = lines(machines.answer?.nodes ?? [], status.answer)
-    .map(({ colour, subject, reason }) => html`<li class=${colour}><strong>${subject}:</strong> <span>${prose(reason)}</span></li>`);
+  const found = lines(machines, status.answer).map(({ colour, subject, reason, step }) => html`<li class=${colour}>
+    <strong>${subject}:</strong> <span>${prose(reason)}</span>${step && html`<small>${prose(step)}</small>`}
+  </li>`);
   return html`<aside aria-label="Problems" class=${isStale && "stale"}>
     <${Problem} error=${error} retries />
     ${isLate && !error && html`<p class="notice warn">Waiting for ${node || gateway.name}. What you see may be outdated.</p>`}

@@ -1,7 +1,8 @@
 // The one table, and the panel that fills it from an operation. `views.js` explains their options.
 import { html, useLayoutEffect, useState } from "./vendor/htm-preact.js";
 import { operation, resolve, useAnswer } from "./api.js";
-import { Problem, heading, number, prose, shown, text } from "./values.js";
+import { beyond, concerning, findingsOf, isProblem, useStatus } from "./findings.js";
+import { ABOVE, Problem, heading, number, prose, shown, text, tone } from "./values.js";
 
 const PAGE_ROWS = 100;
 const collate = new Intl.Collator("en", { numeric: true }).compare;
@@ -52,8 +53,15 @@ function unknownFields(schema, answer, list) {
   return [...beyond(answer, schema), ...beyond(answer[list]?.[0], resolve(schema.properties[list]?.items))];
 }
 
+// A row with a problem is not green, and does not repeat the text that stands above the view.
+function withFindings(row, findings) {
+  const rest = ["error", "problem"].filter((name) => row[name]).map((name) => [name, beyond(findings, row[name]) || ABOVE]);
+  const isDegraded = findings.some(isProblem) && tone(row.state) === "good";
+  return { ...row, ...Object.fromEntries(rest), ...(isDegraded && { state: "degraded" }) };
+}
+
 export function Panel({
-  title, read, values, list, rows: derive, columns, filter, notices, body, empty, optional, actions = [], rowActions, node, act,
+  title, read, values, list, rows: derive, about, columns, filter, notices, body, empty, optional, actions = [], rowActions, node, act,
 }) {
   const [{ offset, hasShrunk }, setPage] = useState({ offset: 0 });
   const [typed, setTyped] = useState("");
@@ -64,13 +72,15 @@ export function Panel({
   const state = useAnswer(read, {
     node, ...values, ...(isPaged && { offset, limit: PAGE_ROWS }), ...(filter && { [filter]: wanted }),
   });
+  const status = useStatus(node).answer;
   const isAbsent = Boolean(empty) && state.error?.code === "not_found";
   const { answer, error, isLate } = isAbsent ? {} : state;
 
   list ??= Object.keys(declared.answer.properties)[0];
   const names = columns?.split(" ");
   let rows = answer && names ? (typeof list === "function" ? list(answer) : answer[list] ?? []) : [];
-  if (derive) rows = rows.flatMap(derive);
+  if (derive) rows = rows.flatMap((row) => derive(row, status));
+  if (about) rows = rows.map((row) => withFindings(row, concerning(status, about(row))));
   const hasFilter = Boolean(filter || wanted || rows.length > 10);
   const matches = (row) => names.some((name) => text(name, row[name]).toLowerCase().includes(wanted.toLowerCase()));
   if (wanted && !filter) rows = rows.filter(matches);
@@ -85,7 +95,7 @@ export function Panel({
   if (optional && !total && !wanted) return null;
   const unknown = answer ? unknownFields(declared.answer, answer, list) : [];
   const warnings = [
-    ...((answer && notices?.(answer)) ?? []),
+    ...((answer && notices?.(answer, status)) ?? []).map((notice) => notice && beyond(findingsOf(status), notice)),
     unknown.length && `The answer has fields that this console does not know: ${unknown.join(", ")}.`,
     hasShrunk && "The list has become shorter. This is its last page.",
   ];

@@ -2,6 +2,7 @@
 import { html, useErrorBoundary, useRef, useState } from "./vendor/htm-preact.js";
 
 const NOTHING = "–";
+export const ABOVE = "see above"; // in place of the text of a finding
 const GOOD = new Set("serving healthy running up listening active reachable done on_duty leader valid".split(" "));
 const BAD = new Set("degraded quarantined down refused failed unreachable stopped expired unobtainable".split(" "));
 const WARN = new Set("starting waiting recovering draining stopping dialing slow busy silent expiring pending with_error".split(" "));

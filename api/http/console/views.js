@@ -1,18 +1,20 @@
 // The views, in the order in which an operator asks. A view is a list of components, or of panels with these options:
 //   read, values   the operation and its fixed parameters;  filter: the parameter by which the node narrows the list
 //   list, rows     the list in the answer (default: its first field), or a function that makes it; the rows of each entry
+//   about          the role, and the subject if it has several, whose findings concern a row
 //   columns        fields of a row; if the first is `number`, the newest row comes first
-//   notices, body  warnings, and what stands above the table, from the answer
+//   notices, body  warnings, and what stands above the table, from the answer; `rows` and `notices` also get the status
 //   empty          the sentence for no rows, or for `not_found`;  optional: hidden while it is empty
 //   actions, rowActions   buttons of the panel (their row is the answer), and of each row
 import * as actions from "./actions.js";
 import { ALL_MACHINES } from "./api.js";
 import { Charts } from "./charts.js";
 import { Drawing } from "./drawing.js";
+import { concerning, condition, findingsOf, withOwnHealth } from "./findings.js";
 import { Machines } from "./machines.js";
 import { settingsOf } from "./settings.js";
 import { Tail } from "./tail.js";
-import { duration, facts } from "./values.js";
+import { ABOVE, duration, facts } from "./values.js";
 
 const machines = [{ component: Machines }, { component: Charts }];
 
@@ -20,7 +22,9 @@ const mesh = [
   { component: Drawing },
   {
     title: "Nodes", read: "nodes.list", values: ALL_MACHINES, columns: "node health clients hops rtt_ms cpu certificate_expires",
-    rows: (node) => (node.is_reachable ? { health: "unknown", ...node } : { ...node, health: "unreachable", clients: -1, hops: -1, cpu: -1 }),
+    rows: (node, status) => (
+      node.is_reachable ? { health: "unknown", ...withOwnHealth(node, status) } : { ...node, health: "unreachable", clients: -1, hops: -1, cpu: -1 }
+    ),
     rowActions: actions.probes,
   },
   {
@@ -35,6 +39,7 @@ const mesh = [
 const tunnels = [{
   title: "Tunnels", read: "tunnels.list", columns: "name state listen node target connections sent_bytes received_bytes error",
   rows: (tunnel) => ({ ...tunnel, state: tunnel.error && tunnel.state !== "waiting" ? "with_error" : tunnel.state }),
+  about: ({ name }) => ({ role: "tunnel", subject: name }),
   actions: [actions.addTunnel], rowActions: actions.tunnelActions,
 }];
 
@@ -49,17 +54,18 @@ const proxies = [
     rows: ({ name, targets }) => targets.map((target) => ({
       proxy: name, ...target.traffic, ...target, state: target.state === "up" && target.has_passed === false ? "pending" : target.state,
     })),
+    about: ({ proxy }) => ({ role: "proxy_manager", subject: proxy }),
   },
   {
     title: "Certificates", read: "certificates.list", columns: "file state names expires error", notices: ({ problem }) => [problem],
-    rows: (one) => ({ ...one, error: one.error || one.problem }),
+    rows: (one) => ({ ...one, error: one.error || one.problem }), about: ({ file }) => ({ role: "proxy_manager", subject: file }),
   },
 ];
 
 const transfers = [{
   title: "Transfers", read: "transfers.list",
   columns: "id state direction peer local_path remote_path copied_bytes total_bytes bytes_per_s left_s error",
-  rows: (transfer) => ({ ...transfer, copied_bytes: transfer.bytes }),
+  rows: (transfer) => ({ ...transfer, copied_bytes: transfer.bytes }), about: ({ id }) => ({ role: "transfer", subject: id }),
   actions: [actions.copyFiles], rowActions: [actions.cancelTransfer],
 }];
 
@@ -86,7 +92,7 @@ const functions = [{
 const stores = [
   {
     title: "Stores", read: "stores.list", columns: "name state kind engine messages bytes max_bytes oldest_s problem",
-    rows: (store) => ({ ...store, state: store.problem ? "degraded" : "running" }),
+    rows: (store) => ({ ...store, state: store.problem ? "degraded" : "running" }), about: ({ name }) => ({ role: `store:${name}` }),
     empty: "This node offers no store. The section `stores` of its configuration adds one.",
   },
   {
@@ -121,17 +127,19 @@ const elections = [{
 const roles = [
   {
     title: "Node", read: "status.show",
-    body: ({ state, problem, uptime_s, version, roles: all = [], peers = [] }) => facts({
-      state: problem && state === "serving" ? "degraded" : state,
+    body: ({ uptime_s, version, roles: all = [], peers = [], ...status }) => facts({
+      state: condition(status),
       uptime_s, version, peers: peers.length, restarts: all.reduce((sum, role) => sum + role.restarts, 0),
     }),
   },
   {
-    title: "Roles", read: "status.show", list: "roles", columns: "role state pid up_s restarts problem deaths",
-    rows: ({ state, is_fresh, statistics: { problem } = {}, deaths, ...role }) => ({
-      ...role, problem, state: is_fresh === false ? "unknown" : problem && state === "running" ? "degraded" : state,
+    title: "Roles", read: "status.show", list: "roles", columns: "role state pid up_s restarts findings deaths",
+    rows: ({ state, is_fresh, deaths, ...role }, status) => ({
+      ...role, state: is_fresh === false ? "unknown" : state,
+      findings: [...new Set(concerning(status, role).map(({ code }) => code ?? ABOVE))],
       deaths: deaths?.map(({ ago_s, reason }) => `${duration(ago_s)} ago: ${reason}`),
     }),
+    about: ({ role }) => ({ role }),
     actions: [actions.setLogLevel],
   },
 ];
@@ -149,7 +157,10 @@ const access = [
 const configuration = [
   {
     title: "Settings", read: "config.show", values: { defaults: false }, list: ({ document }) => settingsOf(document), columns: "setting value",
-    notices: ({ warnings = [], restart = [] }) => [...warnings, ...restart.map((key) => `${key} needs a restart of the node.`)],
+    notices: ({ warnings = [], restart = [] }, status) => (
+      findingsOf(status).some(({ code }) => code === "restart_needed") ? warnings
+        : [...warnings, ...restart.map((key) => `${key} needs a restart of the node.`)]
+    ),
     actions: [actions.addSetting, actions.reload], rowActions: [actions.changeSetting],
   },
   { title: "Channels", read: "channels.list", columns: "name type protocol address peer_id tls weight heartbeat_s" },
