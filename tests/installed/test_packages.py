@@ -127,6 +127,11 @@ def test_sdist_holds_the_container_files_without_their_secret(sdist):
     assert "packaging/compose.yaml" in names and "packaging/.env" not in names
 
 
+def test_sdist_holds_the_alert_rules(sdist):
+    with tarfile.open(sdist) as tar:
+        assert "packaging/alerts.yml" in {name.partition("/")[2] for name in tar.getnames()}
+
+
 def test_demo_runs_from_the_wheel_beside_a_foreign_package_api(installed):
     found = run("python", "-c", "import majula.api, api, actors; print(api.OWNER, actors.OWNER, majula.api.__file__)")
     assert found.startswith(f"foreign foreign {installed}/")
