@@ -71,7 +71,7 @@ def socket_path(run_dir: str, name: str) -> str:
 
 def remove_sockets_of(run_dir: str, name: str) -> None:
     """Remove the socket files of an ended actor and its descendants. Killed processes do not remove their own."""
-    with os.scandir(run_dir) as entries:
+    with suppress(FileNotFoundError), os.scandir(run_dir) as entries:
         for entry in entries:
             if entry.name == name or entry.name.startswith(f"{name}."):
                 with suppress(FileNotFoundError):  # a descendant has removed its own file
@@ -84,7 +84,7 @@ def remove_actor_sockets(run_dir: Path) -> int:
     Call it only with the lock of the node, because it removes sockets of running actors too. Other files stay.
     """
     removed = 0
-    with os.scandir(run_dir) as entries:
+    with suppress(FileNotFoundError), os.scandir(run_dir) as entries:
         for entry in entries:
             if entry.name[0] in "aexl" and stat.S_ISSOCK(entry.stat(follow_symlinks=False).st_mode):
                 os.unlink(entry.path)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import signal
 from pathlib import Path
 
 from majula.errors import MajulaError
+from majula.testing import Node
 from tests.cluster.node_clients import Load, running_node
 from tests.cluster.node_rig import NodeRig
 
@@ -67,3 +69,11 @@ async def test_tree_that_dies_again_and_again_ends_the_node_with_its_reason(tmp_
                 await node.until_said("child.started", "supervisor:data", after=lines)
         assert await node.ended() == 70
         assert "the root supervisor (pid " in node.errors[-1]
+
+
+async def test_node_whose_run_directory_was_deleted_stops_in_order() -> None:
+    async with Node() as node:
+        shutil.rmtree(node.run_dir)
+        node.process.send_signal(signal.SIGTERM)
+        assert (await node.ended(), node.errors) == (0, [])
+        assert not node.said("child.died")
