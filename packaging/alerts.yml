@@ -15,13 +15,15 @@ groups:
             The node is down or unreachable, or it refuses the token. Read the error on the page Targets of Prometheus, and run
             `majula status` on the machine.
 
-      # The window bridges the moments in which a role that keeps dying has another finding.
+      # The window bridges the moments in which a role that keeps dying has another finding. Nodes before 0.3 have no codes.
       - alert: MajulaNodeDegraded
-        expr: max_over_time(majula_finding{level="problem"}[2m]) and on (job, instance) majula_node_degraded == 1
+        expr: |
+          (max_over_time(majula_finding{level="problem"}[2m]) and on (job, instance) majula_node_degraded == 1)
+            or on (job, instance) majula_node_degraded == 1
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is degraded: {{ $labels.code }} at {{ $labels.role }}"
+          summary: "{{ $labels.instance }} is degraded{{ with $labels.code }}: {{ . }} at {{ $labels.role }}{{ end }}"
           description: Run `majula status` on the machine. It names the cause.
 
       - alert: MajulaWarningLasts

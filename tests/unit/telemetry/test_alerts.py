@@ -56,6 +56,7 @@ FAULTS = [
             "n1 is degraded: share_gone at runner",
         ),
     ),
+    ({"majula_node_degraded": "0x30 1x9"}, Alert("MajulaNodeDegraded", {}, "n1 is degraded")),  # a node of version 0.2
     (
         {WARNING: ONE},
         Alert(
