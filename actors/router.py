@@ -16,6 +16,7 @@ import asyncio
 import secrets
 import time
 from collections import ChainMap
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from math import inf
 from pathlib import Path
@@ -29,9 +30,22 @@ from majula.actors.io.last_seen import LastSeenFile
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.errors import InvalidRequest, MajulaError, NoRoute, NotFound, Unavailable
+from majula.findings import Finding
 from majula.identity.verdicts import Introduction, Rejected
 from majula.messages.base import Address, Message, Role
-from majula.messages.link import ChannelState, DialFailed, Down, Forgotten, Listed, TrustApplied, TrustChanged, Up, WayChanged
+from majula.messages.link import (
+    ChannelState,
+    DialFailed,
+    Down,
+    Duplicated,
+    Forgotten,
+    Listed,
+    TrustApplied,
+    TrustChanged,
+    Up,
+    WayChanged,
+)
+from majula.messages.link import Claim as LinkClaim
 from majula.messages.operations import Caller
 from majula.messages.routing import Busy, Claim, Release
 from majula.routing import effects as mesh
@@ -141,6 +155,7 @@ class RouterActor(MajulaActor):
         self._strays = 0
         self._connecting: dict[str, asyncio.Future[LinkLine | str]] = {}  # node -> its link, or why dialing has failed
         self._core = self._make_core(now, is_restarted=is_restarted)
+        self._name_authority()
         if self._last_seen is not None:
             self.spawn(self._last_seen.keep_writing(self._core), name="last seen")
         self._arm()
@@ -163,6 +178,12 @@ class RouterActor(MajulaActor):
             now=now,
             is_restarted=is_restarted,
         )
+
+    def _name_authority(self) -> None:
+        if self._trust is not None and self._trust.certificate:
+            from majula.identity.certificate import issuer_node_of  # noqa: PLC0415 - as in `on_start`
+
+            self._core.duplicates.authority = issuer_node_of(self._trust.certificate)
 
     def _recognise(self, block: bytes) -> Introduction | Rejected:
         if self._trust is None:
@@ -217,6 +238,7 @@ class RouterActor(MajulaActor):
                 return
             case TrustChanged() if self._trust is not None:
                 self._trust.apply(message)
+                self._name_authority()
                 self._core.announcer.introduce(self._trust.introduce(self._settings.boot_epoch), now)
                 self._core.drop_refused(self._trust.refusal, now)
                 self._step([])
@@ -230,7 +252,11 @@ class RouterActor(MajulaActor):
                     self._last_seen.forget(node)
                 self._step([])
                 return
-            case Up() | Down() | ChannelState() | WayChanged() | Listed():
+            case Duplicated():  # of the signaling server
+                self._core.duplicated(message, now)
+                self._step([])
+                return
+            case Up() | Down() | ChannelState() | WayChanged() | Listed() | LinkClaim():
                 # From a link that the registry has not named yet: each actor gets the registry at a time of its own.
                 if sender not in self._early and len(self._early) >= EARLY:
                     del self._early[next(iter(self._early))]  # the oldest has most likely died before it was named
@@ -281,6 +307,9 @@ class RouterActor(MajulaActor):
             "clients": len(self._directory),
             "stray_frames": self._strays,
         }
+
+    def findings(self) -> Iterator[Finding]:
+        return self._core.findings(self.loop.time())
 
     def _absent(self) -> list[str]:
         """The members that this node has seen and no longer has in its list; the last one to go comes first."""

@@ -198,14 +198,15 @@ SIGNALING_UNREACHABLE: Final = _declare(
 DUPLICATE_KEY: Final = _declare(
     "duplicate_key",
     "problem",
-    "Another machine runs with the name and the key of this node, as after the copy of a disk.",
-    "Stop the copy, delete its data directory, and let it join under a name of its own.",
+    "Another machine runs with the name and the key of this node, as after the copy of a disk. The text says which one is "
+    "refused. It ends 20 s after the last refusal.",
+    "Stop the copy, move its data directory away, and let it join under a name of its own.",
 )
 MEMBER_DUPLICATED: Final = _declare(
     "member_duplicated",
     "warning",
-    "Two other machines use one name and key. This node keeps the first and refuses the second.",
-    "Stop the copy, delete its data directory, and let it join under a name of its own.",
+    "Two other machines use one name and key. This node has refused the second one, or is the authority.",
+    "Stop the copy, move its data directory away, and let it join under a name of its own. Do not remove the name.",
 )
 
 # --- tunnels, files, proxies

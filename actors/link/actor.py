@@ -33,7 +33,7 @@ from majula.identity.certificate import self_signed, to_pem
 from majula.identity.files import load_identity
 from majula.identity.seal import Sealer, SealError
 from majula.link.admission import ConnectionAdmission
-from majula.link.connections import CloseSocket, Connection, Connections, SendToRoles
+from majula.link.connections import CloseSocket, Connection, Connections, SendToRoles, Write
 from majula.link.forwarding import Forwarder
 from majula.link.handshake import LINK_BYTES, NONCE_BYTES, LocalSide, make_hello
 from majula.link.local_frames import LocalFrames
@@ -202,6 +202,8 @@ class LinkActor(MajulaActor):
                 connection = self._connections.find(peer, number)
                 if connection is not None:
                     self._connections.end(connection, reason, f"{self.node_id} has ended it", now)
+            case link.Verdict():
+                self._connections.verdict(message, now, time.time())
             case link.TrustChanged():
                 self._trust.apply(message)
                 self._forwarder.set_removed(message.removed_names)
@@ -239,6 +241,7 @@ class LinkActor(MajulaActor):
             if connection.protocol.next_deadline() <= now:
                 self._connections.on_timer(connection, now, wall_s)
                 self._to_flush.add(connection)
+        self._connections.settle_claims(now, wall_s)
         if now >= self._measured_at + _SECOND_S:
             self._measured_at = now
             self._forwarder.on_second()
@@ -426,6 +429,10 @@ class LinkActor(MajulaActor):
                         sock.abort()
                     elif sock is not None:
                         sock.close(last_frames)
+                case Write(connection=connection):
+                    self._to_flush.add(connection)
+                    self._are_deadlines_new = True
+                    self._schedule_flush()
                 case _:
                     assert_never(effect)
 
@@ -461,7 +468,9 @@ class LinkActor(MajulaActor):
         has_files = self._certificate is not None and self._certificate.has_files
         may_sleep = not has_files and all(protocol.heartbeat.is_quiet for protocol in protocols)
         measure_at = self._measured_at + (_QUIET_SECOND_S if may_sleep else _SECOND_S)
-        self._arm_at(min([measure_at, *(protocol.next_deadline() for protocol in protocols)]))
+        self._arm_at(
+            min([measure_at, self._connections.claims_deadline(), *(protocol.next_deadline() for protocol in protocols)])
+        )
 
     def _arm_at(self, deadline: float) -> None:
         # A timer that fires too early does no harm, so it stays armed when its deadline has gone.

@@ -25,15 +25,15 @@ from majula.actors.signaling.websocket import HandshakeRefused, SignalingSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import ProtocolError, Unavailable
 from majula.identity.trust import Trust
-from majula.identity.verdicts import KEY_REMOVED
+from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED
 from majula.link.dialing import Backoff
 from majula.link.handshake import CAPABILITIES, HANDSHAKE_S
 from majula.link.settings import SignalingClientSettings
-from majula.messages.link import Expelled
+from majula.messages.link import Duplicated, Expelled, Registered
 from majula.nat.netcheck import IPV4_HOSTS, NONCE_BYTES, Endpoint, Netcheck, Reachability, ServerAddresses, is_ipv6
 from majula.nat.ways import usable
 from majula.signaling.operations import NetcheckAnswer
-from majula.signaling.protocol import Lookup, Nodes, Packets, Refusal, Report, Welcome, decode, encode, packets
+from majula.signaling.protocol import CopyRefused, Lookup, Nodes, Packets, Refusal, Report, Welcome, decode, encode, packets
 
 _RECONNECT_S = 5.0  # at most: relayed links are down meanwhile
 _CHECK_S = 20.0  # NATs forget a mapping after 30 s and more
@@ -75,6 +75,8 @@ class SignalingClient:
         self.has_tried = asyncio.Event()
         self.reachability = Reachability()
         self._sock: SignalingSocket | None = None
+        self._server_id = ""
+        self._must_leave = asyncio.Event()
         self._message_bytes = 0
         self._server = ServerAddresses()
         self._servers: set[Endpoint] = set()  # its endpoints
@@ -109,6 +111,10 @@ class SignalingClient:
             self.udp.send_all(datagrams, to if ":" in to[0] else (_MAPPED + to[0], to[1]), ancillary)
         elif ":" not in to[0]:
             self.udp.send_all(datagrams, to, ancillary)
+
+    def leave(self) -> None:
+        """Give the registration up for a while, if there is one: another machine with this key needs it."""
+        self._must_leave.set()
 
     def check_soon(self) -> None:
         """The node's addresses may have changed."""
@@ -186,7 +192,7 @@ class SignalingClient:
         settings, loop = self._settings, self._actor.loop
         backoff = Backoff(Random(), most_s=min(settings.reconnect_s, _RECONNECT_S))  # noqa: S311 - jitter, no secret
         while True:
-            began_at = loop.time()
+            began_at, is_copy = loop.time(), False
             try:
                 async with aiohttp.ClientSession() as session:
                     await self._register(session)
@@ -201,7 +207,7 @@ class SignalingClient:
             except aiohttp.ClientSSLError:
                 problem = "the TLS handshake has failed: use ws:// unless a proxy ends TLS for the server"
             except HandshakeRefused as error:
-                problem = describe(error)
+                problem, is_copy = describe(error), error.code == DUPLICATE_KEY
                 if error.code == KEY_REMOVED:  # the relay may have closed before a peer could say so
                     for role in filter(roles.has_streams, self._actor.roles()):
                         self._actor.send_role(role, Expelled("the signaling server"))
@@ -213,7 +219,7 @@ class SignalingClient:
             if problem != self.problem:
                 self._actor.event("signaling.unreachable", url=settings.url, reason=problem)
                 self._set_problem(problem)
-            await asyncio.sleep(backoff.failed(open_s=open_s))
+            await asyncio.sleep(backoff.slow() if is_copy else backoff.failed(open_s=open_s))
 
     async def _register(self, session: aiohttp.ClientSession) -> None:
         settings = self._settings
@@ -224,8 +230,8 @@ class SignalingClient:
             websocket = await session.ws_connect(settings.url, autoping=False, ssl=context)
             server, own = (websocket.get_extra_info(name, ("",))[0] for name in ("peername", "sockname"))
             sock = SignalingSocket(websocket)
-            await sock.handshake(self._trust, is_node=True, server=settings.server)
-            welcome = await _next(sock)
+            self._server_id = (await sock.handshake(self._trust, is_node=True, server=settings.server)).node_id
+            welcome = await self._next(sock)
         if not isinstance(welcome, Welcome):
             raise ProtocolError("the server has sent no welcome")
         ipv4_hosts = await self._ipv4_hosts(welcome) if is_ipv6(server) else ()
@@ -234,10 +240,13 @@ class SignalingClient:
         self._sock, self._message_bytes, self._report = sock, welcome.message_bytes, None
         sock.send(encode(Report(__version__, CAPABILITIES, wants_all=settings.wants_all)))
         self._actor.event("signaling.registered", url=settings.url)
+        self._actor.send_role(roles.ROUTER, Registered(self._server_id))
+        self._must_leave.clear()
         self._set_problem("")
         self._on_message(welcome)
         ping_s = min(settings.heartbeat_s, _PING_S)
-        await sock.run(self._read(sock), self._keep_checking(own), ping_s=ping_s, pong_s=_PONG_S, write_s=_WRITE_S)
+        works = (self._read(sock), self._keep_checking(own), self._leave_when_told())
+        await sock.run(*works, ping_s=ping_s, pong_s=_PONG_S, write_s=_WRITE_S)
 
     async def _ipv4_hosts(self, welcome: Welcome) -> tuple[str, ...]:
         """Of a server that was reached by IPv6. Its name counts first: behind a NAT, it does not know its public address."""
@@ -254,9 +263,27 @@ class SignalingClient:
         return tuple(host for host, _ in checked if not is_ipv6(host))[:IPV4_HOSTS]
 
     async def _read(self, sock: SignalingSocket) -> None:
-        while isinstance(message := await _next(sock), Packets | Nodes):
-            self._on_message(message)
+        while isinstance(message := await self._next(sock), Packets | Nodes | CopyRefused):
+            if isinstance(message, CopyRefused):
+                self._actor.send_role(
+                    roles.ROUTER, Duplicated(self._actor.node_id, self._server_id, message.kept, message.refused)
+                )
+            else:
+                self._on_message(message)
         raise ProtocolError(f"the server has sent {type(message).__name__}")
+
+    async def _next(self, sock: SignalingSocket) -> object:
+        message = decode(await sock.receive())
+        if not isinstance(message, Refusal):
+            return message
+        if message.code != DUPLICATE_KEY:
+            raise ConnectionRefusedError(message.message)
+        self._actor.send_role(roles.ROUTER, Duplicated(self._actor.node_id, self._server_id, message.kept, is_refused_here=True))
+        raise HandshakeRefused(DUPLICATE_KEY, message.message)
+
+    async def _leave_when_told(self) -> None:
+        await self._must_leave.wait()
+        raise HandshakeRefused(DUPLICATE_KEY, "another machine with the same key has the place in the mesh")
 
     async def _keep_checking(self, own: str) -> None:
         """Returns when the machine has lost the address from which the WebSocket was opened."""
@@ -282,10 +309,3 @@ def _trusting(ca_file: str) -> ssl.SSLContext:
     except OSError as error:
         cause = "it has no certificate in PEM" if isinstance(error, ssl.SSLError) else describe(error)
         raise OSError(f"signaling_server.ca_file cannot be used, {cause}: {ca_file}") from None
-
-
-async def _next(sock: SignalingSocket) -> object:
-    message = decode(await sock.receive())
-    if isinstance(message, Refusal):
-        raise ConnectionRefusedError(message.message)
-    return message

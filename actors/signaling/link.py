@@ -28,7 +28,7 @@ from majula.kcp.segments import HELLO
 from majula.link.connections import Connection
 from majula.link.settings import SIGNALING, LinkSettings
 from majula.messages import link
-from majula.messages.base import Address, Role
+from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller
 from majula.nat.netcheck import Endpoint
 from majula.nat.ways import KEY_BYTES, PROBE, PROBE_ANSWER, Ways
@@ -81,6 +81,12 @@ class SignalingLinkActor(LinkActor):
                 if path.reported is not None:
                     self.send(address, path.reported)
 
+    def on_message(self, message: Message, sender: Address) -> None:
+        if isinstance(message, link.Unregister):
+            self._client.leave()
+        else:
+            super().on_message(message, sender)
+
     def on_deadline(self, deadline: float) -> None:
         super().on_deadline(deadline)
         for path in list(self._paths.values()):
@@ -129,7 +135,7 @@ class SignalingLinkActor(LinkActor):
     def data_received(self, sock: LinkSocket, data: bytes) -> None:
         connection = sock.connection
         assert connection is not None and sock.conversation is not None
-        was_open, had_ended = connection.protocol.is_open, connection.protocol.ended is not None
+        had_ended = connection.protocol.ended is not None
         super().data_received(sock, data)
         ended, now = connection.protocol.ended, time.monotonic()
         if ended is not None:
@@ -138,7 +144,8 @@ class SignalingLinkActor(LinkActor):
                 self.event("signaling.wrong_node", url=self._signaling.url, reason=ended.message)
             return
         number = sock.conversation.number.to_bytes(4, "little")
-        if connection.peer is not None and not was_open and number not in self._paths:
+        is_new = connection.peer is not None and number not in self._paths  # a held handshake opens without new data
+        if is_new:
             ways = Ways(
                 sock.conversation.number,
                 secrets.token_bytes(KEY_BYTES),
@@ -149,7 +156,7 @@ class SignalingLinkActor(LinkActor):
             )
             self._paths[number] = _Path(sock, connection, ways)
         path = self._paths.get(number)
-        if path is not None and path.connection is connection and (connection.protocol.addresses or not was_open):
+        if path is not None and path.connection is connection and (connection.protocol.addresses or is_new):
             self._step(path, now)
 
     def socket_closed(self, sock: LinkSocket, reason: str) -> None:

@@ -24,20 +24,23 @@ from majula.actors.signaling.websocket import SignalingSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import serves
 from majula.actorsystem.sockets import take_sockets
-from majula.errors import MajulaError, PermissionDenied
+from majula.errors import Conflict, MajulaError, PermissionDenied
 from majula.identity.files import load_identity
+from majula.identity.verdicts import DUPLICATE_KEY
 from majula.link.admission import ConnectionAdmission
 from majula.link.handshake import HANDSHAKE_S, PROOF_BYTES
 from majula.messages.base import Address, Message
-from majula.messages.link import TrustApplied, TrustChanged
+from majula.messages.link import Duplicated, TrustApplied, TrustChanged
 from majula.messages.operations import Caller, OperationResponse
 from majula.nat import netcheck
 from majula.nat.ways import usable
 from majula.operations import rfc3339
+from majula.routing.duplicates import host_of, refusal_text
 from majula.signaling.operations import NODES, RegisteredAnswer, RegisteredLine, RegisteredRequest
-from majula.signaling.protocol import Refusal, Welcome, encode
+from majula.signaling.protocol import COPIES, CopyRefused, Refusal, Welcome, encode
 from majula.signaling.registry import Registration, Registry
 from majula.signaling.settings import SignalingSettings
+from majula.wire.mesh import HelloLink
 
 _CONNECTIONS_PER_S = 1_000  # about what one core can verify
 _BACKLOG = 1_024
@@ -47,6 +50,14 @@ _HOSTS_S = 10.0  # for which the addresses of this machine count as known
 _LAST_WORD_S = 0.3  # in which the peers of a removed node tell it through the relay why they end their links
 
 _log = logging.getLogger(__name__)
+
+
+class _CopyError(Conflict):
+    """Another machine with the same key is registered, at the host `kept`."""
+
+    def __init__(self, server: str, kept: str) -> None:
+        super().__init__(refusal_text(server, kept))
+        self.refusal = Refusal(self.message, DUPLICATE_KEY, kept)
 
 
 class _Connection(web.RequestHandler):
@@ -100,6 +111,7 @@ class SignalingActor(MajulaActor):
         self._hosts_read_at = -inf
         self._reading_hosts = asyncio.Lock()
         self._connections: dict[Registration, _Connection] = {}
+        self._sockets: dict[Registration, SignalingSocket] = {}
         self._admission = ConnectionAdmission(per_s=_CONNECTIONS_PER_S, networks=(), now=self.loop.time())
         self._joining = JoiningPort(
             lambda request: self.send_role(roles.IDENTITY, request), lambda ip: self._registry.may_attempt(ip, self.loop.time())
@@ -216,8 +228,9 @@ class SignalingActor(MajulaActor):
             self._refused(connection, str(error))
         except MajulaError as error:
             self._refused(connection, error.message)
+            refusal = error.refusal if isinstance(error, _CopyError) else Refusal(error.message)
             with contextlib.suppress(OSError):  # it has gone already
-                await asyncio.wait_for(websocket.send_bytes(encode(Refusal(error.message))), _FAREWELL_S)
+                await asyncio.wait_for(websocket.send_bytes(encode(refusal)), _FAREWELL_S)
         except Exception:
             _log.exception("signaling.connection_failed", extra={"address": joined(connection.peer)})  # it ends only this one
         self.loop.call_later(_FAREWELL_S, connection.abort)
@@ -227,6 +240,7 @@ class SignalingActor(MajulaActor):
         settings, registry = self._settings, self._registry
         hello = await sock.handshake(self._trust, is_node=False)
         welcome = await self._welcome()
+        await self._refuse_copy(hello, connection)
         if refused := self._trust.refusal(hello.node_id, hello.key):  # since its proof was checked
             raise PermissionDenied(refused.message)
         node = Registration(
@@ -234,7 +248,7 @@ class SignalingActor(MajulaActor):
         )
         if replaced := registry.register(node):
             self._connections[replaced].abort()
-        self._connections[node] = connection
+        self._connections[node], self._sockets[node] = connection, sock
         connection.handshake_ended()
         sock.send(encode(welcome))
         self.event("signaling.online", id=node.node, address=node.address)
@@ -247,9 +261,24 @@ class SignalingActor(MajulaActor):
         except OSError as error:
             reason = str(error) or "it was silent, or did not read"
         finally:
-            del self._connections[node]
+            del self._connections[node], self._sockets[node]
             if registry.disconnected(node, self.loop.time()):
                 self.event("signaling.offline", id=node.node, reason=reason)
+
+    async def _refuse_copy(self, hello: HelloLink, connection: _Connection) -> None:
+        """Returns when no machine with this key is registered, or the registered one is silent."""
+        silent = None
+        while (holder := self._registry.holder_of(hello.node_id, hello.key)) is not None and holder is not silent:
+            sock = self._sockets[holder]
+            if await sock.answers():
+                kept, refused = host_of(holder.address), connection.peer[0]
+                if sock.peer is not None and COPIES in sock.peer.capabilities:
+                    sock.send(encode(CopyRefused(kept, refused)))
+                self.send_role(roles.ROUTER, Duplicated(hello.node_id, self.node_id, kept, refused))
+                raise _CopyError(self.node_id, kept)
+            if connection.transport is None:
+                raise ConnectionResetError("the connection was closed")
+            silent = holder  # another claimant may have taken its place meanwhile
 
     async def _welcome(self) -> Welcome:
         settings = self._settings

@@ -15,6 +15,7 @@ from majula.errors import ProtocolError
 from majula.identity.trust import Trust
 from majula.link.handshake import NONCE_BYTES, State
 from majula.link.settings import KnownServer
+from majula.routing.claimants import Patience
 from majula.signaling.protocol import begin_handshake, continue_handshake
 from majula.wire.mesh import HelloLink
 
@@ -43,7 +44,11 @@ class SignalingSocket:
         self._pinged_at = inf  # of the ping without an answer
         self._owes_ping = False
         self._heard_at = -inf
+        self._probes: dict[bytes, asyncio.Future[bool]] = {}  # by the payloads of their pings
+        self._owed_probes: list[bytes] = []
+        self._has_ended = False
         self.rtt_s = 0.0
+        self.peer: HelloLink | None = None  # once the handshake has succeeded
         self.peer_issued_at = 0.0  # of the certificate in the handshake
 
     async def handshake(self, trust: Trust, *, is_node: bool, server: KnownServer | None = None) -> HelloLink:
@@ -58,6 +63,7 @@ class SignalingSocket:
                 assert handshake.peer is not None and handshake.accepted is not None
                 self.peer_issued_at = handshake.accepted.issued_at
                 self.rtt_s = handshake.rtt_s
+                self.peer = handshake.peer
                 return handshake.peer
             continue_handshake(handshake, await self.receive(), time.monotonic(), time.time())
 
@@ -72,7 +78,9 @@ class SignalingSocket:
                 case WSMsgType.PING:
                     await self._websocket.pong(message.data)
                 case WSMsgType.PONG:
-                    if self._pinged_at < inf:
+                    if (probe := self._probes.pop(bytes(message.data), None)) is not None:
+                        probe.set_result(True)
+                    elif self._pinged_at < inf and not message.data:
                         self.rtt_s, self._pinged_at = time.monotonic() - self._pinged_at, inf
                 case WSMsgType.TEXT:
                     raise ProtocolError("a text message: the signaling of Majula for Go is another protocol")
@@ -88,6 +96,21 @@ class SignalingSocket:
         self._has_waiting.set()
         return True
 
+    async def answers(self) -> bool:
+        """Ping the other end while `run` runs. False: it is silent, or the connection has ended."""
+        if self._has_ended:
+            return False
+        patience, payload = Patience(time.monotonic(), rtt_s=self.rtt_s), secrets.token_bytes(8)
+        answer = self._probes[payload] = asyncio.get_running_loop().create_future()
+        self._owed_probes.append(payload)
+        self._has_waiting.set()
+        try:
+            while not answer.done() and not patience.is_over(time.monotonic(), self._heard_at):
+                await asyncio.wait([answer], timeout=patience.deadline(self._heard_at) - time.monotonic())
+        finally:
+            self._probes.pop(payload, None)
+        return answer.done() and answer.result()
+
     async def run(self, *works: Awaitable[None], ping_s: float, pong_s: float, write_s: float) -> None:
         """Write and ping, until that or one of the works ends.
 
@@ -99,6 +122,9 @@ class SignalingSocket:
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
+            self._has_ended = True
+            while self._probes:
+                self._probes.popitem()[1].set_result(False)
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
@@ -111,6 +137,8 @@ class SignalingSocket:
                 if self._owes_ping:
                     self._owes_ping = False
                     await self._websocket.ping()
+                while self._owed_probes:
+                    await self._websocket.ping(self._owed_probes.pop())
                 for _ in range(len(self._queue)):
                     message = self._queue.popleft()
                     self._queue_bytes -= len(message)

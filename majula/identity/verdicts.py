@@ -6,6 +6,9 @@ from typing import Final
 
 from msgspec import Struct
 
+DUPLICATE_KEY: Final = "duplicate_key"
+"""Another machine with the same key was there first, and answers."""
+
 KEY_REMOVED: Final = "key_removed"
 """The code with which a node that the authority has removed is refused."""
 

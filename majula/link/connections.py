@@ -6,28 +6,36 @@ actor carries out in order:
     SendToRoles   send a message to roles of this node
     ReportEvent   report an event to operators
     CloseSocket   write the last frames and close the socket
+    Write         a connection has something to write, and a new deadline
+
+A machine that proves the key of a connected or reachable node, and may be another one, is held in its handshake until
+`majula.link.claims` knows whether the first machine still answers.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
+from math import inf
 from typing import Final, Literal
 
 from msgspec import Struct, structs
 
 from majula import roles
-from majula.identity.verdicts import KEY_REMOVED, Rejected
+from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED, Rejected
 from majula.link.admission import ConnectionAdmission
+from majula.link.claims import Claim, Holder
 from majula.link.dialing import Dialer
 from majula.link.forwarding import Forwarder, Source
-from majula.link.handshake import DIALER_BYTES
-from majula.link.protocol import Ended, LinkProtocol, Opened, ReturnedFrame, RouterFrame, TraceFrame
+from majula.link.handshake import DIALER_BYTES, PROBE
+from majula.link.protocol import Ended, Held, LinkProtocol, Opened, ReturnedFrame, RouterFrame, TraceFrame
 from majula.link.send_queue import LINES, Peer
 from majula.link.settings import LinkSettings
 from majula.messages import link
 from majula.messages.base import Message, Role
 from majula.messages.link import Seen
 from majula.rates import EventThrottle
+from majula.routing.duplicates import host_of, refusal_text
 from majula.routing.effects import ReportEvent
 from majula.wire.mesh import HelloLink
 
@@ -50,7 +58,13 @@ class CloseSocket(Struct, frozen=True):
     at_once: bool
 
 
-Effect = SendToRoles | ReportEvent | CloseSocket
+class Write(Struct, frozen=True):
+    """Write what waits for a connection, and look at its deadline."""
+
+    connection: Connection
+
+
+Effect = SendToRoles | ReportEvent | CloseSocket | Write
 
 Resolution = Literal["first", "replaces", "bulk", "duplicate", "stray"]
 
@@ -115,6 +129,8 @@ class Connections:
         self._forwarder = forwarder
         self._effects: list[Effect] = []
         self._last_number = 0
+        self._claims: dict[Connection, Claim] = {}  # as many as handshakes at most
+        self._last_claim = 0
 
     def take_effects(self) -> list[Effect]:
         """The effects since the last call, in order."""
@@ -126,9 +142,15 @@ class Connections:
     def add(self, connection: Connection) -> None:
         """Add a connection whose handshake begins."""
         self.all.add(connection)
+        connection.protocol.handshake.must_hold = partial(self._must_hold, connection)
 
     def handle_events(self, connection: Connection, now: float, wall_s: float) -> None:
-        """Handle the events that the connection's protocol has collected."""
+        """Handle the events that the connection's protocol has collected. What it has received or lost may settle a claim."""
+        self._take_events(connection, now, wall_s)
+        if self._claims:
+            self.settle_claims(now, wall_s)
+
+    def _take_events(self, connection: Connection, now: float, wall_s: float) -> None:
         protocol = connection.protocol
         while protocol.events:
             events, protocol.events = protocol.events, []
@@ -137,6 +159,8 @@ class Connections:
                     case Opened():
                         self._handshake_ended(connection)
                         self._opened(connection, now, wall_s)
+                    case Held():
+                        self._hold(connection, now)
                     case RouterFrame(body=body):
                         if connection.peer is not None:
                             self._send(roles.ROUTER, link.Received(connection.peer.node_id, connection.peer.number, body))
@@ -175,7 +199,7 @@ class Connections:
     def end(self, connection: Connection, code: str, message: str, now: float) -> None:
         """End a connection and tell the peer why."""
         connection.protocol.end(code, message, now)
-        self.handle_events(connection, now, 0.0)
+        self._take_events(connection, now, 0.0)
 
     def end_all(self, code: str, message: str, now: float) -> None:
         """End all connections and refuse new ones."""
@@ -188,6 +212,73 @@ class Connections:
         connection = self.open.get(number)
         is_found = connection is not None and connection.peer is not None and connection.peer.node_id == peer
         return connection if is_found else None
+
+    # --- machines with the key of another
+
+    def claims_deadline(self) -> float:
+        """When to call `settle_claims`."""
+        return min((claim.next_deadline() for claim in self._claims.values()), default=inf)
+
+    def settle_claims(self, now: float, wall_s: float) -> None:
+        """Admit or refuse the held connections whose verdict is known."""
+        for connection in [connection for connection, claim in self._claims.items() if claim.is_settled(now)]:
+            claim = self._claims.pop(connection)
+            peer, node_id = claim.message.peer, self.settings.node_id
+            if claim.kept is not None:
+                connection.protocol.end(DUPLICATE_KEY, refusal_text(node_id, claim.kept), now, kept=claim.kept)
+                self._send(roles.ROUTER, link.Duplicated(peer, node_id, claim.kept, host_of(connection.address)))
+            else:
+                old = self._open_to(peer)
+                if old is not None and claim.holder is not None and old.protocol is claim.holder.protocol:
+                    self.end(old, "duplicate", "a newer connection took its place", now)
+                connection.protocol.admit(now)
+                self._effects.append(Write(connection))
+            self._take_events(connection, now, wall_s)
+
+    def verdict(self, verdict: link.Verdict, now: float, wall_s: float) -> None:
+        """The router has answered a claim."""
+        for claim in self._claims.values():
+            claim.receive(verdict)
+        self.settle_claims(now, wall_s)
+
+    def _must_hold(self, connection: Connection, hello: HelloLink) -> bool:
+        return self._holder_here(connection, hello) is not None or self._is_held_in_mesh(connection, hello)
+
+    def _holder_here(self, connection: Connection, hello: HelloLink) -> Connection | None:
+        """The connection of this link that may lead to another machine with the key of this HELLO."""
+        old, hello = self._open_to(hello.node_id), _as_dialed(connection, hello)
+        if old is None or old.peer is None or old.peer.key != hello.key or hello.connection > 0:
+            return None
+        if old.peer.boot_epoch != hello.boot_epoch:
+            return old
+        # The snapshot of a running machine has its epoch and its dialer. But a dialer has one first connection at a time.
+        is_redial = connection.dialer is None and _is_same_dialer(hello.link, old.peer.link)
+        return old if is_redial and PROBE in old.protocol.handshake.capabilities else None
+
+    def _is_held_in_mesh(self, connection: Connection, hello: HelloLink) -> bool:
+        hop = self._forwarder.hops.get(hello.node_id)
+        is_other_start = hop is not None and hop.key == hello.key and hop.boot_epoch != hello.boot_epoch
+        # The table lags behind a start that was admitted just now.
+        old = self._open_to(hello.node_id)
+        is_admitted = old is not None and old.peer is not None and old.peer.boot_epoch == hello.boot_epoch
+        return is_other_start and not is_admitted and _as_dialed(connection, hello).connection == 0
+
+    def _hold(self, connection: Connection, now: float) -> None:
+        hello = connection.protocol.handshake.peer
+        assert hello is not None
+        holder = None
+        if (old := self._holder_here(connection, hello)) is not None and old.peer is not None:
+            holder = Holder(old.protocol, host_of(old.address), now, is_redial=old.peer.boot_epoch == hello.boot_epoch)
+            self._effects.append(Write(old))
+        self._last_claim += 1
+        message = link.Claim(self._last_claim, hello.node_id, hello.boot_epoch)
+        claim = self._claims[connection] = Claim(message, holder, awaits_router=self._is_held_in_mesh(connection, hello))
+        if claim.awaits_router:
+            self._send(roles.ROUTER, message)
+
+    def _open_to(self, node: str) -> Connection | None:
+        peer = self._forwarder.peers.get(node)
+        return self.open.get(peer.number) if peer is not None else None
 
     # --- other actors
 
@@ -206,9 +297,12 @@ class Connections:
                 self.end(connection, refused.code, refused.message, now)
 
     def report_to_router(self, wall_s: float) -> None:
-        """Tell the router about every open link: the router has started, or the channel's weight has changed."""
+        """Tell the router about every open link and claim: the router has started, or the channel's weight has changed."""
         for connection in self.open.values():
             self._send(roles.ROUTER, self._up(connection, wall_s))
+        for claim in self._claims.values():
+            if claim.awaits_router:
+                self._send(roles.ROUTER, claim.message)
 
     def report_to_identity(self, known: Mapping[str, bytes]) -> None:
         """Tell the identity actor, which has started, about new keys that it may have missed."""
@@ -239,7 +333,7 @@ class Connections:
             if accepted is not None and 0.0 < max(accepted.expires_at, self._announced_expiry(peer)) < wall_s - GRACE_S:
                 self.end(connection, "expired", f"the certificate of {peer.node_id} has expired", now)
                 continue
-            measured = self._measured(connection, peer)
+            measured = self._measured(connection, peer, now)
             self._send(roles.ROUTER, measured)
             self._send(roles.TELEMETRY, measured)
         if self._forwarder.sent_to and self.settings.reports_traffic:
@@ -291,21 +385,19 @@ class Connections:
         hello, accepted = protocol.handshake.peer, protocol.handshake.accepted
         assert hello is not None
         assert accepted is not None
-        if connection.dialer is not None:
-            # The dialing side decides to which link a connection belongs; the listener sends its HELLO before it knows.
-            own = protocol.handshake.own_hello
-            hello = structs.replace(hello, link=own.link, connection=own.connection)
+        hello = _as_dialed(connection, hello)
         if self.is_draining:
             protocol.end("draining", f"{self.settings.node_id} stops", now)
             return
         peer = self._forwarder.peers.get(hello.node_id)
-        old = self.open.get(peer.number) if peer is not None else None
+        old = self._open_to(hello.node_id)
         existing, heartbeat_s = None, self.settings.heartbeat_s
         if peer is not None and old is not None:
-            existing = ExistingConnection(peer.boot_epoch, peer.link, old.protocol.heartbeat.overdue_s(now))
+            existing = ExistingConnection(peer.key, peer.boot_epoch, peer.link, old.protocol.heartbeat.overdue_s(now))
             heartbeat_s, _ = old.protocol.heartbeat.agreed
         resolution = resolve(hello, existing, heartbeat_s=heartbeat_s)
-        if resolution == "duplicate" and old is not None and self.settings.type == "signaling":
+        is_same_start = existing is not None and existing.boot_epoch == hello.boot_epoch
+        if resolution == "duplicate" and old is not None and is_same_start and self.settings.type == "signaling":
             # The peer has only this one channel, and both may dial at once. Then the smaller id wins, else the newer connection.
             is_dialed = connection.dialer is not None
             if is_dialed in (old.dialer is not None, self.settings.node_id < hello.node_id):
@@ -342,6 +434,7 @@ class Connections:
 
     def _ended(self, connection: Connection, ended: Ended, now: float) -> None:
         self.all.discard(connection)
+        self._claims.pop(connection, None)
         self._effects.append(CloseSocket(connection, connection.protocol.data_to_send(), ended.code == "silent"))
         peer, source = connection.peer, connection.source
         connection.peer = connection.source = None
@@ -349,6 +442,8 @@ class Connections:
         if ended.by_peer and ended.code == KEY_REMOVED and handshake.peer is not None and handshake.accepted is not None:
             for role in roles.WITH_STREAMS:
                 self._send(role, link.Expelled(handshake.peer.node_id))
+        if (refusal := handshake.refusal) is not None and refusal.by_peer and refusal.code == DUPLICATE_KEY:
+            self._send(roles.ROUTER, link.Duplicated(self.settings.node_id, refusal.peer_id, refusal.kept, is_refused_here=True))
         if connection.dialer is not None:
             connection.dialer.failed(
                 connection.slot,
@@ -436,7 +531,7 @@ class Connections:
             way="relayed" if self.settings.type == "signaling" else "direct",
         )
 
-    def _measured(self, connection: Connection, peer: Peer) -> link.Measured:
+    def _measured(self, connection: Connection, peer: Peer, now: float) -> link.Measured:
         protocol = connection.protocol
         heartbeat = protocol.heartbeat.statistics()
         heartbeat_s, dead_after_s = protocol.heartbeat.agreed
@@ -457,7 +552,18 @@ class Connections:
             is_congested=peer.node_id in self.congested,
             heartbeat_s=heartbeat_s,
             dead_after_s=dead_after_s,
+            silent_s=protocol.silent_s(now),
         )
+
+
+def _as_dialed(connection: Connection, hello: HelloLink) -> HelloLink:
+    """The dialing side decides to which link a connection belongs; the listener sends its HELLO before it knows."""
+    own = connection.protocol.handshake.own_hello
+    return hello if connection.dialer is None else structs.replace(hello, link=own.link, connection=own.connection)
+
+
+def _is_same_dialer(one: bytes, other: bytes) -> bool:
+    return one[:DIALER_BYTES] == other[:DIALER_BYTES]
 
 
 def _rtt_ms(protocol: LinkProtocol) -> float:
@@ -469,6 +575,7 @@ def _rtt_ms(protocol: LinkProtocol) -> float:
 class ExistingConnection(Struct, frozen=True):
     """The connection to a node that is open already. silent_s: as `Heartbeat.overdue_s`."""
 
+    key: bytes
     boot_epoch: int
     link: bytes
     silent_s: float
@@ -478,16 +585,19 @@ def resolve(new: HelloLink, existing: ExistingConnection | None, *, heartbeat_s:
     """What to do with a connection that has just opened: keep it as the `first`, let it `replace` the existing one, use it for
     `bulk`, or end it as a `duplicate`, or as a `stray` whose link is gone.
 
-    Two connections to one node within one link were both dialed by the same side. A newer start of the node replaces the older
-    one. So does a redial: a dialer has one first connection at a time, so it has lost the existing one. Otherwise the existing
-    connection stays while it is alive: both lead to the same node, by two of its channels, and alternating between them would
-    help nobody. It is alive unless two heartbeats are overdue. Between connections of different links the router decides.
+    Two connections to one node within one link were both dialed by the same side. A redial replaces the existing one: a
+    dialer has one first connection at a time, so it has lost that. Otherwise the existing connection stays while it is alive:
+    both lead to the same node, by two of its channels, and alternating between them would help nobody. It is alive unless two
+    heartbeats are overdue. Between connections of different links the router decides.
+
+    Another start with the same key gets this far only if both handshakes have overlapped; its next attempt is held. With another
+    key, it is the machine that was certified as the successor.
     """
     if new.connection > 0:
         return "bulk" if existing is not None and existing.link == new.link else "stray"
     if existing is None:
         return "first"
     if new.boot_epoch != existing.boot_epoch:
-        return "replaces" if new.boot_epoch > existing.boot_epoch else "duplicate"
-    is_redial = new.link[:DIALER_BYTES] == existing.link[:DIALER_BYTES]
+        return "replaces" if new.key != existing.key and new.boot_epoch > existing.boot_epoch else "duplicate"
+    is_redial = _is_same_dialer(new.link, existing.link)
     return "replaces" if is_redial or existing.silent_s > 2 * heartbeat_s else "duplicate"

@@ -7,6 +7,8 @@ from math import inf
 from random import Random
 from typing import Final, Literal
 
+from majula.identity.verdicts import DUPLICATE_KEY
+
 FIRST_S: Final = 0.1
 MOST_S: Final = 10.0
 STABLE_S: Final = 0.25
@@ -14,7 +16,7 @@ STABLE_S: Final = 0.25
 UNSTABLE_FAILURES: Final = 3
 """A shorter one counts as so many failures at most, so that it is tried again within a second, but not ten times in one."""
 
-SLOW: Final = frozenset(("duplicate", "same_id", "wrong_peer", "version"))
+SLOW: Final = frozenset(("duplicate", DUPLICATE_KEY, "same_id", "wrong_peer", "version"))
 """Reasons for which an attempt soon after would fail likewise."""
 
 ROUTER_START_S: Final = 2.0

@@ -8,6 +8,8 @@ peer's PROOF, it sends READY. Once it has also received READY, the link is open.
     AWAIT_PROOF      -                    send READY -> AWAIT_READY   -     CLOSED        CLOSED
     AWAIT_READY      -                    -                      OPEN       CLOSED        CLOSED
 
+If another machine may have the peer's key, a node withholds its READY in the state HELD until `admit` or `refuse`.
+
 `-`: refused with the code `protocol`, like anything else. The transcript is SHA-256 over both HELLO frames, byte for byte, the
 dialer's first, and the hash of the listener's TLS certificate (empty without TLS). So a proof is worthless in a recording (the
 nonces differ), through a man in the middle (his certificate has another hash), and after a version or capability was changed on
@@ -28,6 +30,7 @@ from msgspec import Struct
 
 from majula.identity.keys import NodeKeys, is_node_id
 from majula.identity.trust import Accepted, Rejected
+from majula.identity.verdicts import DUPLICATE_KEY
 from majula.link.settings import LinkSettings
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import LINK_VERSION, HelloLink, Proof, Ready, RefusedLink
@@ -35,7 +38,8 @@ from majula.wire.mesh import LINK_VERSION, HelloLink, Proof, Ready, RefusedLink
 LOWEST_VERSION: Final = 1
 PIECES: Final = "pieces.1"
 IDLE: Final = "idle.1"
-CAPABILITIES: Final = ("forward.1", "trace.1", "return.1", PIECES, IDLE)
+PROBE: Final = "probe.1"
+CAPABILITIES: Final = ("forward.1", "trace.1", "return.1", PIECES, IDLE, PROBE)
 HANDSHAKE_S: Final = 5.0
 """Seconds from the first byte to READY: enough for TLS and three frames each way on a busy machine."""
 HELLO_BYTES: Final = 4_096
@@ -51,10 +55,11 @@ MOST_CONNECTIONS: Final = 16
 
 
 class State(Enum):
-    """The frame that is awaited; OPEN: frames may be sent; CLOSED: the handshake has failed."""
+    """What is awaited; OPEN: frames may be sent; CLOSED: the handshake has failed."""
 
     AWAIT_HELLO = "hello"
     AWAIT_PROOF = "proof"
+    HELD = "verdict"
     AWAIT_READY = "ready"
     OPEN = "open"
     CLOSED = "closed"
@@ -112,13 +117,15 @@ class LocalSide(Struct, frozen=True):
 
 
 class Refusal(Struct, frozen=True):
-    """Why the handshake failed. by_peer: the peer refused. peer_id, key: as the peer has claimed, if it got that far."""
+    """Why the handshake failed. by_peer: the peer refused. peer_id, key: as the peer has claimed, if it got that far.
+    kept: as in `RefusedLink`."""
 
     code: str
     message: str
     by_peer: bool = False
     peer_id: str = ""
     key: bytes = b""
+    kept: str = ""
 
 
 class Handshake:
@@ -145,6 +152,9 @@ class Handshake:
         self._hello = encode_frame(local.hello)
         self._transcript = b""
         self._proved_at = now
+        self._is_peer_ready = False
+        self.must_hold: Callable[[HelloLink], bool] = lambda _: False
+        """Is asked when the peer has proven its HELLO."""
         self.to_send: list[bytes] = [self._hello]
 
     @property
@@ -161,18 +171,20 @@ class Handshake:
         match self.state, header:
             case ((State.OPEN | State.CLOSED), _):
                 return
-            case _, RefusedLink(code=code, message=message):
-                self._close(
-                    Refusal(printable_code(code), message[:200], by_peer=True, peer_id=self._peer_id(), key=self._peer_key())
-                )
+            case _, RefusedLink(code=code) if printable_code(code) == DUPLICATE_KEY and self.accepted is None:
+                self.refuse("protocol", f"received {DUPLICATE_KEY} before PROOF")  # a stranger's word starts no alarm
+            case _, RefusedLink(code=code, message=message, kept=kept):
+                self._close(Refusal(printable_code(code), message[:200], True, self._peer_id(), self._peer_key(), kept[:64]))
             case State.AWAIT_HELLO, HelloLink():
                 self._receive_hello(header, frame, now)
             case State.AWAIT_PROOF, Proof():
                 self._receive_proof(header, now, now_wall_s)
-            case State.AWAIT_READY, Ready():
+            case ((State.AWAIT_READY | State.HELD), Ready()) if not self._is_peer_ready:
                 # READY answers our proof, so it measures the round trip. PROOF does not: it may arrive together with HELLO.
                 self.rtt_s = now - self._proved_at
-                self.state = State.OPEN
+                self._is_peer_ready = True
+                if self.state == State.AWAIT_READY:
+                    self.state = State.OPEN
             case _:
                 self.refuse("protocol", f"received {type(header).__name__} instead of {self.state.value.upper()}")
 
@@ -181,11 +193,17 @@ class Handshake:
         if now >= self.deadline and self.state not in (State.OPEN, State.CLOSED):
             self.refuse("timeout", f"no {self.state.value.upper()} within {HANDSHAKE_S:g} s")
 
-    def refuse(self, code: str, message: str) -> None:
+    def admit(self) -> None:
+        """Send the READY that was withheld."""
+        if self.state == State.HELD:
+            self.to_send.append(encode_frame(Ready()))
+            self.state = State.OPEN if self._is_peer_ready else State.AWAIT_READY
+
+    def refuse(self, code: str, message: str, *, kept: str = "") -> None:
         """End the handshake and tell the peer why."""
         if self.state == State.CLOSED:
             return
-        self.to_send.append(encode_frame(RefusedLink(code, message)))
+        self.to_send.append(encode_frame(RefusedLink(code, message, kept)))
         self._close(Refusal(code, message, peer_id=self._peer_id(), key=self._peer_key()))
 
     def _receive_hello(self, hello: HelloLink, frame: bytes, now: float) -> None:
@@ -197,8 +215,9 @@ class Handshake:
         elif hello.version < LOWEST_VERSION:
             self.refuse("version", f"version {hello.version} of the protocol is too old; {LOWEST_VERSION} is the lowest")
         elif hello.node_id == own.node_id:
-            is_itself = hello.key == own.key
-            what = "this node dials itself" if is_itself else "give one of the two nodes another node_id"
+            what = "give one of the two nodes another node_id"
+            if hello.key == own.key:
+                what = "this node dials itself" if hello.boot_epoch == own.boot_epoch else "one is a copy, with the same key"
             self.refuse("same_id", f"both nodes have the id {own.node_id}: {what}")
         elif wanted and hello.node_id != wanted:
             self.refuse("wrong_peer", f"{wanted} was expected, {hello.node_id} is there")
@@ -228,8 +247,9 @@ class Handshake:
             self.refuse(verdict.code, verdict.message)
             return
         self.accepted = verdict
-        self.to_send.append(encode_frame(Ready()))
-        self.state = State.AWAIT_READY
+        self.state = State.HELD
+        if not self.must_hold(self.peer):
+            self.admit()
 
     def _close(self, refusal: Refusal) -> None:
         self.state = State.CLOSED

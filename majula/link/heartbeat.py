@@ -75,11 +75,13 @@ class Heartbeat:
         "_dead_after_s",
         "_echo_at",
         "_echo_us",
+        "_echoed_us",
         "_expected_at",
         "_heard",
         "_heard_at",
         "_interval_s",
         "_is_peer_idle",
+        "_is_probe_due",
         "_last",
         "_loss",
         "_number",
@@ -100,7 +102,8 @@ class Heartbeat:
         self.may_idle = self.is_idle = self._is_peer_idle = False
         self._beaten_at = -inf
         self._number = self._last = self._heard = 0
-        self._echo_us = 0
+        self._echo_us = self._echoed_us = 0
+        self._is_probe_due = False
         self._echo_at = now
         self._rtt = RoundTrip()
         self._loss = self._clock_offset_ms = 0.0
@@ -135,6 +138,16 @@ class Heartbeat:
     def doubt(self, now: float) -> None:
         """The peer has probably given the connection up. If it was quiet, it has a quarter of the time to answer `wake`."""
         self._expected_at = min(self._expected_at, now + self._rtt.smoothed_s - 0.75 * self._dead_after_s)
+
+    def probe(self, now: float) -> None:
+        """Ask the peer for a BEAT at once. One without the capability `probe.1` answers with its next regular BEAT."""
+        self.wake(now)
+        self._beat_at = min(self._beat_at, now)
+        self._is_probe_due = True
+
+    def has_answered(self, since: float) -> bool:
+        """Whether the peer has echoed a BEAT that was sent since then. Other bytes may have been under way when it died."""
+        return self._echoed_us >= _us(since)
 
     def beat_early(self, now: float) -> bool:
         """A packet is sent anyway. If a BEAT is due soon it goes along, which saves a packet and a wake-up at both ends.
@@ -179,8 +192,18 @@ class Heartbeat:
         self._number += 1
         held_us = round((now - self._echo_at) * 1e6) if self._echo_us else 0
         interval_ms, dead_after_ms = (round(1e3 * seconds) for seconds in self._own)
+        is_probe, self._is_probe_due = self._is_probe_due, False
         return Beat(
-            self._number, _us(now), self._echo_us, held_us, clock_ms, self._heard, interval_ms, dead_after_ms, self.is_idle
+            self._number,
+            _us(now),
+            self._echo_us,
+            held_us,
+            clock_ms,
+            self._heard,
+            interval_ms,
+            dead_after_ms,
+            self.is_idle,
+            is_probe,
         )
 
     def receive(self, beat: Beat, now: float, clock_ms: int) -> None:
@@ -199,6 +222,9 @@ class Heartbeat:
             self._agree()
             # With a shorter interval the next beat may be overdue. However often the peer changes it, beats keep this distance.
             self._beat_at = max(now, self._beaten_at + self._pause_s())
+        if beat.is_probe or self._is_probe_due:
+            self._beat_at = min(self._beat_at, now)
+        self._echoed_us = beat.echo
         if beat.echo > 0:
             rtt_ms = (_us(now) - beat.echo - beat.held_us) / 1e3
             if 0.0 <= rtt_ms <= _MOST_MS:

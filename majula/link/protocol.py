@@ -34,6 +34,10 @@ class Opened(Struct, frozen=True):
     """The peer has authenticated itself; frames may be sent."""
 
 
+class Held(Struct, frozen=True):
+    """The peer has authenticated itself, and its handshake waits for `admit` or `end`."""
+
+
 class Ended(Struct, frozen=True):
     """The connection has ended. Write what `data_to_send` still returns, then close the socket.
 
@@ -67,7 +71,7 @@ class ReturnedFrame(Struct, frozen=True):
     frame: bytes
 
 
-ProtocolEvent = Opened | Ended | RouterFrame | TraceFrame | ReturnedFrame
+ProtocolEvent = Opened | Held | Ended | RouterFrame | TraceFrame | ReturnedFrame
 
 
 class LinkProtocol:
@@ -106,6 +110,7 @@ class LinkProtocol:
         self._reader = FrameReader(limit_bytes=frame_limit(message_bytes))
         self._pieces = Pieces(frame_limit(message_bytes))
         self._early = b""
+        self._was_held = False
 
     def receive(self, data: bytes, now: float, now_wall_s: float) -> tuple[bytes, list[Span]]:
         """Take bytes from the socket. Returns a chunk and the spans of the complete frames in it.
@@ -199,14 +204,20 @@ class LinkProtocol:
             reason = "the peer sent no HELLO: check that it is a node, and that `tls` is the same on both sides"
         self._finish("closed", reason, now, by_peer=False)
 
-    def end(self, code: str, message: str, now: float) -> None:
-        """End the connection from this side and tell the peer why."""
+    def admit(self, now: float) -> None:
+        """Let a handshake go on that was held."""
+        if self.ended is None:
+            self.handshake.admit()
+            self._check_handshake(now)
+
+    def end(self, code: str, message: str, now: float, *, kept: str = "") -> None:
+        """End the connection from this side and tell the peer why. kept: as in `RefusedLink`."""
         if self.ended is None:
             if self.is_open:
                 self.handshake.to_send.append(encode_frame(RefusedLink(code, message)))
                 self._finish(code, message, now, by_peer=False)
             else:
-                self.handshake.refuse(code, message)
+                self.handshake.refuse(code, message, kept=kept)
                 self._check_handshake(now)
 
     def silent_s(self, now: float) -> float:
@@ -253,7 +264,7 @@ class LinkProtocol:
         return b""
 
     def _check_handshake(self, now: float) -> None:
-        """Emit the event if the handshake has just ended."""
+        """Emit the event if the handshake has just ended, or is held."""
         handshake = self.handshake
         if handshake.state == State.OPEN and not self.is_open:
             self.is_open = True
@@ -261,6 +272,9 @@ class LinkProtocol:
             self.heartbeat.may_idle = IDLE in handshake.capabilities
             self.heartbeat.heard(now)
             self.events.append(Opened())
+        elif handshake.state == State.HELD and not self._was_held:
+            self._was_held = True
+            self.events.append(Held())
         elif handshake.state == State.CLOSED and self.ended is None:
             refusal = handshake.refusal
             assert refusal is not None

@@ -1,8 +1,11 @@
 """Messages between links, the router, gateways and the identity actor, beside the tables `forwarding` and `known`.
 
     link -> router               Up, Down (a connection to a peer is open, has ended), Measured, Received (from the peer's router)
-    link:signaling -> router     WayChanged, Listed, DialFailed
+    link:signaling -> router     WayChanged, Listed, DialFailed, Registered
     router -> link               Transmit (to the peer's router), Check, Close, Covered, Dial, Undial
+    link <-> router              Claim, answered by Verdict (another start of a reachable node wants a link)
+    link, signaling -> router    Duplicated (one of two machines with one key was refused)
+    router -> link:signaling     Unregister
     election_group -> link       Alert
     link -> gateways, tunnel     Congested; also to members of Raft groups
     link, router -> identity     Seen (the key of a node that is in no table yet)
@@ -85,6 +88,7 @@ class Measured(Message, frozen=True, array_like=True, tag="link.Measured"):
         is_congested: the queue has reached its limit.
         heartbeat_s, dead_after_s: seconds between heartbeats, and of silence that ends the connection; both ends use the
             same.
+        silent_s: seconds since the last byte from the peer.
     """
 
     droppable: ClassVar[bool] = True
@@ -104,6 +108,7 @@ class Measured(Message, frozen=True, array_like=True, tag="link.Measured"):
     is_congested: bool
     heartbeat_s: float = 0.0
     dead_after_s: float = 0.0
+    silent_s: float = 0.0
 
 
 class Received(Message, frozen=True, array_like=True, tag="link.Received"):
@@ -160,6 +165,51 @@ class Covered(Message, frozen=True, array_like=True, tag="link.Covered"):
 
     peer: str
     is_covered: bool
+
+
+class Claim(Message, frozen=True, array_like=True, tag="link.Claim"):
+    """A machine has proven the key of a node that is reachable with another `boot_epoch`. Its handshake waits for the Verdict.
+    Sent again when the router starts."""
+
+    number: int
+    peer: str
+    boot_epoch: int
+
+
+class Verdict(Message, frozen=True, array_like=True, tag="link.Verdict"):
+    """The answer to a Claim. is_refused: the other machine has answered. kept: its host; empty: not known."""
+
+    number: int
+    is_refused: bool
+    kept: str = ""
+
+
+class Duplicated(Message, frozen=True, array_like=True, tag="link.Duplicated"):
+    """Of two machines with the key of `node`, one was refused.
+
+    Args:
+        by: the node or signaling server that has refused it.
+        kept, refused: the hosts of the two machines; empty: not known.
+        is_refused_here: this machine is the refused one.
+    """
+
+    droppable: ClassVar[bool] = True
+
+    node: str
+    by: str
+    kept: str = ""
+    refused: str = ""
+    is_refused_here: bool = False
+
+
+class Registered(Message, frozen=True, array_like=True, tag="link.Registered"):
+    """The signaling server with this id has admitted this node."""
+
+    server: str
+
+
+class Unregister(Message, frozen=True, array_like=True, tag="link.Unregister"):
+    """Another machine with this node's key has the place in the mesh. Leave it the place at the signaling server too."""
 
 
 class Dial(Message, frozen=True, array_like=True, tag="link.Dial"):

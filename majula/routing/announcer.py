@@ -104,7 +104,7 @@ class Announcer:
         self._heard = {table for table, role in REPLICATED.items() if role == roles.IDENTITY and settings.identity is None}
         self._acknowledgements = Acknowledgements()
         self._raised: deque[float] = deque(maxlen=RAISES + 1)
-        self._alarmed_at = -inf
+        self._alarmed_at = self._overtaken_at = -inf
 
     @property
     def epoch(self) -> int:
@@ -227,6 +227,10 @@ class Announcer:
             return self._alarm(state.addresses if state is not None else (), "has another key", now)
         return self._overtake(announcement.stream, announcement.position, now)
 
+    def is_overtaken(self, now: float) -> bool:
+        """Whether another machine with this node's key has recently continued above its announcements again and again."""
+        return now < self._overtaken_at + ALARM_S
+
     def _overtake(self, stream: int, position: Position, now: float) -> list[ReportEvent]:
         """Continue above the announcements of an earlier start of this router."""
         if position <= self._origins.position((self._node_id, stream)) and position[0] <= self.epoch:
@@ -236,6 +240,7 @@ class Announcer:
         alarms: list[ReportEvent] = []
         self._raised.append(now)
         if len(self._raised) > RAISES and now - self._raised[0] < RAISES_S:
+            self._overtaken_at = now
             alarms = self._alarm((), "has the same key: a copy of the data directory", now)
             if now - self._raised[-2] < RAISES_S / RAISES:
                 self._raised.pop()

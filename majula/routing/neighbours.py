@@ -1,7 +1,7 @@
 """The neighbours of this node: which connection to each of them is used, and which nodes to dial.
 
 *Duplicates.* Two nodes that dial each other end up with two connections. One is enough, and both ends choose the same one
-without negotiation. Connections to the neighbour's newest start come first. Among those, the one dialed by the node with
+without negotiation. Connections to the start that was admitted last come first. Among those, the one dialed by the node with
 the smaller id wins. If one side has dialed both, that side alone decides, and keeps the older one. The other connection is
 closed, and client channels are told that the node is covered, so that they do not dial it again.
 
@@ -198,7 +198,7 @@ class Neighbours:
         cost = self._cost(up, None)
         connections[key] = Connection(role, up, number=self._count, incarnation=self._roles.get(role, 0), cost=cost, now=now)
         tells: list[SendToRole] = []
-        newest = max(connection.up.boot_epoch for connection in connections.values())
+        newest = up.boot_epoch  # the link has made sure that an earlier start no longer answers; its epoch may be higher
         smaller_dials = self._node_id < up.peer
         best = min(connections.values(), key=lambda at: (at.up.boot_epoch != newest, at.up.is_dialed != smaller_dials, at.number))
         for connection in connections.values():

@@ -7,21 +7,26 @@ in order. Waiting is expressed by deadlines.
     announcements          -> `origins` stores them, `flooding` passes them on; links go to `reach`, tables to `mesh_tables`
     new paths              -> rows of `forwarding`; entries in `mesh.X` for nodes that are reachable now, or no longer
     tables of this node    -> `announcer`, which also reports when every reachable node has acknowledged them
+    two machines, one key  -> `claimants` decides which is refused; `duplicates` makes the findings
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from math import inf
 from random import Random
 from typing import Final
 
 from majula import roles
+from majula.findings import Finding
 from majula.identity.verdicts import Rejected
 from majula.messages import link
 from majula.messages.base import Message, Role
 from majula.messages.link import Seen
 from majula.routing.announcements import LINKS, LOAD, STATE, STREAMS, Announcement, Position
 from majula.routing.announcer import Announcer
+from majula.routing.claimants import Claimants
+from majula.routing.duplicates import Duplicates, host_of
 from majula.routing.effects import Answer, Effect, Flush, OpenTables, ReportEvent, SendFrames, SendToRole
 from majula.routing.flooding import Flooding
 from majula.routing.forwarding import FORWARDING
@@ -32,7 +37,15 @@ from majula.routing.origins import NO_STARTS, Accepted, NotAccepted, Origins, Re
 from majula.routing.probes import Probes
 from majula.routing.reach import AWAY_S, Reach
 from majula.routing.refusals import Refusals
-from majula.routing.router_messages import AcknowledgedHere, Ping, Pong, RouterMessage, decode_message, encode_message
+from majula.routing.router_messages import (
+    AcknowledgedHere,
+    CopyRefused,
+    Ping,
+    Pong,
+    RouterMessage,
+    decode_message,
+    encode_message,
+)
 from majula.routing.settings import RouterSettings
 from majula.tables.effects import CompleteVersion
 from majula.wire.frames import encode_frame
@@ -45,6 +58,8 @@ OPEN_SOON_S, OPEN_AT_LAST_S = 0.3, 3.0
 # A restarted router is silent until its links have reported their peers, which takes some milliseconds.
 SILENT_S, SILENT_AT_LAST_S = 0.05, 2.0
 COMPLETE_AT_LAST_S: Final = 5.0
+# A restored node overtakes the announcements of its former start within a few round trips.
+OTHER_START_S: Final = 3.0
 
 
 class RouterCore:
@@ -113,6 +128,9 @@ class RouterCore:
         self.reach = Reach(self.node_id, self.origins, self.neighbours)
         self._tables = MeshTables()
         self._probes = Probes(self.node_id)
+        self._claimants = Claimants(self.reach.rows.get, self.neighbours)
+        self.duplicates = Duplicates(settings)
+        self._other_start_since: dict[str, float] = {}  # neighbours for which another start announces
         self._effects: list[Effect] = []
         self._sent = 0
         self._forward_headers: dict[str, bytes] = {}
@@ -131,6 +149,7 @@ class RouterCore:
         elif roles.has_streams(role):
             self.announcer.streams_changed(role, incarnation if is_here else 0, now)
         elif role.startswith(roles.LINKS):
+            self._claimants.link_ended(role)
             tells, changes = self.neighbours.role_changed(role, incarnation, is_here=is_here)
             self._effects += tells
             for peer in sorted(changes):
@@ -142,6 +161,7 @@ class RouterCore:
         """A message from a link (`majula.messages.link`)."""
         match message:
             case link.Up(peer=peer) if peer != self.node_id:
+                self.duplicates.admitted_by(peer)
                 tells, is_moved = self.neighbours.up(role, message, now)
                 self._effects += tells
                 if is_moved:
@@ -169,18 +189,38 @@ class RouterCore:
                 self._dial(now)
             case link.Received(peer=peer, body=body):
                 self._received(peer, body, now)
+            case link.Claim():
+                self._claimants.add(role, message, now)
+            case link.Duplicated():
+                self.duplicated(message, now)
+            case link.Registered(server=server):
+                self.duplicates.admitted_by(server)
             case link.ChannelState(channel=channel):
                 self.neighbours.channel(role, channel)
             case _:
                 pass
 
-    def frame(self, origin: str, header: bytes, now: float) -> None:
-        """A message from another node's router. The origin of its FORWARD was verified."""
+    def duplicated(self, refusal: link.Duplicated, now: float) -> None:
+        """A link or the signaling server of this node has refused one of two machines with one key, or was told of that."""
+        self.duplicates.note(refusal, now)
+        if not refusal.is_refused_here:
+            for node in sorted({refusal.node, self.duplicates.authority} - {refusal.by}):
+                self._send(node, CopyRefused(refusal.node, refusal.by, refusal.kept, refusal.refused))
+        elif self.settings.has_signaling and not self.neighbours:
+            self._effects.append(SendToRole(roles.SIGNALING_LINK, link.Unregister()))
+
+    def frame(self, origin: str, boot_epoch: int, header: bytes, now: float) -> None:
+        """A message from the router of this start of another node. The origin of its FORWARD was verified."""
         match decode_message(header):
             case Ping(number=number):
                 self._send(origin, Pong(number))
             case Pong(number=number):
                 self._effects += self._probes.ponged(origin, number, self.reach.rows.get(origin), now)
+                if (refused := self._claimants.ponged(origin, boot_epoch, number)) is not None:
+                    self._effects.append(SendToRole(refused.role, link.Verdict(refused.claim.number, True, self._host(origin))))
+            case CopyRefused(node=node, by=by, kept=kept, refused=copy):
+                if self.node_id in (node, self.duplicates.authority) and origin in (node, by):
+                    self.duplicates.note(link.Duplicated(node, by, kept, copy), now)
             case AcknowledgedHere(table=table, epoch=epoch, sequence=sequence):
                 if origin in self.reach.rows:
                     self.announcer.acknowledged(origin, table, (epoch, sequence))
@@ -301,6 +341,7 @@ class RouterCore:
             self.neighbours.dial_at(),
             self.announcer.next_deadline(is_alone=not self.reach.rows),
             self._probes.next_deadline(),
+            self._claimants.next_deadline() if self._is_mesh_known else inf,
         )
         if self.reach.away or self._is_young or len(self.neighbours) or self.settings.auto_connect != "none":
             deadline = min(deadline, self._check_at)
@@ -325,9 +366,12 @@ class RouterCore:
         if self.announcer.announce_links(now):
             self.reach.linked(now)
         self.announcer.announce_load(now)
-        # A restarted router does not know yet which nodes are reachable, so it cannot tell whether all have acknowledged.
-        is_mesh_known = self._is_open or not self._is_restarted
-        self._effects += self.announcer.announce_state(self.reach.rows.keys(), now, is_mesh_known=is_mesh_known)
+        self._effects += self.announcer.announce_state(self.reach.rows.keys(), now, is_mesh_known=self._is_mesh_known)
+        if self._is_mesh_known:
+            admitted, pings = self._claimants.step(now)
+            self._effects += [SendToRole(one.role, link.Verdict(one.claim.number, False)) for one in admitted]
+            for node, number in pings:
+                self._send(node, Ping(number))
         for peer, body in self.flooding.take_messages(now):
             connection, session = self.neighbours.get(peer), self.flooding.session(peer)
             if connection is not None and session is not None:
@@ -348,10 +392,14 @@ class RouterCore:
             **self.announcer.statistics(),
         }
 
+    def findings(self, now: float) -> Iterator[Finding]:
+        return self.duplicates.findings(now, is_overtaken=self.announcer.is_overtaken(now))
+
     # --- inside: messages of neighbours
 
     def _connection_changed(self, peer: str, now: float) -> None:
         """The connection to a neighbour has changed or ended."""
+        self._other_start_since.pop(peer, None)
         self.flooding.disconnected(peer)
         if self.neighbours.get(peer) is not None:
             self.flooding.connected(peer, now)
@@ -413,8 +461,16 @@ class RouterCore:
         origin = self.origins.get(node)
         assert origin is not None and origin.introduction is not None
         introduction = origin.introduction
+        connection = self.neighbours.get(node)
+        if (
+            connection is not None
+            and connection.up.key == introduction.key
+            and connection.up.boot_epoch != introduction.boot_epoch
+        ):
+            self._other_start_since.setdefault(node, now)
+        else:
+            self._other_start_since.pop(node, None)
         if introduction.is_new:
-            connection = self.neighbours.get(node)
             address = connection.up.address if connection is not None else ""
             self._effects.append(SendToRole(roles.IDENTITY, Seen(node, introduction.key, address)))
         is_reached = node in self.reach.rows
@@ -462,7 +518,7 @@ class RouterCore:
             self.announcer.welcome(now)
         for node in changes.come:
             joined = self.reach.join(node, now)
-            if self._is_open or not self._is_restarted:  # otherwise the former router has reported it
+            if self._is_mesh_known:  # otherwise the former router has reported it
                 self._effects.append(joined)
             self._effects += self._tables.join(node)
         self._dial(now)
@@ -485,6 +541,11 @@ class RouterCore:
     # --- inside: once a second, and more often after the start
 
     @property
+    def _is_mesh_known(self) -> bool:
+        """A restarted router does not know at first which nodes are reachable."""
+        return self._is_open or not self._is_restarted
+
+    @property
     def _is_young(self) -> bool:
         return self.announcer.is_silent or not (self._is_open and self.announcer.is_complete)
 
@@ -497,6 +558,10 @@ class RouterCore:
         for node in self._tables.without_state():
             self.flooding.note_gap((node, STATE))
         self.flooding.repair_gaps(now)
+        for peer in [peer for peer, since in self._other_start_since.items() if now >= since + OTHER_START_S]:
+            # Two machines were admitted at once, or during a partition. This one comes again, and is then held as a claimant.
+            del self._other_start_since[peer]
+            self.disconnect(peer, "duplicate")
         self.announcer.check_load(now, nodes=len(self.reach.rows))
         age_s = now - self.began_at
         is_heard = age_s >= SILENT_S and self.neighbours.has_heard()
@@ -518,6 +583,12 @@ class RouterCore:
             return
         known = {node: origin.links.addresses for node, origin in self.origins.items() if origin.links is not None}
         self._effects += self.neighbours.dial(known, now)
+
+    def _host(self, node: str) -> str:
+        """Where a node is, as far as this one knows."""
+        connection, origin = self.neighbours.get(node), self.origins.get(node)
+        addresses = origin.links.addresses if origin is not None and origin.links is not None else ()
+        return host_of(connection.up.address if connection is not None else next(iter(addresses), ""))[:64]
 
     def _send(self, node: str, message: RouterMessage) -> None:
         """Send a message to another node's router."""

@@ -5,12 +5,14 @@ A repeated message does no harm: numbers are used once, and acknowledged positio
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
 
 from majula.errors import MajulaError, ProtocolError
 from majula.messages.base import DECODE_ERRORS, Role
 from majula.wire.frames import PREFIX_BYTES, FrameReader, Span, pack_frame
-from majula.wire.mesh import SEALED, TOPIC, Trace, decode_forward_header, decode_link_header, read_forward
+from majula.wire.mesh import LIFE_BITS, SEALED, TOPIC, Trace, decode_forward_header, decode_link_header, read_forward
 
 # The batches come from an actor of this node, which has checked them.
 _BATCH_BYTES = 1 << 30
@@ -38,7 +40,19 @@ class AcknowledgedHere(msgspec.Struct, frozen=True, array_like=True, tag=3):
     sequence: int
 
 
-RouterMessage = Ping | Pong | AcknowledgedHere
+_Text = Annotated[str, msgspec.Meta(max_length=128)]
+
+
+class CopyRefused(msgspec.Struct, frozen=True, array_like=True, tag=4):
+    """To the machine that keeps its place, and to the authority. The fields are those of `majula.messages.link.Duplicated`."""
+
+    node: _Text
+    by: _Text
+    kept: _Text
+    refused: _Text
+
+
+RouterMessage = Ping | Pong | AcknowledgedHere | CopyRefused
 
 _encode = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[RouterMessage] = msgspec.msgpack.Decoder(RouterMessage)
@@ -57,11 +71,11 @@ def decode_message(header: bytes) -> RouterMessage | None:
         return None
 
 
-def read_batch(frames: bytes, role: Role) -> tuple[list[tuple[str, bytes] | Trace], int]:
-    """Read a batch of frames that a link has sent to the router (`role`). Returns the messages, each with its origin, the
-    traces, and the number of malformed frames. Each frame may come from another node, so a malformed one does not affect
-    the others."""
-    found: list[tuple[str, bytes] | Trace] = []
+def read_batch(frames: bytes, role: Role) -> tuple[list[tuple[str, int, bytes] | Trace], int]:
+    """Read a batch of frames that a link has sent to the router (`role`). Returns the messages, each after its origin and that
+    node's boot epoch, the traces, and the number of malformed frames. Each frame may come from another node, so a malformed one
+    does not affect the others."""
+    found: list[tuple[str, int, bytes] | Trace] = []
     wrong = 0
     chunk, spans = FrameReader(limit_bytes=_BATCH_BYTES).feed(frames)
     for span in spans:
@@ -72,7 +86,7 @@ def read_batch(frames: bytes, role: Role) -> tuple[list[tuple[str, bytes] | Trac
     return found, wrong
 
 
-def _read(chunk: bytes, span: Span, role: Role) -> list[tuple[str, bytes] | Trace]:
+def _read(chunk: bytes, span: Span, role: Role) -> list[tuple[str, int, bytes] | Trace]:
     start, body, end = span
     if chunk[start + PREFIX_BYTES : start + PREFIX_BYTES + 2] != _FORWARD_BEGINS:
         header = decode_link_header(chunk[start + PREFIX_BYTES : body])
@@ -82,4 +96,4 @@ def _read(chunk: bytes, span: Span, role: Role) -> list[tuple[str, bytes] | Trac
     if forward.flags & (SEALED | TOPIC) or rest.role != role:
         raise ProtocolError("not for a router")
     inner, words = FrameReader(limit_bytes=_BATCH_BYTES).feed(chunk[body:end])
-    return [(rest.origin, inner[at + PREFIX_BYTES : after]) for at, after, _ in words]
+    return [(rest.origin, rest.life >> LIFE_BITS, inner[at + PREFIX_BYTES : after]) for at, after, _ in words]

@@ -102,13 +102,17 @@ def up(options: Options) -> None:
                 init_authority(node.data_dir, config.node_id, secrets.token_bytes, time.time())
     if not options.foreground:
         addresses = node.start()
-        if any(one.name == machine_file.CHANNEL and one.type == "client" for one in config.channels):
+        if _dials_public_node(config):
             print(config.node_id, _link(node, addresses, _UP_LINK_S)[1])
     if public := config.public:
         print(f"machines join at {public.address}: open the ports {public.port} and {public.port + 1}, both for TCP and UDP")
         print("invite one:  majula invite")
     if options.foreground:
         node.become()
+
+
+def _dials_public_node(config: NodeConfig) -> bool:
+    return any(one.name == machine_file.CHANNEL and one.type == "client" for one in config.channels)
 
 
 def _as_public(node: _OwnNode, text: bytes, given: str) -> bytes:
@@ -160,7 +164,9 @@ def join(options: Options) -> None:
 def _check_invite(node: _OwnNode, invitation: Invitation, name: str | None) -> None:
     if not invitation.address:
         raise NodeExit(USAGE, "this invite has no address, so it is for `majula node join`: get one from `majula invite`")
-    if node.is_in_mesh and (not node.root or fingerprint(key_of(node.root)) != invitation.authority):
+    # A member whose data directory was put aside, as the finding of a copied machine advises.
+    is_emptied = not node.certificate and node.config.mesh.auth == "authority" and _dials_public_node(node.config)
+    if node.is_in_mesh and not is_emptied and (not node.root or fingerprint(key_of(node.root)) != invitation.authority):
         raise NodeExit(USAGE, f"this machine is in another mesh, as {node.config.node_id}. {node.how_to_leave()}")
     if node.authority is not None:
         raise NodeExit(USAGE, "this machine has made the invite: run `majula join` on the invited one")
@@ -200,6 +206,9 @@ def _link(node: _OwnNode, addresses: list[str], patience_s: float) -> tuple[bool
         return True, f"is linked to {link.peer}: {link.way or 'direct'}, by {link.protocol.upper()} to {link.address}"
     if link.reason.partition(":")[0] == verdicts.KEY_REMOVED:
         return False, f"is not linked: {_REMOVED} {node.how_to_leave()}"
+    code, _, refusal = link.reason.partition(": ")
+    if code == verdicts.DUPLICATE_KEY:
+        return False, f"is not linked: {refusal}. If this machine is a copy, `majula status` says how it joins under its own name"
     advice = "" if link.state == "refused" else f" Is the public node up, and {link.address or 'its channel'} open for TCP?"
     return False, f"is not linked ({link.reason or link.state}).{advice} It keeps trying: see `majula links`"
 

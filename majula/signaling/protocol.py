@@ -23,6 +23,8 @@ from majula.wire.frames import PREFIX_BYTES
 from majula.wire.mesh import LINK_VERSION, HelloLink, Proof, decode_link_header
 
 CAPABILITY: Final = "signaling.1"
+COPIES: Final = "copies.1"
+"""Capability of nodes that understand `CopyRefused`."""
 NAMES: Final = 1_024
 """Nodes in one message."""
 
@@ -48,9 +50,11 @@ class Welcome(Struct, frozen=True, array_like=True, tag=1):
 
 
 class Refusal(Struct, frozen=True, array_like=True, tag=2):
-    """Why the server closes the connection."""
+    """Why the server closes the connection. code: `duplicate_key`, or empty. kept: then the host of the other machine."""
 
     message: Annotated[str, msgspec.Meta(max_length=512)]
+    code: _Text = ""
+    kept: _Text = ""
 
 
 class Packets(Struct, frozen=True, array_like=True, tag=3):
@@ -84,7 +88,14 @@ class Nodes(Struct, frozen=True, array_like=True, tag=6):
     are_online: bool
 
 
-AnyMessage = Welcome | Refusal | Packets | Report | Lookup | Nodes
+class CopyRefused(Struct, frozen=True, array_like=True, tag=7):
+    """The server has refused another machine with the key of this node. kept, refused: the hosts of the two."""
+
+    kept: _Text
+    refused: _Text
+
+
+AnyMessage = Welcome | Refusal | Packets | Report | Lookup | Nodes | CopyRefused
 
 encode = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[AnyMessage] = msgspec.msgpack.Decoder(AnyMessage)
@@ -140,7 +151,9 @@ class _TrustInServer:
 def begin_handshake(trust: Trust, nonce: bytes, now: float, *, is_node: bool, server: KnownServer | None = None) -> Handshake:
     """The handshake of a node, or of the server."""
     keys = trust.keys
-    hello = HelloLink(LINK_VERSION, (CAPABILITY,), trust.node_id, keys.public, keys.sealing, 0, nonce, link=bytes(LINK_BYTES))
+    hello = HelloLink(
+        LINK_VERSION, (CAPABILITY, COPIES), trust.node_id, keys.public, keys.sealing, 0, nonce, link=bytes(LINK_BYTES)
+    )
     verifier = _TrustInServer(trust, server or KnownServer()) if is_node else trust
     return Handshake(LocalSide(hello, is_node, certificate=_BINDING), verifier, dict, now=now)
 

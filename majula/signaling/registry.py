@@ -70,6 +70,12 @@ class Registry:
             self._attempts.popitem(last=False)
         return is_allowed
 
+    def holder_of(self, node: str, key: bytes) -> Registration | None:
+        """The connection that must prove dead before another one registers. A node has one at a time, so if it answers, two
+        machines have the key (`majula.routing.claimants`)."""
+        holder = self.online.get(node)
+        return holder if holder is not None and holder.key == key else None
+
     def register(self, new: Registration) -> Registration | None:
         """Returns the connection that it replaces.
 

@@ -221,17 +221,19 @@ class Ready(Header, frozen=True, array_like=True, tag=35):
 
 class RefusedLink(Header, frozen=True, array_like=True, tag=36):
     """The last frame: the link is refused or ended. code: `wrong_token`, `version`, `same_id` ... It reveals nothing that helps
-    to guess a token."""
+    to guess a token. kept: with `duplicate_key`, the host of the machine that keeps its place, if that is known."""
 
     code: str
     message: str = ""
+    kept: str = ""
 
 
 class Beat(Header, frozen=True, array_like=True, tag=37):
     """A heartbeat, both ways. number: a counter. sent_us: the sender's monotonic microseconds. echo: `sent_us` of the newest
     received BEAT, 0: none.
     held_us: its age. clock_ms: milliseconds since 1970. received: BEATs received on this link. interval_ms, dead_after_ms: the
-    sender's settings; 0: unknown. is_idle: the sender has no traffic, and needs no frequent BEATs."""
+    sender's settings; 0: unknown. is_idle: the sender has no traffic, and needs no frequent BEATs. is_probe: the receiver is to
+    send a BEAT at once."""
 
     number: int
     sent_us: int
@@ -242,6 +244,7 @@ class Beat(Header, frozen=True, array_like=True, tag=37):
     interval_ms: int = 0
     dead_after_ms: int = 0
     is_idle: bool = False
+    is_probe: bool = False
 
 
 class Routing(Header, frozen=True, array_like=True, tag=38):

@@ -119,8 +119,8 @@ def grow_word(random: Random) -> bytes:
 
 def feed_word(data: bytes) -> None:
     core = _core()
-    core.frame("a", data, 0.2)
-    core.frame("nobody", data, 0.2)
+    core.frame("a", 1, data, 0.2)
+    core.frame("nobody", 1, data, 0.2)
     _settle(core)
 
 

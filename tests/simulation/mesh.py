@@ -31,7 +31,7 @@ from majula.routing.settings import RouterSettings
 from majula.tables.effects import CompleteVersion
 from majula.tables.mesh import mesh_key, split_mesh_key
 from majula.wire.frames import PREFIX_BYTES, FrameReader
-from majula.wire.mesh import HOPS, decode_forward_header, life, read_forward
+from majula.wire.mesh import HOPS, LIFE_BITS, decode_forward_header, life, read_forward
 
 from .correspondence import TABLES, Gateway, Stream
 
@@ -347,13 +347,13 @@ class World:
         rest = decode_forward_header(head.rest)
         body = chunk[spans[0][1] : spans[0][2]]
         target = rest.destinations[0]
-        self._hop(node.name, target, lambda: self._heard(target, rest.origin, body), HOPS)
+        self._hop(node.name, target, lambda: self._heard(target, rest.origin, rest.life >> LIFE_BITS, body), HOPS)
 
-    def _heard(self, at: str, origin: str, body: bytes) -> None:
+    def _heard(self, at: str, origin: str, boot_epoch: int, body: bytes) -> None:
         node = self.nodes[at]
         if node.core is not None:
             chunk, spans = FrameReader(limit_bytes=1 << 20).feed(body)
-            node.core.frame(origin, chunk[spans[0][0] + PREFIX_BYTES : spans[0][1]], self.now)
+            node.core.frame(origin, boot_epoch, chunk[spans[0][0] + PREFIX_BYTES : spans[0][1]], self.now)
             node.step()
 
     def carry(self, source: str, target: str, arrive: Callable[[], None]) -> None:

@@ -16,6 +16,8 @@ from majula.link.dialing import MOST_S, Backoff, Dialer
 
 from .pair import hello
 
+KEY = hello("a").key
+
 
 def admission(*, per_s: int = 5, networks: Sequence[str] = ()) -> ConnectionAdmission:
     return ConnectionAdmission(per_s=per_s, networks=networks, now=0.0)
@@ -127,20 +129,21 @@ def test_who_is_turned_away_is_told_once_a_minute_with_how_often() -> None:
     assert [found.refusals_to_report("10.0.0.1", at) for at in (0.0, 1.0, 59.0, 60.0)] == [1, 0, 0, 3]
 
 
-def test_the_newer_start_of_a_node_takes_the_place_of_the_older() -> None:
-    standing = ExistingConnection(1, b"o" * 16, 0.0)
-    assert resolve(hello("a", boot_epoch=2), standing, heartbeat_s=0.33) == "replaces"
-    assert resolve(hello("a", boot_epoch=2), ExistingConnection(3, b"o" * 16, 0.9), heartbeat_s=0.33) == "duplicate"
+def test_only_a_successor_with_another_key_takes_the_place_by_its_epoch() -> None:
+    newer = hello("a", boot_epoch=2)
+    assert resolve(newer, ExistingConnection(b"former key", 1, b"o" * 16, 0.0), heartbeat_s=0.33) == "replaces"
+    assert resolve(newer, ExistingConnection(b"former key", 3, b"o" * 16, 0.9), heartbeat_s=0.33) == "duplicate"
+    assert resolve(newer, ExistingConnection(KEY, 1, b"o" * 16, 0.0), heartbeat_s=0.33) == "duplicate"
 
 
 def test_of_one_start_the_older_connection_stays_while_it_lives() -> None:
-    assert resolve(hello("a"), ExistingConnection(1, b"o" * 16, 0.5), heartbeat_s=0.33) == "duplicate"
-    assert resolve(hello("a"), ExistingConnection(1, b"o" * 16, 0.7), heartbeat_s=0.33) == "replaces"
+    assert resolve(hello("a"), ExistingConnection(KEY, 1, b"o" * 16, 0.5), heartbeat_s=0.33) == "duplicate"
+    assert resolve(hello("a"), ExistingConnection(KEY, 1, b"o" * 16, 0.7), heartbeat_s=0.33) == "replaces"
 
 
 def test_a_further_connection_belongs_to_the_link_that_it_names() -> None:
-    assert resolve(hello("a", connection=1), ExistingConnection(1, b"l" * 16, 0.0), heartbeat_s=0.33) == "bulk"
-    assert resolve(hello("a", connection=1), ExistingConnection(1, b"o" * 16, 0.0), heartbeat_s=0.33) == "stray"
+    assert resolve(hello("a", connection=1), ExistingConnection(KEY, 1, b"l" * 16, 0.0), heartbeat_s=0.33) == "bulk"
+    assert resolve(hello("a", connection=1), ExistingConnection(KEY, 1, b"o" * 16, 0.0), heartbeat_s=0.33) == "stray"
     assert resolve(hello("a", connection=1), None, heartbeat_s=0.33) == "stray"
 
 

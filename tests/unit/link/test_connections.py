@@ -149,12 +149,6 @@ def test_a_peer_that_beats_seldom_keeps_its_connection_between_two_beats(server:
     assert hung(effects) == [second]
 
 
-def test_a_node_that_was_started_again_takes_the_place_of_its_former_life_at_once(server: Server) -> None:
-    first, _, _ = server.accept()
-    _, _, effects = server.accept(boot_epoch=2, link=b"2" * 16)
-    assert hung(effects) == [first]
-
-
 def test_a_peer_has_one_further_connection_of_each_number(server: Server) -> None:
     server.accept()
     former, _, _ = server.accept(connection=1)

@@ -1,0 +1,75 @@
+"""What a held handshake waits for. `majula.routing.claimants` explains the rule.
+
+The link probes the holder by a heartbeat if it has a connection to it, and asks the router if the mesh reaches it. Both run at
+once. An answer to either refuses the claimant; it is admitted when both have found the holder gone.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from majula.link.handshake import PROBE
+from majula.link.protocol import LinkProtocol
+from majula.messages import link
+from majula.routing.claimants import PATIENCE_S, Patience
+
+REDIAL_PATIENCE_S: Final = 0.3
+"""A redial with the epoch of the holder is nearly always the holder itself, which has roamed and waits for its link."""
+
+
+class Holder:
+    """The open connection whose place is claimed. Creating it probes the peer. host: of the peer; empty: not known."""
+
+    def __init__(self, protocol: LinkProtocol, host: str, now: float, *, is_redial: bool) -> None:
+        self.protocol, self.host = protocol, host
+        heartbeat = protocol.heartbeat
+        heartbeat.probe(now)
+        patience_s = REDIAL_PATIENCE_S if is_redial else PATIENCE_S
+        if PROBE not in protocol.handshake.capabilities:
+            patience_s = max(patience_s, 1.5 * heartbeat.agreed[0])
+        measured = heartbeat.statistics()
+        self._patience = Patience(now, rtt_s=(measured.rtt_ms + 4 * measured.variation_ms) / 1e3, patience_s=patience_s)
+
+    @property
+    def has_answered(self) -> bool:
+        return self.protocol.ended is None and self.protocol.heartbeat.has_answered(self._patience.began_at)
+
+    def is_gone(self, now: float) -> bool:
+        return self.protocol.ended is not None or self._patience.is_over(now, self.protocol.heartbeat.statistics().heard_at)
+
+    def next_deadline(self) -> float:
+        if self.protocol.ended is not None:
+            return self._patience.began_at
+        return self._patience.deadline(self.protocol.heartbeat.statistics().heard_at)
+
+
+class Claim:
+    """The claim of one held connection. message: for the router. holder: None: this link has no connection to it.
+
+    Attributes:
+        kept: the host of a holder that has answered, as far as it is known; None: none has answered.
+    """
+
+    def __init__(self, message: link.Claim, holder: Holder | None, *, awaits_router: bool) -> None:
+        self.message, self.holder, self.awaits_router = message, holder, awaits_router
+        self.kept: str | None = None
+        self._awaited = holder
+
+    def receive(self, verdict: link.Verdict) -> None:
+        """Take a verdict of the router, for whichever claim."""
+        if verdict.number == self.message.number:
+            self.awaits_router = False
+            if verdict.is_refused:
+                self.kept = verdict.kept
+
+    def is_settled(self, now: float) -> bool:
+        """Whether the claimant can be refused now, or admitted if `kept` is None."""
+        if self.holder is not None and self.holder.has_answered:
+            self.kept = self.holder.host
+        elif self._awaited is not None and self._awaited.is_gone(now):
+            self._awaited = None
+        return self.kept is not None or (self._awaited is None and not self.awaits_router)
+
+    def next_deadline(self) -> float:
+        return inf if self._awaited is None else self._awaited.next_deadline()

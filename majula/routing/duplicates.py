@@ -1,0 +1,107 @@
+"""The findings about two machines with one key: at the one that keeps its place, at the refused one, and at witnesses.
+
+A refused machine tries again every 5 to 10 s, and nobody learns when it stops. So each refusal renews the findings, and they end
+`REMEMBERED_S` after the last one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from shlex import quote
+from typing import Final
+
+from majula import findings
+from majula.findings import Finding
+from majula.messages.link import Duplicated
+from majula.routing.settings import RouterSettings
+
+REMEMBERED_S: Final = 20.0
+"""Two of the longest pauses between attempts, so that the findings last while a copy runs."""
+REFUSALS: Final = 256
+"""Different refusals that are remembered. The least recent one is forgotten first."""
+_SHOWN: Final = 3
+_HOST_CHARACTERS: Final = 64
+
+
+def host_of(address: str) -> str:
+    """The host of `host:port`, as the port changes with each attempt. Empty: it is only known to use the signaling server."""
+    host, _, port = address.rpartition(":")
+    return host.strip("[]") if port.isdigit() and "/" not in host else ""
+
+
+def refusal_text(by: str, kept: str) -> str:
+    """What a refused machine is told. kept: the host of the other one."""
+    return f"another machine with the same key{_at([kept])} was there first, and answers {by}"
+
+
+class Duplicates:
+    """The recent refusals that this node knows of.
+
+    Attributes:
+        authority: the id of the cluster's authority; empty: it is not known.
+    """
+
+    def __init__(self, settings: RouterSettings) -> None:
+        self.authority = ""
+        self._node_id = settings.node_id
+        self._data_dir = quote(settings.identity.data_dir) if settings.identity is not None else "DATA_DIR"
+        self._noted_at: dict[Duplicated, float] = {}
+
+    def note(self, refusal: Duplicated, now: float) -> None:
+        self._noted_at.pop(refusal, None)
+        self._noted_at[refusal] = now
+        if len(self._noted_at) > REFUSALS:
+            del self._noted_at[next(iter(self._noted_at))]
+
+    def admitted_by(self, node: str) -> None:
+        """This machine has a link to that node, or is registered there, so it is no longer refused there."""
+        self._noted_at = {one: at for one, at in self._noted_at.items() if not (one.is_refused_here and one.by == node)}
+
+    def findings(self, now: float, *, is_overtaken: bool = False) -> Iterator[Finding]:
+        """is_overtaken: announcements show that another machine has this node's key."""
+        recent = [one for one, at in self._noted_at.items() if now < at + REMEMBERED_S]
+        own = [one for one in recent if one.node == self._node_id]
+        if refused := [one for one in own if one.is_refused_here]:
+            yield findings.DUPLICATE_KEY(
+                f"this machine is refused as a copy of {self._node_id}: another one with the same key"
+                f"{_at(one.kept for one in refused)} was there first, says {_listed(one.by for one in refused)}. "
+                f"If this is the copy, {self._cure(self._data_dir)}. Otherwise stop the other one",
+                subject="refused",
+            )
+        if kept := [one for one in own if not one.is_refused_here]:
+            yield findings.DUPLICATE_KEY(
+                f"a copy of {self._node_id} with the same key{_at(one.refused for one in kept)} is refused by "
+                f"{_listed(one.by for one in kept)}; this machine was there first and keeps its place. "
+                f"On the copy, {self._cure('DATA_DIR')}",
+                subject="kept",
+            )
+        if is_overtaken and not own:
+            yield findings.DUPLICATE_KEY(
+                f"two machines announce themselves as {self._node_id} with the same key, and neither is refused. "
+                f"On the copy, {self._cure('DATA_DIR')}"
+            )
+        for node in sorted({one.node for one in recent} - {self._node_id}):
+            of_node = [one for one in recent if one.node == node]
+            yield findings.MEMBER_DUPLICATED(
+                f"two machines run as {node} with the same key: the first{_at(one.kept for one in of_node)} keeps its place, "
+                f"a copy{_at(one.refused for one in of_node)} is refused by {_listed(one.by for one in of_node)}. "
+                f"On the copy, {self._cure('DATA_DIR')}. Removing {node} would shut out both",
+                subject=node,
+            )
+
+    def _cure(self, data_dir: str) -> str:
+        move = f"mv {data_dir} {data_dir}.copy"
+        if self.authority:
+            return f"run `majula down && {move}`, then `majula join` with an invite from `majula invite NEW_NAME`"
+        return f"stop the node, run `{move}`, set another `node_id` in its file, and start it"
+
+
+def _at(hosts: Iterable[str]) -> str:
+    listed = _listed(hosts)
+    return f" at {listed}" if listed else ""
+
+
+def _listed(names: Iterable[str]) -> str:
+    """They are the words of other nodes."""
+    found = sorted({name[:_HOST_CHARACTERS] for name in names if name and name.isprintable()})
+    return ", ".join(found[:_SHOWN]) + (f" and {len(found) - _SHOWN} more" if len(found) > _SHOWN else "")
