@@ -43,12 +43,15 @@ from majula.routing.origins import Origins, Verify
 from majula.routing.replicas import REPLICATED, UNANNOUNCED, Acknowledgements, StateLog
 from majula.routing.settings import RouterSettings
 from majula.tables.effects import CompleteVersion
+from majula.wire.mesh import LIFE_BITS
 
 # Changed costs are announced once a second. Links that come or go are announced at once, but at most twice a second if they flap.
 TELL_COST_S: Final = 1.0
 TELL_BURST, TELL_PER_S = 10.0, 2.0
 # A restarted router raises its epoch above its predecessor's. If that is needed again and again, another node has our key.
 RAISES, RAISES_S = 3, 60.0
+# Of two such nodes, the one with the lower boot epoch has probably run for longer. It may raise more often, and so prevails.
+EARLIER_RAISES: Final = RAISES + 2
 ALARM_S: Final = 60.0
 # A newcomer trusts only reports that are younger than its path. It gets one that was made at least so long after its arrival.
 WELCOME_S: Final = 3.0
@@ -103,8 +106,10 @@ class Announcer:
         # A node without channels has no identity actor, so its table never comes.
         self._heard = {table for table, role in REPLICATED.items() if role == roles.IDENTITY and settings.identity is None}
         self._acknowledgements = Acknowledgements()
-        self._raised: deque[float] = deque(maxlen=RAISES + 1)
-        self._alarmed_at = self._overtaken_at = -inf
+        self._raised: deque[float] = deque(maxlen=EARLIER_RAISES)
+        self._alarmed_at = -inf
+        self.overtaken_at = -inf
+        """When another machine with this node's key has last continued above its announcements again and again."""
 
     @property
     def epoch(self) -> int:
@@ -227,10 +232,6 @@ class Announcer:
             return self._alarm(state.addresses if state is not None else (), "has another key", now)
         return self._overtake(announcement.stream, announcement.position, now)
 
-    def is_overtaken(self, now: float) -> bool:
-        """Whether another machine with this node's key has recently continued above its announcements again and again."""
-        return now < self._overtaken_at + ALARM_S
-
     def _overtake(self, stream: int, position: Position, now: float) -> list[ReportEvent]:
         """Continue above the announcements of an earlier start of this router."""
         if position <= self._origins.position((self._node_id, stream)) and position[0] <= self.epoch:
@@ -238,13 +239,13 @@ class Announcer:
         if position[0] < self.epoch:
             return []  # the announcement of the present epoch is on its way
         alarms: list[ReportEvent] = []
-        self._raised.append(now)
-        if len(self._raised) > RAISES and now - self._raised[0] < RAISES_S:
-            self._overtaken_at = now
+        allowed = EARLIER_RAISES if self._settings.boot_epoch < position[0] >> LIFE_BITS else RAISES
+        if sum(now - at < RAISES_S for at in self._raised) >= allowed:
+            self.overtaken_at = now
             alarms = self._alarm((), "has the same key: a copy of the data directory", now)
-            if now - self._raised[-2] < RAISES_S / RAISES:
-                self._raised.pop()
+            if now - self._raised[-1] < RAISES_S / RAISES:
                 return alarms  # two nodes that overtake each other must not keep the mesh busy
+        self._raised.append(now)
         self._origins.own_epoch = position[0] + 1
         self._sequences = {LINKS: 0, LOAD: 0}
         self._log.begin_anew()

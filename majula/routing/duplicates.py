@@ -7,6 +7,7 @@ A refused machine tries again every 5 to 10 s, and nobody learns when it stops. 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from math import inf
 from shlex import quote
 from typing import Final
 
@@ -17,6 +18,8 @@ from majula.routing.settings import RouterSettings
 
 REMEMBERED_S: Final = 20.0
 """Two of the longest pauses between attempts, so that the findings last while a copy runs."""
+OVERTAKEN_S: Final = 60.0
+"""Two machines that are both admitted hear of each other only when they announce something."""
 REFUSALS: Final = 256
 """Different refusals that are remembered. The least recent one is forgotten first."""
 _SHOWN: Final = 3
@@ -38,16 +41,21 @@ class Duplicates:
     """The recent refusals that this node knows of.
 
     Attributes:
-        authority: the id of the cluster's authority; empty: it is not known.
+        authority: the id of the cluster's authority; empty: the certificate does not name it; None: this node has no certificate.
     """
 
     def __init__(self, settings: RouterSettings) -> None:
-        self.authority = ""
+        self.authority: str | None = None
         self._node_id = settings.node_id
         self._data_dir = quote(settings.identity.data_dir) if settings.identity is not None else "DATA_DIR"
+        self._is_mere_server = settings.identity is None
         self._noted_at: dict[Duplicated, float] = {}
+        self._own_noted_at = -inf
 
     def note(self, refusal: Duplicated, now: float) -> None:
+        if refusal.node == self._node_id:
+            self._own_noted_at = now
+            self._forget_own(refusal.by, is_refused_here=not refusal.is_refused_here)  # the two have changed places
         self._noted_at.pop(refusal, None)
         self._noted_at[refusal] = now
         if len(self._noted_at) > REFUSALS:
@@ -55,10 +63,10 @@ class Duplicates:
 
     def admitted_by(self, node: str) -> None:
         """This machine has a link to that node, or is registered there, so it is no longer refused there."""
-        self._noted_at = {one: at for one, at in self._noted_at.items() if not (one.is_refused_here and one.by == node)}
+        self._forget_own(node, is_refused_here=True)
 
-    def findings(self, now: float, *, is_overtaken: bool = False) -> Iterator[Finding]:
-        """is_overtaken: announcements show that another machine has this node's key."""
+    def findings(self, now: float, *, overtaken_at: float = -inf) -> Iterator[Finding]:
+        """overtaken_at: when announcements have last shown that another machine has this node's key."""
         recent = [one for one, at in self._noted_at.items() if now < at + REMEMBERED_S]
         own = [one for one in recent if one.node == self._node_id]
         if refused := [one for one in own if one.is_refused_here]:
@@ -75,7 +83,7 @@ class Duplicates:
                 f"On the copy, {self._cure('DATA_DIR')}",
                 subject="kept",
             )
-        if is_overtaken and not own:
+        if not own and self._own_noted_at < overtaken_at and now < overtaken_at + OVERTAKEN_S:
             yield findings.DUPLICATE_KEY(
                 f"two machines announce themselves as {self._node_id} with the same key, and neither is refused. "
                 f"On the copy, {self._cure('DATA_DIR')}"
@@ -89,9 +97,15 @@ class Duplicates:
                 subject=node,
             )
 
+    def _forget_own(self, by: str, *, is_refused_here: bool) -> None:
+        stale = (self._node_id, by, is_refused_here)
+        self._noted_at = {one: at for one, at in self._noted_at.items() if (one.node, one.by, one.is_refused_here) != stale}
+
     def _cure(self, data_dir: str) -> str:
         move = f"mv {data_dir} {data_dir}.copy"
-        if self.authority:
+        if self._is_mere_server:
+            return f"stop the node, run `{move}`, and add it to the mesh as a new node with another `node_id`"
+        if self.authority is not None:
             return f"run `majula down && {move}`, then `majula join` with an invite from `majula invite NEW_NAME`"
         return f"stop the node, run `{move}`, set another `node_id` in its file, and start it"
 

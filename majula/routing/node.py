@@ -204,7 +204,7 @@ class RouterCore:
         """A link or the signaling server of this node has refused one of two machines with one key, or was told of that."""
         self.duplicates.note(refusal, now)
         if not refusal.is_refused_here:
-            for node in sorted({refusal.node, self.duplicates.authority} - {refusal.by}):
+            for node in sorted({refusal.node, self.duplicates.authority or refusal.node} - {refusal.by}):
                 self._send(node, CopyRefused(refusal.node, refusal.by, refusal.kept, refusal.refused))
         elif self.settings.has_signaling and not self.neighbours:
             self._effects.append(SendToRole(roles.SIGNALING_LINK, link.Unregister()))
@@ -393,7 +393,7 @@ class RouterCore:
         }
 
     def findings(self, now: float) -> Iterator[Finding]:
-        return self.duplicates.findings(now, is_overtaken=self.announcer.is_overtaken(now))
+        return self.duplicates.findings(now, overtaken_at=self.announcer.overtaken_at)
 
     # --- inside: messages of neighbours
 

@@ -9,11 +9,14 @@ from majula.identity.settings import IdentitySettings
 from majula.link.dialing import MOST_S
 from majula.messages import link
 from majula.routing import effects
+from majula.routing.announcements import LINKS, Announcement
+from majula.routing.announcer import EARLIER_RAISES, RAISES
 from majula.routing.claimants import CLAIMS
 from majula.routing.duplicates import REFUSALS, REMEMBERED_S, Duplicates, host_of
 from majula.routing.router_messages import CopyRefused, Pong, encode_message
 from majula.routing.settings import RouterSettings
 from majula.wire.frames import PREFIX_BYTES
+from majula.wire.mesh import life
 from tests.simulation.mesh import ROLE, World, ends
 
 from .test_node import core, listen, world
@@ -186,8 +189,25 @@ def test_any_number_of_copies_makes_one_short_finding() -> None:
 
 
 def test_overtaken_announcements_are_a_finding_until_one_machine_is_refused() -> None:
-    assert ["neither is refused" in one.text for one in duplicates("home").findings(0.0, is_overtaken=True)] == [True]
-    assert ["neither is refused" in one.text for one in duplicates("home", REFUSAL).findings(0.0, is_overtaken=True)] == [False]
+    (finding,) = duplicates("home").findings(REMEMBERED_S, overtaken_at=-1.0)
+    assert "neither is refused" in finding.text
+    assert not list(duplicates("home", REFUSAL).findings(REMEMBERED_S, overtaken_at=-1.0))
+
+
+def test_machine_that_has_lost_its_place_no_longer_says_that_it_keeps_it() -> None:
+    (finding,) = duplicates("home", REFUSAL, replace(REFUSAL, is_refused_here=True)).findings(0.0)
+    assert finding.subject == "refused"
+
+
+@pytest.mark.parametrize(("other_boot_epoch", "raises"), [(1, RAISES), (2, EARLIER_RAISES)])
+def test_earlier_of_two_starts_overtakes_the_other_more_often(other_boot_epoch: int, raises: int) -> None:
+    made = world((0, 1))
+    announcer, epochs = core(made.nodes["n0"]).announcer, set()
+    for _ in range(10):
+        above = max(announcer.epoch, life(other_boot_epoch, 1)) + 1
+        announcer.own_id_heard(Announcement("n0", above, LINKS, 1, b""), made.now, is_ours=True)
+        epochs.add(announcer.epoch)
+    assert (len(epochs), codes(made)["n0"]) == (raises, ["duplicate_key"])
 
 
 @pytest.mark.parametrize(
