@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from aiohttp import WSMessage, WSMsgType
 
 from majula.actors.signaling.websocket import SignalingSocket
 
@@ -21,3 +22,31 @@ async def test_silence_after_a_ping_ends_the_connection_also_while_a_write_is_st
     sock = SignalingSocket(StuckWebSocket())
     with pytest.raises(TimeoutError, match="a ping was not answered"):
         await sock.run(sock.receive(), ping_s=0.01, pong_s=0.01, write_s=30)
+
+
+class BusyWebSocket:
+    """Twenty messages arrive in 2 s, and then `last`: the queued pong, or the end."""
+
+    def __init__(self, last):
+        self.types, self.payload = [*[WSMsgType.BINARY] * 20, last], b""
+
+    async def ping(self, payload):
+        self.payload = payload
+
+    async def receive(self):
+        await asyncio.sleep(0.1 if self.types else 60)
+        return WSMessage(self.types.pop(0), self.payload, None)
+
+
+@pytest.mark.parametrize("last", [WSMsgType.PONG, WSMsgType.CLOSED])
+async def test_probe_waits_behind_relayed_packets_and_only_its_pong_is_an_answer(last):
+    sock = SignalingSocket(BusyWebSocket(last))
+
+    async def read():
+        while True:
+            await sock.receive()
+
+    running = asyncio.create_task(sock.run(read(), ping_s=60, pong_s=60, write_s=60))
+    assert await sock.answers() == (last == WSMsgType.PONG)
+    running.cancel()
+    await asyncio.gather(running, return_exceptions=True)

@@ -1,6 +1,7 @@
 """Nodes without addresses and their signaling server, on one machine. `tests/netns` has NATs between them."""
 
 import asyncio
+import contextlib
 import json
 import signal
 import ssl
@@ -144,8 +145,9 @@ async def test_a49_one_key_wins_an_id_and_replaces_its_own_connection(nodes, web
     trusts = [server.trust("wanted", seed=str(number)) for number in range(10)]
     results = await asyncio.gather(*(server.register(web, trust) for trust in trusts), return_exceptions=True)
     (winner,) = [at for at, result in enumerate(results) if "another node is registered" not in str(result)]
-    await server.register(web, trusts[winner])
-    assert [message async for message in results[winner]] == []
+    await server.register(web, trusts[winner])  # the former connection reads nothing, so it answers no ping
+    with contextlib.suppress(ConnectionResetError):  # of its late pong
+        assert [message async for message in results[winner]] == []
 
 
 async def test_invalid_message_ends_only_its_connection(nodes, web):
