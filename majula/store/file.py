@@ -145,8 +145,8 @@ class StoreFile:
             self._reserve_bytes = min(_RESERVE_BYTES, disk.f_blocks * disk.f_frsize // 16) or _RESERVE_BYTES
             # The reserve has to hold SQLite's log, and the copy of it in the file.
             connection.execute(f"PRAGMA wal_autocheckpoint={1 + self._reserve_bytes // 3 // _PAGE_BYTES}")
-            self.is_full = not self._reserve.exists()
-            self.restore_reserve()
+            # In one step: the status reads it from another thread, and a new store has no reserve yet.
+            self.is_full = not (self._reserve.exists() or self._make_reserve())
         except BaseException:
             connection.close()
             raise
@@ -193,10 +193,15 @@ class StoreFile:
 
     def restore_reserve(self) -> None:
         """Take messages again if the disk has room for the reserve, and as much beside it."""
-        if self.is_full and self._free_bytes() >= 2 * self._reserve_bytes:
-            with self._reserve.open("wb") as file:
-                os.posix_fallocate(file.fileno(), 0, self._reserve_bytes)
+        if self.is_full and self._make_reserve():
             self.is_full = False
+
+    def _make_reserve(self) -> bool:
+        if self._free_bytes() < 2 * self._reserve_bytes:
+            return False
+        with self._reserve.open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, self._reserve_bytes)
+        return True
 
     def claim(self, size_bytes: int) -> None:
         """Note that the open transaction adds so much. A commit that fits SQLite's log, but not the file, would block both.
