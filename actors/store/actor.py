@@ -222,7 +222,8 @@ class StoreActor(MajulaActor):
             yield findings.STORE_LOSS(f"{loss}: acknowledge that by `{declared.accept_command(self._store.name)}`")
         if self._conflict:
             yield findings.STORE_CONFLICT(self._conflict)
-        if problem := self._engine.problem or self._unmeasured:
+        problem = self._engine.problem or self._unmeasured
+        if problem and not self._functions.health.is_of_requests(problem):
             yield findings.STORE_UNAVAILABLE(problem, subject="engine")
         if self._not_offered or not self._is_connected:
             yield findings.STORE_UNAVAILABLE(self._not_offered or "it is not connected to its gateway", subject="gateway")

@@ -11,6 +11,7 @@ from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, Maju
 from majula.findings import Finding
 from majula.rates import FailureStreak
 from majula.store.engine import Contents
+from majula.store.file import Damaged
 from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED
 from majula.store.settings import StoreSettings
 
@@ -68,14 +69,18 @@ class StoreHealth:
         """An append of this size, or a fetch of this consumer."""
         if isinstance(error, _CALLERS_FAULTS) or self._missed_measurements > 1:
             return
-        if isinstance(error, DiskFull) and self._settings.engine == "sqlite":
-            return  # that engine knows when its disk has room again
+        if isinstance(error, DiskFull | Damaged) and self._settings.engine == "sqlite":
+            return  # that engine knows when its disk has room again, or its file is replaced
         if isinstance(error, LimitReached) and consumer == APPENDS:
             self._refusal, self._refused_at, self._refused_bytes = error.message, now, size_bytes
         elif consumer in self._failing or consumer == APPENDS or len(self._failing) < MOST_CONSUMERS:
             streak, _ = self._failing.get(consumer) or (FailureStreak(_FAILURES_SHOWN_S), "")
             streak.add(now)
             self._failing[consumer] = (streak, error.message)
+
+    def is_of_requests(self, problem: str) -> bool:
+        """Whether SQLite has this problem only with some requests. It reports it after each of them, until its next read."""
+        return self._settings.engine == "sqlite" and any(reason == problem for _, reason in self._failing.values())
 
     def failures(self, now: float) -> Iterator[Finding]:
         """Requests that the engine keeps refusing."""
