@@ -92,6 +92,7 @@ class Nginx:
                 os.kill(self._master.pid, signal.SIGHUP)
                 await self._until_applied(revision, workers)
         except OSError as error:  # TimeoutError is one
+            self._tested = ""  # the program may have changed since the test, and only a test shows what it prints
             logged = (await asyncio.to_thread(read_file, self.folder / ERROR_LOG)).decode(errors="replace").strip()
             reason = error.strerror or logged.rpartition("\n")[2] or "it does not answer"
             raise Unavailable(f"nginx has not taken its configuration: {reason}") from None
