@@ -1,0 +1,44 @@
+"""The real node, which looks and forgets sooner, so that findings come and go within seconds. Its processes may be stopped for
+minutes before they count as hung, and a transfer can be held as in `bad_disk_node`."""
+
+from functools import partial
+
+from msgspec.structs import force_setattr
+
+from majula.actors import telemetry
+from majula.actors.identity import renewal
+from majula.actors.proxy import actor as proxy
+from majula.actors.raft import member
+from majula.actors.store import actor as store
+from majula.actors.store import capture, functions
+from majula.rates import FailureStreak
+from majula.runner import machine_watch, plan
+from majula.runner.__main__ import main
+from majula.store import health
+from majula.supervision import PingSettings, SupervisorSettings
+from majula.transfer import writing
+from tests.cluster.bad_disk_node import FileOnBadDisk
+
+
+def replace(owner, **values):
+    for name, value in values.items():
+        assert hasattr(owner, name), f"{owner.__name__} has no {name} any more"
+        setattr(owner, name, value)
+
+
+if __name__ == "__main__":
+    patient = partial(PingSettings, interval_s=0.25, misses=1_000)
+    replace(plan, PingSettings=patient, _COMPACT_PINGS=patient())
+    force_setattr(SupervisorSettings(children=()).budget, "retry_s", 2.0)  # all supervisors share this default
+    replace(telemetry, TICK_S=0.25)
+    replace(machine_watch, _TICK_S=0.25, _PAUSE_FACTOR=10, _FILES_PAUSE_S=0.0, _STALLED_S=2.0)
+    replace(renewal, _CLOCK_S=0.5)
+    replace(proxy, _FILES_S=0.5)
+    replace(member, _SAVE_ENTRIES=1)
+    replace(store, _LOOK_S=0.25)
+    replace(functions, _BURY_AGAIN_S=0.5)
+    replace(capture, _PROBLEM_S=2.0)
+    replace(health, LOSS_SHOWN_S=2.0, _STALLED_S=1.0)
+    replace(FailureStreak, LASTING_S=1.0)
+    replace(writing, PartialFile=FileOnBadDisk)
+    main()
