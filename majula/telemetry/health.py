@@ -57,8 +57,9 @@ class OpenFindings:
         """The findings that have started, and those that have ended.
 
         A role that is down reports nothing, and one that has just started is still connecting. Meanwhile its own findings stay as
-        they were.
+        they were. The state of the node has events of its own.
         """
+        found = [one for one in found if one.code != findings.NODE_NOT_SERVING.name]
         unsettled = {line.role for line in lines if line.state != "running" or 0 <= line.up_s < _WARM_UP_S}
 
         def is_frozen(one: Finding) -> bool:

@@ -58,6 +58,10 @@ def test_finding_does_not_end_because_its_role_is_down():
     assert watched.update([SHOP], [replace(RUNNING, up_s=2.0)]) == ([], [BLOG])
 
 
+def test_state_that_lags_behind_the_reports_of_a_restart_is_no_event():
+    assert OpenFindings().update(node_findings("recovering", [RUNNING]), [RUNNING]) == ([], [])
+
+
 def test_what_a_role_lacks_only_in_its_first_moments_is_no_event():
     watched = OpenFindings()
     assert watched.update([SHOP, BLOG, FULL], [replace(RUNNING, up_s=0.1)]) == ([FULL], [])
