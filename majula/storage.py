@@ -9,14 +9,16 @@ from pathlib import Path
 
 from majula.errors import DiskFull, Unavailable
 
+UNCHANGED = "; nothing was changed"
+
 _FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 def not_stored(error: OSError) -> DiskFull | Unavailable:
     """What a client is told whose change could not be written."""
     if error.errno in _FULL:
-        return DiskFull("the disk of the data directory is full; nothing was changed", retry_after_s=60.0)
-    return Unavailable(f"the change cannot be stored: {error.strerror}; nothing was changed")
+        return DiskFull(f"the disk of the data directory is full{UNCHANGED}", retry_after_s=60.0)
+    return Unavailable(f"the change cannot be stored: {error.strerror}{UNCHANGED}")
 
 
 def read_file(path: Path) -> bytes:

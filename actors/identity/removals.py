@@ -25,7 +25,7 @@ from majula.identity.operations import RemoveNodeAnswer
 from majula.identity.removals import Removal, RemovalExchange, RemovalList
 from majula.raft import operations as raft
 from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
-from majula.storage import not_stored
+from majula.storage import UNCHANGED, not_stored
 from majula.tables import Changed, TableExchange
 from majula.tables.mesh import split_mesh_key
 
@@ -176,7 +176,7 @@ class Removals:
             try:
                 await self._store()
             except MajulaError as error:
-                problem = f"a restart would lose the removal of a node: {error.message}"
+                problem = f"a restart would lose the removal of a node: {error.message.removesuffix(UNCHANGED)}"
                 if problem != self.problem:
                     self._actor.event("node.removals_not_kept", reason=error.message)
                 self.problem = problem

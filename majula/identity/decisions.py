@@ -127,7 +127,8 @@ class IdentityDecisions:
                 f" (first expiry {first_end}): run `majula cluster confirm`"
             )
         soon = now_wall_s + overdue_s(self._certificate_s)
-        if late := [name for name, one in register.members.items() if one.is_confirmed and now_wall_s < one.expires_at < soon]:
+        others = ((name, one) for name, one in register.members.items() if name != self._node_id)
+        if late := [name for name, one in others if one.is_confirmed and now_wall_s < one.expires_at < soon]:
             warnings.append(f"no renewal from {_some(late)} shortly before expiry: start or upgrade Majula there")
         return "; ".join(warnings)
 
