@@ -10,6 +10,7 @@ Read in this order:
 - `forwarding`: where a FORWARD frame goes, and which frames are refused. The hot path.
 - `control_frames`: traces, and frames that are returned to their origin because a queue on the path was full.
 - `connections`: all connections of a link, the choice between two to the same node, and what other actors are told.
+- `claims`: what a handshake waits for if another machine has the same key.
 - `local_frames`: frames from this node's own actors.
 - `admission`: which connections a server channel accepts.
 - `dialing`, `targets`: when a peer is dialed, and which peers.

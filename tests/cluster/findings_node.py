@@ -11,7 +11,9 @@ from majula.actors.proxy import actor as proxy
 from majula.actors.raft import member
 from majula.actors.store import actor as store
 from majula.actors.store import capture, functions
+from majula.link import dialing
 from majula.rates import FailureStreak
+from majula.routing import duplicates
 from majula.runner import machine_watch, plan
 from majula.runner.__main__ import main
 from majula.store import health
@@ -33,6 +35,8 @@ if __name__ == "__main__":
     replace(telemetry, TICK_S=0.25)
     replace(machine_watch, _TICK_S=0.25, _PAUSE_FACTOR=10, _FILES_PAUSE_S=0.0, _STALLED_S=2.0)
     replace(renewal, _CLOCK_S=0.5)
+    replace(dialing, MOST_S=0.5)
+    replace(duplicates, REMEMBERED_S=3.0)
     replace(proxy, _FILES_S=0.5)
     replace(member, _SAVE_ENTRIES=1)
     replace(store, _LOOK_S=0.25)

@@ -2,6 +2,7 @@
 
 import asyncio
 import secrets
+import shutil
 import time
 from contextlib import closing
 from functools import partial
@@ -103,6 +104,32 @@ async def node_is_removed_while_the_disk_of_another_is_full(stage):
     stage.push_async_callback(cancel, removal)
     yield
     (disk / "filler").unlink()
+
+
+async def copy_runs_beside_home(stage, watched):
+    cluster = Cluster(stage)
+    nodes = {"vps": cluster.authority(), "home": cluster.member("home")}
+    await cluster.found(*nodes.values())
+    home = await stage.start(nodes["home"])
+    await home.until_said("node.joined")
+    stage.watched = nodes[watched]
+    yield
+    (stage.folder / "copy").mkdir()
+    copy = cluster.member("home", parent=stage.folder / "copy")
+    shutil.copytree(home.data_dir, copy.data_dir, ignore=shutil.ignore_patterns(".*"))
+    await stage.start(copy)
+    yield
+    await copy.stop()
+
+
+@scene(Expected(findings.DUPLICATE_KEY, "router", "this machine was there first"))
+def machine_is_cloned(stage):
+    return copy_runs_beside_home(stage, watched="home")
+
+
+@scene(Expected(findings.MEMBER_DUPLICATED, "router", "two machines run as home"))
+def member_is_cloned(stage):
+    return copy_runs_beside_home(stage, watched="vps")
 
 
 # --- tunnels and transfers

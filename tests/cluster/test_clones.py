@@ -1,4 +1,4 @@
-"""Two machines with one key. `running_copy` and `until_finding` serve other tests too.
+"""Two machines with one key.
 
 The situations are those that users of Tailscale, ZeroTier, Nebula and MQTT report: an SD card that was cloned behind the same
 address, an image that was made after joining, a migration whose old machine still runs.

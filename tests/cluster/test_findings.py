@@ -10,12 +10,11 @@ from tests.cluster.findings_rig import ADDRESS, ENDED, METRICS, SOCKET, STARTED,
 
 MODULES = (findings_of_machine, findings_of_mesh, findings_of_proxies, findings_of_stores)
 SCENES = {name: value for module in MODULES for name, value in vars(module).items() if isinstance(value, Scene)}
-WITHOUT_SCENE = {"duplicate_key", "member_duplicated"}
 
 
 def test_every_declared_code_has_a_scene():
     provoked = {one.code.name for scene in SCENES.values() for one in scene.expected}
-    assert set(findings.CODES) - provoked == WITHOUT_SCENE & set(findings.CODES)
+    assert provoked == set(findings.CODES)
 
 
 async def test_healthy_start_reports_no_role_as_down_and_no_disk_as_full(tmp_path):

@@ -36,6 +36,15 @@ def test_appends_that_keep_failing_are_named_with_the_reason_until_one_succeeds(
     assert texts(health, 61) == []
 
 
+def test_failure_that_sqlite_reports_between_two_reads_is_that_of_its_requests():
+    health = health_of()
+    health.failed(APPENDS, BROKEN, 0)
+    assert health.is_of_requests(BROKEN.message) and not health.is_of_requests("the disk is full")
+    health.not_measured()
+    health.not_measured()
+    assert not health.is_of_requests(BROKEN.message)
+
+
 def test_consumer_that_works_does_not_hide_one_that_fails():
     health = health_of()
     for now in (0, 3):
