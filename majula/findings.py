@@ -118,8 +118,8 @@ DISK_STALLED: Final = _declare(
 DATA_DIR_UNUSABLE: Final = _declare(
     "data_dir_unusable",
     "problem",
-    "The data directory is gone, or the node cannot write to it.",
-    "Put it back, or mount its disk for writing. A start without it makes a new, empty node.",
+    "The data directory was deleted or unmounted, or the node cannot read or write it.",
+    "Mount its disk for writing, or put it back from a backup and restart. A start without it makes a new, empty node.",
 )
 RUN_DIR_GONE: Final = _declare(
     "run_dir_gone",

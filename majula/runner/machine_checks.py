@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 import majula
 from majula import findings
+from majula.api.local_sockets import LOCK
 from majula.datadir import copy_of
 from majula.findings import Finding
 from majula.messages.config import WatchedPaths
@@ -32,10 +33,15 @@ _VERSION: Final = re.compile(r'^__version__ = "(.{1,64})"', re.MULTILINE)
 
 def directories(data_dir: Path, run_dir: Path) -> Iterator[Finding]:
     """Whether the node still has its two directories."""
-    if not os.path.isdir(data_dir):
-        yield findings.DATA_DIR_UNUSABLE(f"the data directory {data_dir} is gone")
-    elif not os.access(data_dir, os.W_OK):
-        yield findings.DATA_DIR_UNUSABLE(f"the data directory {data_dir} cannot be written: its disk or its mode is read-only")
+    try:
+        os.stat(data_dir / LOCK)  # roles make a missing directory anew, but not this file
+    except FileNotFoundError:
+        yield findings.DATA_DIR_UNUSABLE(f"the data directory {data_dir} is gone, or was emptied while the node ran")
+    except OSError as error:
+        yield findings.DATA_DIR_UNUSABLE(f"the data directory {data_dir} cannot be read: {error.strerror}")
+    else:
+        if not os.access(data_dir, os.W_OK):
+            yield findings.DATA_DIR_UNUSABLE(f"the data directory {data_dir} is read-only, by its disk or by its mode")
     if not os.path.exists(run_dir / CONTROL_SOCKET):
         yield findings.RUN_DIR_GONE(f"the run directory {run_dir} is gone, or its sockets are: restart the node")
 
@@ -69,7 +75,8 @@ def room(folder: str, disk: os.statvfs_result) -> Iterator[Finding]:
 def keys(data_dir: Path, paths: WatchedPaths) -> Iterator[Finding]:
     """Private keys to which other users have access."""
     own = [str(path) for name in _OWN_KEYS for path in (data_dir / name, copy_of(data_dir / name))]
-    own += sorted(str(path) for pattern in _ACME_KEYS for path in data_dir.glob(pattern))
+    with suppress(OSError):  # `directories` names that
+        own += sorted(str(path) for pattern in _ACME_KEYS for path in data_dir.glob(pattern))
     forbidden = dict.fromkeys(paths.group_keys, 0o007) | dict.fromkeys((*own, *paths.keys), 0o077)
     for path, bits in forbidden.items():
         with suppress(OSError):  # whoever needs the key says why it cannot be read
@@ -93,11 +100,9 @@ def shares(folders: Iterable[str]) -> Iterator[Finding]:
 def stored_files(data_dir: Path, node_id: str) -> Iterator[Finding]:
     """Damaged files. It reads them all."""
     try:
-        damaged = damaged_files(data_dir, node_id)
+        yield from map(findings.FILE_DAMAGED, damaged_files(data_dir, node_id))
     except OSError as error:
-        damaged = (f"{error.filename} cannot be listed: {error.strerror}",)
-    for text in damaged:
-        yield findings.FILE_DAMAGED(text)
+        yield findings.DATA_DIR_UNUSABLE(f"a folder of the data directory {data_dir} cannot be listed: {error.strerror}")
 
 
 class Installation(NamedTuple):

@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import trustme
 
 import majula
 from majula import findings
@@ -24,6 +25,7 @@ from tests.cluster.findings_rig import (
     SOCKET,
     STARTED,
     Expected,
+    eventually,
     scene,
     start_again,
 )
@@ -171,6 +173,37 @@ async def data_directory_is_moved_away(stage):
     moved = node.data_dir.rename(stage.folder / "moved")
     yield
     moved.rename(node.data_dir)
+
+
+@scene(Expected(findings.DATA_DIR_UNUSABLE, "runner", "was emptied"), without=RESTARTED)
+async def data_directory_is_deleted_and_a_store_makes_it_anew(stage):
+    node = await stage.start(stage.node(stores=[{"name": "jobs", "attempts": 0}]))
+    yield
+    node.data_dir.rename(stage.folder / "deleted")
+    await eventually((await node.connect()).store("jobs").append, "job", 1)
+    assert node.data_dir.is_dir()
+    yield
+    await node.stop()
+    await start_again(node)
+
+
+@scene(
+    Expected(findings.SHARE_GONE, "runner", "photos is gone"),
+    Expected(findings.KEY_READABLE, "runner", "link.pem (mode 0640)"),
+)
+async def share_and_key_are_added_while_the_node_runs(stage):
+    share, key = stage.folder / "photos", stage.folder / "link.pem"
+    key.touch(0o600)
+    trustme.CA().issue_cert("localhost").private_key_and_cert_chain_pem.write_to_path(key)
+    client = await (await stage.start(stage.node(token=os.urandom(32).hex()))).connect()
+    tls = {"cert_file": str(key), "key_file": str(key)}
+    channel = {"type": "server", "listen_addr": f"127.0.0.1:{free_ports(1)[0]}", "tcp": {"tls": tls}}
+    yield
+    await client.change_config({"files": [{"path": str(share)}], "channels": [channel]}, timeout_s=PATIENCE_S)
+    key.chmod(0o640)
+    yield
+    key.chmod(0o600)
+    await client.change_config({"files": None}, timeout_s=PATIENCE_S)
 
 
 @scene(

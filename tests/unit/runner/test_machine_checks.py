@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import threading
 
@@ -68,6 +69,21 @@ def test_key_is_named_if_others_have_access(tmp_path, name, mode, is_named):
     key.chmod(mode)
     paths = WatchedPaths(keys=(str(tmp_path / "gateway.key"),), group_keys=(str(tmp_path / "proxy.key"),))
     assert [one.subject for one in checks.keys(tmp_path, paths)] == [str(key)] * is_named
+
+
+def test_data_directory_on_a_dead_mount_is_named_and_no_check_raises(tmp_path, monkeypatch):
+    def fail(path, **_):
+        raise OSError(errno.ENOTCONN, "Transport endpoint is not connected", path)
+
+    with monkeypatch.context() as dead:
+        dead.setattr(os, "stat", fail)
+        found = [
+            *checks.directories(tmp_path, tmp_path),
+            *checks.keys(tmp_path, WatchedPaths()),
+            *checks.stored_files(tmp_path, "a"),
+        ]
+    assert found[0].text.endswith("cannot be read: Transport endpoint is not connected")
+    assert {one.code for one in found} == {"data_dir_unusable", "run_dir_gone"}
 
 
 def test_each_share_that_is_no_folder_is_named(tmp_path):
