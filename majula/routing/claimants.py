@@ -23,7 +23,7 @@ from msgspec import Struct
 from majula.messages import link
 from majula.messages.base import Role
 from majula.routing.forwarding import Hop
-from majula.routing.neighbours import RELAYED_MS, Neighbours
+from majula.routing.neighbours import Neighbours
 
 PATIENCE_S: Final = 1.5
 """Longer than a link may be silent by default, and short enough that a restarted node has its place within 2 s."""
@@ -31,6 +31,8 @@ CLAIMS: Final = 1_024
 """Open claims at one router. The handshake of a further one times out, and is repeated."""
 
 _MOST_RTT_S: Final = 2.0  # a handshake has 5 s
+_MOST_PATH_S: Final = 0.4
+_FORGOTTEN_S: Final = 10.0  # its handshake has timed out long before
 _LATE_S: Final = 0.25
 _PING_S: Final = 0.25  # a ping is lost while the holder's router restarts, or its path changes
 
@@ -64,6 +66,7 @@ class Claimant(Struct, frozen=True):
 class _Open(Struct):
     claimant: Claimant
     ping_at: float
+    forget_at: float
     patience: Patience | None = None
 
 
@@ -82,7 +85,7 @@ class Claimants:
     def add(self, role: Role, claim: link.Claim, now: float) -> None:
         if len(self._open) < CLAIMS:
             self._last_number -= 1
-            self._open[self._last_number] = _Open(Claimant(role, claim), now)
+            self._open[self._last_number] = _Open(Claimant(role, claim), now, now + _FORGOTTEN_S)
 
     def link_ended(self, role: Role) -> None:
         """The role has ended together with its handshakes."""
@@ -104,10 +107,12 @@ class Claimants:
             if hop is None or hop.boot_epoch == one.claimant.claim.boot_epoch:
                 admitted.append(self._open.pop(number).claimant)
                 continue
-            # The cost of a path is its round trip, apart from the surcharge for relays.
-            one.patience = one.patience or Patience(now, rtt_s=hop.cost % RELAYED_MS / 1e3)
+            # The cost of a path is its round trip, or more: relays, weights and losses raise it.
+            one.patience = one.patience or Patience(now, rtt_s=min(hop.cost / 1e3, _MOST_PATH_S))
             if one.patience.is_over(now, self._heard_at(peer)):
                 admitted.append(self._open.pop(number).claimant)
+            elif now >= one.forget_at:
+                del self._open[number]
             elif now >= one.ping_at:
                 one.ping_at = now + _PING_S
                 pings.append((peer, number))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from random import Random
 
 import pytest
@@ -191,6 +192,16 @@ def test_frozen_machine_loses_its_place_and_is_refused_when_it_wakes(site: Site)
     woken = site.connect(EPOCH)
     site.run(0.05)
     assert (copy.state, woken.state) == ("open", "duplicate_key")
+
+
+def test_claimant_that_hangs_up_costs_a_silent_holder_nothing(site: Site) -> None:
+    first = site.connect(EPOCH)
+    first.is_cut = True
+    claimant = site.connect(EPOCH + 1, b"2")
+    site.connections.end(claimant.connection, "closed", "it has hung up", site.now)
+    assert site.connections.claims_deadline() == inf
+    site.run(3.0)
+    assert first.connection.protocol.ended is None
 
 
 def test_of_two_that_wait_for_one_place_only_one_gets_it(site: Site) -> None:

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from math import inf
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -11,8 +15,9 @@ from majula.messages import link
 from majula.routing import effects
 from majula.routing.announcements import LINKS, Announcement
 from majula.routing.announcer import EARLIER_RAISES, RAISES
-from majula.routing.claimants import CLAIMS
+from majula.routing.claimants import CLAIMS, Claimants
 from majula.routing.duplicates import REFUSALS, REMEMBERED_S, Duplicates, host_of
+from majula.routing.forwarding import Hop
 from majula.routing.router_messages import CopyRefused, Pong, encode_message
 from majula.routing.settings import RouterSettings
 from majula.wire.frames import PREFIX_BYTES
@@ -79,6 +84,42 @@ def test_neighbour_whose_bytes_come_is_awaited_for_longer() -> None:
     for _ in range(4):
         made.run(made.now + 1.0)
         core(made.nodes["n0"]).link_message(ROLE, measured, made.now)
+    assert told(heard, link.Verdict) == []
+
+
+def claimants_with(cost_ms: float, heard_at: Callable[[], float]) -> Claimants:
+    """One claim at the time 0, against a holder whose router does not answer."""
+
+    def neighbour(_: str) -> SimpleNamespace:
+        return SimpleNamespace(measured=SimpleNamespace(silent_s=0.0), measured_at=heard_at())
+
+    made = Claimants(lambda _: Hop("n1", ROLE, cost_ms, 1, b"", b"", 1), SimpleNamespace(get=neighbour))
+    made.add(ROLE, link.Claim(7, "n1", 2), 0.0)
+    made.step(0.0)
+    return made
+
+
+@pytest.mark.parametrize("cost_ms", [23.0, 2_300.0, 11_025.0], ids=["plain", "weighted", "relayed with losses"])
+def test_cost_of_a_path_does_not_prolong_the_wait_beyond_two_seconds(cost_ms: float) -> None:
+    made = claimants_with(cost_ms, lambda: 0.0)
+    while not made.step(now := made.next_deadline())[0]:
+        assert now < 2.0
+    assert now < 2.0
+
+
+def test_claim_without_a_verdict_is_forgotten_after_its_handshake() -> None:
+    now = 0.0
+    made = claimants_with(23.0, lambda: now)
+    while (now := made.next_deadline()) < inf:
+        assert now < 11.0 and made.step(now)[0] == []
+
+
+def test_claims_end_with_their_link() -> None:
+    made = world((0, 1))
+    made.nodes["n1"].stop()
+    heard = tell(made, "n0", link.Claim(7, "n1", 2))
+    core(made.nodes["n0"]).role_changed(ROLE, 1, made.now, is_here=False)
+    made.run(made.now + 5.0)
     assert told(heard, link.Verdict) == []
 
 
