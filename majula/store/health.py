@@ -111,8 +111,9 @@ class StoreHealth:
     def _why_full(self, now: float) -> str:
         settings, contents = self._settings, self._contents
         free_bytes = settings.max_bytes - contents.bytes
-        would_refuse_again = contents.messages > 0 and self._refused_bytes > max(free_bytes, 0)
-        if would_refuse_again or now < self._refused_at + _REFUSAL_SHOWN_S:
+        # An append that is larger than all that waits says nothing about the queue.
+        would_refuse_again = max(free_bytes, 0) < self._refused_bytes <= contents.bytes
+        if now < self._refused_at + (_FAILURES_SHOWN_S if would_refuse_again else _REFUSAL_SHOWN_S):
             return self._refusal
         # Also without a refusal: after a restart, or if the appends are made at another node.
         is_nearly_full = settings.kind == "queue" and contents.bytes >= _FULL_SHARE * settings.max_bytes

@@ -400,6 +400,15 @@ async def test_log_counts_what_its_slowest_consumer_has_missed_whether_that_fetc
     assert (await engine.contents()).unread_deleted == 4
 
 
+async def test_consumers_of_other_clients_that_skip_messages_on_purpose_are_no_loss(open_engine, connection, name):
+    engine, streams = await open_engine(kind="log", max_bytes=20_000), connection.client().jetstream()
+    await streams.add_consumer(name, durable_name="filtered", filter_subject=f"store.{name}.other")
+    await streams.add_consumer(name, inactive_threshold=600)
+    await engine.contents()
+    await engine.append([record(bytes(9_000))] * 5)
+    assert (await engine.contents()).unread_deleted == 0
+
+
 async def test_retries_and_the_gaps_of_a_forgotten_consumer_are_no_loss(open_engine):
     engine = await open_engine(max_age_s=3_600)
     await engine.contents()

@@ -310,6 +310,15 @@ def test_log_counts_each_message_that_it_deletes_before_a_consumer_has_finished_
     assert (unread(store), store.fetch()[0].sequence) == (5, 8)
 
 
+def test_log_counts_for_its_slowest_consumer(open_store):
+    store = open_store(kind="log", max_bytes=10_000)
+    store.fetch(consumer="idle")
+    store.append(*[bytes(990)] * 10)
+    store.settle(store.fetch())
+    store.append(*[bytes(990)] * 3)
+    assert unread(store) == 3
+
+
 def test_message_that_two_consumers_have_missed_counts_once(open_store):
     store = open_store(kind="log", max_bytes=10_000)
     store.append(*[bytes(990)] * 10)

@@ -88,9 +88,16 @@ def test_queue_is_full_until_the_refused_message_would_fit():
     health.measured(Contents(messages=2, bytes=7_000), 0)
     assert codes(health, 0) == []
     health.failed(APPENDS, LimitReached("no room"), 0, size_bytes=3_500)
-    assert texts(health, 1_000) == ["no room"]
-    health.measured(Contents(messages=1, bytes=3_500), 1_001)
-    assert codes(health, 1_001) == []
+    assert (texts(health, 100), texts(health, 120)) == (["no room"], [])
+    health.measured(Contents(messages=1, bytes=3_500), 101)
+    assert codes(health, 101) == []
+
+
+def test_one_huge_append_does_not_make_a_roomy_queue_full():
+    health = health_of()
+    health.measured(Contents(messages=30, bytes=3_000), 0)
+    health.failed(APPENDS, LimitReached("no room"), 0, size_bytes=8_000)
+    assert codes(health, 3) == []
 
 
 def test_queue_at_its_limit_is_full_also_between_two_refusals():
