@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -54,7 +54,6 @@ from majula.identity.operations import (
     RenewAnswer,
     RenewRequest,
 )
-from majula.identity.removals import Removal
 from majula.identity.renewal import RenewalSchedule
 from majula.identity.settings import IdentityRoleSettings
 from majula.messages.base import Address, Message, Role
@@ -111,7 +110,7 @@ class IdentityActor(MajulaActor):
             data_dir=self._data_dir,
             tables=self._tables,
             trust_sender=self._trust_sender,
-            on_list=self._apply_removals,
+            on_list=self._decisions.apply_removals,
             on_published=self._arm,
         )
         self._schedule: RenewalSchedule | None = None
@@ -226,9 +225,6 @@ class IdentityActor(MajulaActor):
         if decision.register is not None:
             await _on_disk(store_register, self._data_dir, decision.register)
             self._decisions.stored(decision)
-
-    def _apply_removals(self, removed: Mapping[str, Removal]) -> None:
-        self._decisions.apply_removals(removed)
 
     # --- the certificate of this node
 

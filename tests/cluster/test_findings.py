@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from majula import findings
+from majula.errors import ConfigError
 from tests.cluster import findings_of_machine, findings_of_mesh, findings_of_proxies, findings_of_stores
 from tests.cluster.findings_rig import ADDRESS, ENDED, METRICS, SOCKET, STARTED, Channels, Scene, Stage, eventually
 
@@ -57,3 +58,20 @@ async def test_findings_come_with_their_cause_and_go_with_their_cure(scene, tmp_
         assert await anext(acts, "over") == "over"
         await until_shown(())
         await until_reported(ENDED, before_cure)
+
+
+async def test_other_nodes_learn_that_a_file_was_refused_but_not_what_it_says(tmp_path):
+    async with Stage(tmp_path) as stage:
+        a, b = await stage.pair()
+        a.config.write_text(f"{a.config.read_text()}\ndrain_s: hunter2\n")
+        other = await b.connect()
+
+        async def is_announced():
+            (line,) = (line for line in await other.nodes() if line.node == "a")
+            assert "configuration file was refused" in line.reason
+            return line.reason
+
+        with pytest.raises(ConfigError):
+            await (await a.connect()).reload_config()
+        assert "hunter2" not in await eventually(is_announced)
+        assert "hunter2" in (await a.status())["problem"]
