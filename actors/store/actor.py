@@ -202,7 +202,7 @@ class StoreActor(MajulaActor):
         is_new = total != self._unread_reported and self._functions.health.last_loss_at > self._started_at
         if is_new and now >= self._unread_reported_at + _LOSS_EVENT_S:
             self._unread_reported, self._unread_reported_at = total, now
-            self.event("store.unread_deleted", store=self._store.name, messages=total)
+            self.event("store.lost_unread", store=self._store.name, messages=total)
 
     @serves(declared.ACCEPT_LOSS, bound=Bound(4, "the store is already dealing with its loss"))
     async def accept_loss(self, request: AcceptLossRequest, caller: Caller) -> AcceptLossAnswer:

@@ -478,17 +478,17 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "An operator has let a store go on without its lost messages.",
         {"store": "its name", "loss": "what was lost, as text"},
     ),
+    "store.lost_unread": EventType(
+        "error",
+        "A store has deleted messages for their size or age before they were consumed. At most one event in ten seconds.",
+        {"store": "its name", "messages": "how many so far, as in `majula_store_unread_deleted_total`"},
+    ),
     "store.problem": EventType(
         "error",
         "A store does not work as configured.",
         {"store": "its name", "reason": "what is wrong and what to do, as text"},
     ),
     "store.recovered": EventType("info", "A store works again.", {"store": "its name"}),
-    "store.unread_deleted": EventType(
-        "error",
-        "A store has deleted messages for their size or age before they were consumed. At most one event in ten seconds.",
-        {"store": "its name", "messages": "how many so far, as in `majula_store_unread_deleted_total`"},
-    ),
     "token.created": EventType("info", "A token was created.", {"token": "its id", "who": "who created it"}),
     "token.revoked": EventType("info", "A token was revoked.", {"token": "its id", "who": "who revoked it"}),
     "transfer.ended": EventType(

@@ -176,7 +176,7 @@ async def test_full_log_drops_its_oldest(client, engine):
 
 async def test_messages_that_a_log_deletes_unread_are_counted_and_reported(client, engine):
     store = client.store(f"lossy-{engine}")
-    events = await client.subscribe("$SYS.store.unread_deleted")
+    events = await client.subscribe("$SYS.store.lost_unread")
     await store.fetch("c")
     for _ in range(5):
         await store.append("t", bytes(9_000))
