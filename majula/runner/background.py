@@ -18,6 +18,7 @@ from typing import Any
 import majula
 from majula.actorsystem import linux
 from majula.api.cli import control
+from majula.api.local_sockets import LOCK, find_sockets, run_roots
 from majula.config import NodeConfig
 from majula.errors import Unavailable
 from majula.routing.operations import LinkLine
@@ -121,13 +122,25 @@ async def await_link(address: str, channel: str, patience_s: float) -> LinkLine:
             await asyncio.sleep(_POLL_S)
 
 
+def pid_of(data_dir: Path) -> int | None:
+    """The running node of this data directory, also if the directory was moved or deleted together with its lock."""
+    if (pid := holder_of(data_dir)) is not None or (data_dir / LOCK).exists():
+        return pid
+    for path in find_sockets(run_roots(os.environ, os.getuid()), os.getuid(), control.CONTROL):
+        with suppress(Unavailable):
+            status = control.ask(path, {"command": "status"})["status"]
+            if Path(status["data_dir"]) == data_dir:
+                return int(status["pid"])
+    return None
+
+
 def stop(data_dir: Path) -> None:
     """Let the node of this data directory drain, if it runs, and wait for its end.
 
     Raises:
         NodeExit: it takes too long (NOT_READY).
     """
-    if (pid := holder_of(data_dir)) is None:
+    if (pid := pid_of(data_dir)) is None:
         return
     with suppress(ProcessLookupError):
         process = linux.pidfd_open(pid)

@@ -222,7 +222,7 @@ def down(options: Options) -> None:
     except ValueError as error:
         raise NodeExit(BAD_CONFIG, f"{file}: data_dir: {error}") from None
     service = Service(file, os.getuid())
-    was_running = holder_of(data_dir) is not None
+    was_running = background.pid_of(data_dir) is not None
     _stop(service, data_dir)
     if not was_running:
         print("the node of `majula up` is not running; `majula node stop` stops other nodes")

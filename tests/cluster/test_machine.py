@@ -25,6 +25,7 @@ from majula.runner import background, machine
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY, USAGE, NodeExit
 from majula.runner.lock import holder_of
 from majula.testing import free_ports
+from majula.testing.processes import is_alive
 
 JOIN = "majula join --token - --port $PORT"
 
@@ -188,6 +189,14 @@ def test_founding_that_was_killed_after_any_file_is_finished_by_the_same_command
     files.store_register(home.data_dir, authority.register.certified("member", "00" * 32, time.time()))
     (home.data_dir / files.NODE_CERTIFICATE).unlink()
     assert files.unfinished_authority(home.data_dir) is None  # one with members is never founded anew
+
+
+def test_down_stops_a_node_whose_data_directory_is_gone(home: Home) -> None:
+    home.run("majula up --compact --port $PORT")
+    pid = home.pid
+    home.data_dir.rename(home.folder / "moved")
+    assert "is down" in home.run("majula down")
+    assert not is_alive(pid)
 
 
 def test_node_that_cannot_start_says_why(home: Home) -> None:
