@@ -124,13 +124,13 @@ DATA_DIR_UNUSABLE: Final = _declare(
 RUN_DIR_GONE: Final = _declare(
     "run_dir_gone",
     "problem",
-    "The run directory or its control socket was deleted. Local programs cannot connect by Unix sockets.",
+    "The run directory or its control socket was deleted. Commands, local programs and roles cannot make new connections.",
     "Restart the node, and keep cleaners of temporary files away from `run_dir`.",
 )
 SHARE_GONE: Final = _declare(
     "share_gone",
     "problem",
-    "A folder of `files` is missing, or the node cannot read it.",
+    "A folder of `files` is missing or unreadable, was unmounted while the node ran, or is written to on a read-only disk.",
     "Mount or create the folder, or take it out of `files`.",
 )
 KEY_READABLE: Final = _declare(
@@ -142,7 +142,7 @@ KEY_READABLE: Final = _declare(
 FILE_DAMAGED: Final = _declare(
     "file_damaged",
     "problem",
-    "A file of the data directory is damaged, so the next start fails.",
+    "A file of the data directory is damaged, or a key or certificate was deleted, so the next start fails or changes the node.",
     "Restore it as the text says, before the node restarts.",
     announced="a stored file is damaged, so the next start fails: see `majula status` there",
 )

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import majula
 from majula import findings
 from majula.api.local_sockets import LOCK
-from majula.datadir import copy_of
+from majula.datadir import FILES, copy_of
 from majula.findings import Finding
 from majula.messages.config import WatchedPaths
 from majula.runner.control import NAME as CONTROL_SOCKET
@@ -27,6 +27,7 @@ _LOW_SHARE, _LOW_BYTES = 0.1, 5 << 30
 _LOW_INODES: Final = 0.01
 
 _OWN_KEYS: Final = ("identity.key", "authority/authority.key")
+_IRREPLACEABLE: Final = ("identity.key", "identity/*.crt", "authority/authority.key", "authority/register.json")
 _ACME_KEYS: Final = ("acme/*/account.key", "acme/*/*.pem")
 _VERSION: Final = re.compile(r'^__version__ = "(.{1,64})"', re.MULTILINE)
 
@@ -86,15 +87,38 @@ def keys(data_dir: Path, paths: WatchedPaths) -> Iterator[Finding]:
                 yield findings.KEY_READABLE(text, subject=path)
 
 
-def shares(folders: Iterable[str]) -> Iterator[Finding]:
-    """Shared folders that cannot be listed."""
-    for folder in folders:
-        try:
-            os.scandir(folder).close()
-        except FileNotFoundError:
-            yield findings.SHARE_GONE(f"the shared folder {folder} is gone", subject=folder)
-        except OSError as error:
-            yield findings.SHARE_GONE(f"the shared folder {folder} cannot be read: {error.strerror}", subject=folder)
+def lost_files(data_dir: Path, seen: dict[Path, str]) -> Iterator[Finding]:
+    """Files of the node's identity that were there and are gone. seen: the caller keeps it for the next call."""
+    with suppress(OSError):  # `directories` names that, and the loss of the whole directory
+        if (data_dir / LOCK).exists():
+            seen.update((path, FILES[pattern]) for pattern in _IRREPLACEABLE for path in data_dir.glob(pattern))
+            for path, loss in seen.items():
+                if not path.exists():
+                    text = f"{path} is gone: put it back before the node restarts; without it, {loss}"
+                    yield findings.FILE_DAMAGED(text, subject=str(path))
+
+
+def shares(paths: WatchedPaths, mounted: set[str]) -> Iterator[Finding]:
+    """Shared folders that cannot be used. mounted: those that were seen as mount points; the caller keeps it."""
+    mounted.intersection_update(paths.shares)
+    for folder in paths.shares:
+        if problem := _share_problem(folder, mounted, is_written=folder in paths.written_shares):
+            yield findings.SHARE_GONE(f"the shared folder {folder} {problem}", subject=folder)
+
+
+def _share_problem(folder: str, mounted: set[str], *, is_written: bool) -> str:
+    try:
+        os.scandir(folder).close()
+        is_read_only = is_written and os.statvfs(folder).f_flag & os.ST_RDONLY
+    except FileNotFoundError:
+        return "is gone"
+    except OSError as error:
+        return f"cannot be read: {error.strerror}"
+    if os.path.ismount(folder):
+        mounted.add(folder)
+    elif folder in mounted:
+        return "was unmounted"
+    return "has `write: true`, but its disk is read-only" if is_read_only else ""
 
 
 def stored_files(data_dir: Path, node_id: str) -> Iterator[Finding]:

@@ -40,6 +40,8 @@ class MachineWatch:
         self._data_dir, self._run_dir = Path(config.data_dir), Path(config.run_dir)
         self._running = checks.installation()._replace(version=majula.__version__)
         self._send = report
+        self._seen_files: dict[Path, str] = {}
+        self._mounted: set[str] = set()
         self._ticking: asyncio.TimerHandle | None = None
         # Apart, so that a share on a network mount that hangs hides no full disk.
         self._looks = (
@@ -64,11 +66,12 @@ class MachineWatch:
         yield from checks.directories(self._data_dir, self._run_dir)
         yield from checks.disks(self.paths.disks)
         yield from checks.keys(self._data_dir, self.paths)
+        yield from checks.lost_files(self._data_dir, self._seen_files)
         yield from checks.version(self._running, checks.installation())
 
     def _shares(self) -> Iterator[Finding]:
         paths = self.paths
-        yield from checks.shares(paths.shares)
+        yield from checks.shares(paths, self._mounted)
         if paths.written_shares:  # a disk keeps the name that `_own_files` gives it
             yield from checks.disks((*paths.disks, *paths.written_shares))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import subprocess
 import threading
 
 import pytest
@@ -13,6 +14,7 @@ from majula.config import NodeConfig
 from majula.messages.config import WatchedPaths
 from majula.runner import machine_checks as checks
 from majula.runner import machine_watch
+from tests.small_disk import mounted
 
 MIB, GIB = 1 << 20, 1 << 30
 
@@ -90,7 +92,32 @@ def test_each_share_that_is_no_folder_is_named(tmp_path):
     (tmp_path / "file").touch()
     (tmp_path / "link").symlink_to(tmp_path / "unmounted")
     folders = [str(tmp_path / name) for name in ("", "missing", "file", "link")]
-    assert [one.subject for one in checks.shares(folders)] == folders[1:]
+    assert [one.subject for one in checks.shares(WatchedPaths(shares=tuple(folders)), set())] == folders[1:]
+
+
+def test_share_is_named_while_its_disk_is_read_only_or_unmounted(tmp_path):
+    folder, seen = str(tmp_path / "usb"), set()
+
+    def texts(written=()):
+        return [one.text for one in checks.shares(WatchedPaths(shares=(folder,), written_shares=written), seen)]
+
+    with mounted(tmp_path / "usb", kib=64):
+        assert texts((folder,)) == []
+        subprocess.run(["mount", "-o", "remount,ro", folder], check=True)
+        assert texts() == [] and "read-only" in texts((folder,))[0]
+    assert texts() == [f"the shared folder {folder} was unmounted"]
+
+
+def test_key_that_was_deleted_is_named_until_it_is_back(tmp_path):
+    key, seen = tmp_path / "identity.key", {}
+    (tmp_path / "node.lock").touch()
+    assert not list(checks.lost_files(tmp_path, seen))
+    key.touch()
+    assert not list(checks.lost_files(tmp_path, seen))
+    key.unlink()
+    assert [one.subject for one in checks.lost_files(tmp_path, seen)] == [str(key)]
+    key.touch()
+    assert not list(checks.lost_files(tmp_path, seen))
 
 
 def install(site, version, digest):
@@ -118,7 +145,7 @@ def test_upgrade_and_another_build_are_noticed_but_not_a_reinstallation(tmp_path
 async def test_share_that_hangs_is_named_and_hides_no_other_finding(tmp_path, monkeypatch):
     answers, runs, reports = threading.Event(), [], asyncio.Queue()
 
-    def hang(folders):
+    def hang(*_):
         runs.append(answers.wait())
         return ()
 
