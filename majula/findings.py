@@ -304,7 +304,7 @@ STORE_FAILING: Final = _declare(
 STORE_LOSS: Final = _declare(
     "store_loss",
     "problem",
-    "The stream of a store was deleted, or has gone back.",
+    "The stream of a store was deleted or has gone back, or its file was deleted while it ran.",
     "Append the messages again if you can, then run `majula store accept-loss NAME`.",
 )
 QUEUE_FULL: Final = _declare(

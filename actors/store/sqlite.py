@@ -29,8 +29,6 @@ _WAITING_REQUESTS: Final = 16_384
 class SqliteEngine:
     """See `Engine`. It works while `run` does."""
 
-    loss = ""  # a damaged file is a `problem`: it stops the store
-
     def __init__(self, path: Path, settings: StoreSettings) -> None:
         self._path = path
         self._loop = asyncio.get_running_loop()
@@ -54,6 +52,11 @@ class SqliteEngine:
         if self._busy_since is not None and self._loop.time() - self._busy_since > _STALLED_S:
             return f"the disk of {self._path} has not answered for more than {_STALLED_S:g} s"
         return self._database.problem
+
+    @property
+    def loss(self) -> str:
+        """A damaged file is a `problem` instead: it stops the store."""
+        return self._database.loss
 
     async def run(self) -> None:
         """Commit requests, and tidy the file, until the engine is closed."""

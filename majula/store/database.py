@@ -264,6 +264,7 @@ class Database:
 
     Attributes:
         writes: how many commits have changed messages or consumers.
+        loss: the file was deleted with its messages while the store ran, and nobody has accepted that; empty: it was not.
     """
 
     def __init__(self, path: Path, settings: StoreSettings) -> None:
@@ -272,7 +273,9 @@ class Database:
         self._failure: MajulaError | None = None
         self._stamp: tuple[int, int] | None = None
         self._ahead_s = 0.0
+        self._messages = 0  # at the last commit
         self.writes = 0
+        self.loss = ""
 
     @property
     def problem(self) -> str:
@@ -304,7 +307,7 @@ class Database:
         return [failure] * len(requests)
 
     def salvage(self, now: float) -> str:
-        """Go on with what a damaged file still has. Returns what is lost, for people; empty: no damage is known.
+        """Go on with what a damaged file still has. Returns what is lost, for people; empty: no damage or `loss` is known.
 
         Raises:
             MajulaError: the store stays as it is.
@@ -313,7 +316,8 @@ class Database:
         if not isinstance(self._failure, Corrupt):
             if self._failure is not None:
                 raise self._failure.with_traceback(None)
-            return ""
+            lost, self.loss = self.loss, ""
+            return lost
         try:
             lost = salvage(self._file, self._settings.kind, now)
         except FAILURES as error:
@@ -358,10 +362,14 @@ class Database:
         connection.execute("COMMIT")
         self._file.committed()
         self.writes += has_written
+        self._messages = tables.totals.messages
         return results
 
     def _open_file(self, now: float) -> tuple[sqlite3.Connection, Tables]:
         if not self._file.path.exists():
+            if self._messages and not isinstance(self._failure, Damaged):  # a damaged file may be moved away
+                self.loss = f"{self._file.path} was deleted with {self._messages:,} messages, and the store has begun anew"
+            self._messages = 0
             totals = Totals(os.urandom(8).hex(), self._settings.kind)
             with self._file.building() as new:
                 new.execute("INSERT INTO about VALUES (?, ?, ?)", about_row(TOTALS, totals))

@@ -353,3 +353,14 @@ def test_loss_and_its_age_are_known_after_a_restart(open_store):
     store.now += 100
     contents = store.ask(Tables.contents)
     assert (contents.unread_deleted, contents.unread_deleted_ago_s) == (1, 100)
+
+
+def test_file_that_is_deleted_with_its_messages_is_a_loss_until_that_is_accepted(open_store):
+    store = open_store()
+    store.append(b"a", b"b")
+    store.path.unlink()
+    with pytest.raises(Unavailable):
+        store.fetch()
+    assert store.append(b"c") == [1]
+    assert "was deleted with 2 messages" in store.database.loss
+    assert (store.database.loss, "") == (store.database.salvage(store.now), store.database.loss)
