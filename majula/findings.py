@@ -189,18 +189,18 @@ REMOVALS_NOT_STORED: Final = _declare(
     "The removal of a node is enforced, but cannot be written to disk.",
     "Make room in the data directory before the node restarts.",
 )
-SIGNALING_UNREACHABLE: Final = _declare(
-    "signaling_unreachable",
-    "problem",
-    "The node is not registered at its signaling server, so it gets no new links through NATs.",
-    "Check that the server runs and its port is open; `majula netcheck` tests the way.",
-)
 DUPLICATE_KEY: Final = _declare(
     "duplicate_key",
     "problem",
     "Another machine runs with the name and the key of this node, as after the copy of a disk. The text says which one is "
     "refused. It ends 20 s after the last refusal.",
     "Stop the copy, move its data directory away, and let it join under a name of its own.",
+)
+SIGNALING_UNREACHABLE: Final = _declare(
+    "signaling_unreachable",
+    "problem",
+    "The node is not registered at its signaling server, so it gets no new links through NATs.",
+    "Check that the server runs and its port is open; `majula netcheck` tests the way.",
 )
 MEMBER_DUPLICATED: Final = _declare(
     "member_duplicated",
@@ -405,8 +405,10 @@ def joined(texts: Sequence[str], limit: int | None = None) -> str:
 
 
 def announcement(found: Iterable[Finding], limit: int) -> str:
-    """The problems as every node of the mesh may read them, within `limit` characters."""
-    texts = (CODES[one.code].announced or sentence(one) for one in found if one.level == "problem")
+    """The problems as every node of the mesh may read them, within `limit` characters. One of each code comes first."""
+    problems = [one for one in found if one.level == "problem"]
+    first = {one.code: one for one in reversed(problems)}
+    texts = (CODES[one.code].announced or sentence(one) for one in sorted(problems, key=lambda one: one is not first[one.code]))
     return joined(list(dict.fromkeys(texts)), limit)
 
 

@@ -51,6 +51,11 @@ def test_announcement_has_no_warning_and_quotes_no_file():
     assert findings.announcement(found, 256) == "its configuration file was refused: see `majula status` there; x: shop"
 
 
+def test_many_findings_of_one_code_do_not_push_another_code_out_of_an_announcement():
+    shares = [findings.SHARE_GONE(f"the shared folder /mnt/{number} is gone") for number in range(20)]
+    assert "; jobs is full; " in findings.announcement([*shares, findings.QUEUE_FULL("jobs is full")], 256)
+
+
 def test_texts_that_do_not_fit_are_counted():
     assert joined([f"proxy {number} is down" * 3 for number in range(30)], 256).endswith("; and 26 more")
 

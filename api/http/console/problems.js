@@ -10,11 +10,13 @@ export const WORST_FIRST = ["degraded", "silent", "unreachable"];
 function ownLines(status) {
   const { node, insecure = [], slow_clients = [], slow_peers = [] } = status;
   const word = condition(status);
-  const found = findingsOf(status).map((one, at, all) => ({
+  const all = findingsOf(status);
+  const isFirst = (one) => all.find(({ code }) => code === one.code) === one; // these stay unfolded, and have the next step
+  const found = all.toSorted((a, b) => isFirst(b) - isFirst(a)).map((one) => ({
     ...(isProblem(one) ? { colour: tone(word), subject: `${node} is ${word}` } : { colour: "warn", subject: node }),
     isProblem: isProblem(one),
     reason: findingInWords(one),
-    step: all.findIndex(({ code }) => code === one.code) === at && nextStep(one.code),
+    step: isFirst(one) && nextStep(one.code),
   }));
   const notes = [
     ...insecure.map((listener) => `insecure: ${listener}`),
