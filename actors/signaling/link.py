@@ -103,7 +103,7 @@ class SignalingLinkActor(LinkActor):
 
     def findings(self) -> Iterator[Finding]:
         yield from super().findings()
-        if self._client.problem:
+        if self._client.has_tried.is_set() and self._client.problem:
             yield findings.SIGNALING_UNREACHABLE(f"not registered at the signaling server: {self._client.problem}")
 
     @serves(NETCHECK, bound=Bound(4, "checks are under way already"))
