@@ -78,9 +78,9 @@ class Duplicates:
             )
         if kept := [one for one in own if not one.is_refused_here]:
             yield findings.DUPLICATE_KEY(
-                f"a copy of {self._node_id} with the same key{_at(one.refused for one in kept)} is refused by "
-                f"{_listed(one.by for one in kept)}; this machine was there first and keeps its place. "
-                f"On the copy, {self._cure('DATA_DIR')}",
+                f"a second {self._node_id} with the same key{_at(one.refused for one in kept)} is refused by "
+                f"{_listed(one.by for one in kept)}; this machine was there first. "
+                f"On whichever is the copy, {self._cure('DATA_DIR')}",
                 subject="kept",
             )
         if not own and self._own_noted_at < overtaken_at and now < overtaken_at + OVERTAKEN_S:
@@ -92,8 +92,8 @@ class Duplicates:
             of_node = [one for one in recent if one.node == node]
             yield findings.MEMBER_DUPLICATED(
                 f"two machines run as {node} with the same key: the first{_at(one.kept for one in of_node)} keeps its place, "
-                f"a copy{_at(one.refused for one in of_node)} is refused by {_listed(one.by for one in of_node)}. "
-                f"On the copy, {self._cure('DATA_DIR')}. Removing {node} would shut out both",
+                f"the second{_at(one.refused for one in of_node)} is refused by {_listed(one.by for one in of_node)}. "
+                f"Either may be the original. On the copy, {self._cure('DATA_DIR')}. Removing {node} would shut out both",
                 subject=node,
             )
 

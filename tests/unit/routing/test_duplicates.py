@@ -206,9 +206,9 @@ def test_texts_tell_the_machines_apart_and_have_the_cure() -> None:
     (kept,) = duplicates("home", REFUSAL).findings(0.0)
     (copy,) = duplicates("home", replace(REFUSAL, is_refused_here=True)).findings(0.0)
     (witness,) = duplicates("vps", REFUSAL).findings(0.0)
-    assert kept.text.startswith("a copy of home with the same key at 192.0.2.2 is refused by vps; this machine was there first")
+    assert kept.text.startswith("a second home with the same key at 192.0.2.2 is refused by vps; this machine was there first")
     assert copy.text.startswith("this machine is refused as a copy of home: another one with the same key at 192.0.2.1")
-    assert "the first at 192.0.2.1 keeps its place, a copy at 192.0.2.2 is refused" in witness.text
+    assert "the first at 192.0.2.1 keeps its place, the second at 192.0.2.2 is refused" in witness.text
     assert "`majula down && mv '/my data' '/my data'.copy`" in copy.text
     assert all("`majula join`" in one.text for one in (kept, copy, witness))
     assert len(f"router: {kept.text}") <= 256
