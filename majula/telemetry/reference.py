@@ -42,7 +42,9 @@ the actor, `table` a table, `channel` and `peer` a link (1,024 at most). Apart f
 client chooses becomes a label. The values are at most a second old.
 
 In addition, every [event](events.md) is a counter since the start of the role `telemetry`: `client.slow` is
-`majula_client_slow_total`. `majula_build_info` is always 1 and has the label `version`.
+`majula_client_slow_total`. These counters have no labels. `majula_link_refused_total` and `majula_signaling_refused_total` are
+both such a counter and a metric below, so select by `role` before you sum them.
+`majula_build_info` is always 1 and has the label `version`.
 """
 
 

@@ -100,6 +100,7 @@ def test_document_of_metrics_is_the_declared_one() -> None:
 
 
 def test_no_counter_of_an_event_has_the_name_of_another_metric() -> None:
-    """Its series would be added to those of the metric."""
+    """Its series would be added to those of the metric. Two such names are released, so they stay."""
+    released = {"majula_link_refused_total", "majula_signaling_refused_total"}
     of_events = {f"majula_{event.replace('.', '_')}_total" for event in EVENTS}
-    assert of_events & set(re.findall(r"^\| `(majula_\w+)`", reference.metrics(), re.MULTILINE)) == set()
+    assert of_events & set(re.findall(r"^\| `(majula_\w+)`", reference.metrics(), re.MULTILINE)) == released
