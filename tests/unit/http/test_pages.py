@@ -29,8 +29,8 @@ def test_every_file_is_in_the_package(name: str) -> None:
     assert {path for pattern in listed[f"majula.api.http.{name}"] for path in (HTTP / name).glob(pattern)} == files_of(name)
 
 
-def test_console_has_less_than_200_kb() -> None:
-    assert sum(path.stat().st_size for path in files_of("console")) < 200_000
+def test_browser_loads_less_than_200_kb_for_the_console() -> None:
+    assert sum(len(file.body) for path, file in PAGE_FILES.items() if path.startswith("/majula/console/")) < 200_000
 
 
 def test_vendored_charts_are_uplot_1_6_32_with_its_licence() -> None:
