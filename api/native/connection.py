@@ -38,7 +38,7 @@ _CLOSE_S = 5.0
 _PING_S = 20.0
 _PINGS = 2
 
-_PEER = struct.Struct("3i")
+_PEER = struct.Struct("iII")
 
 
 class ConnectionOwner(Protocol):

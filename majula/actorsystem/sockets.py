@@ -27,8 +27,8 @@ class SocketsRefused(OSError):
 
 def peer_uid(connection: socket.socket) -> int:
     """The user id of the process at the other end of a Unix socket, from the kernel."""
-    size = struct.calcsize("3i")
-    _pid, uid, _gid = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size))
+    size = struct.calcsize("iII")
+    _pid, uid, _gid = struct.unpack("iII", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size))
     return int(uid)
 
 
