@@ -146,6 +146,12 @@ FILE_DAMAGED: Final = _declare(
     "Restore it as the text says, before the node restarts.",
     announced="a stored file is damaged, so the next start fails: see `majula status` there",
 )
+AUDIT_NOT_STORED: Final = _declare(
+    "audit_not_stored",
+    "problem",
+    "Audit entries or revocations cannot be written to disk. They wait in memory, and a restart loses them.",
+    "Make room in the data directory, or repair its disk, before the node restarts.",
+)
 VERSION_OUTDATED: Final = _declare(
     "version_outdated",
     "warning",
