@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from majula.api import folders
 
 LOCK = "node.lock"
-"""In the data directory and in the run directory of a node. It contains the pid."""
+"""In the data directory and in the run directory of a node. It contains the pid, unless the disk is full."""
+
+_DELETED_LOCK = f"{LOCK} (deleted)"
 
 _CONNECT_S = 1.0
 _SERVER_MARK = "signaling-server"
@@ -33,7 +37,14 @@ def run_roots(environment: Mapping[str, str], uid: int, *, temporary: Path = Pat
     root, runtime = environment.get("MAJULA_RUN_ROOT", ""), environment.get("XDG_RUNTIME_DIR", "")
     if root.startswith("/"):
         return [Path(root)]
-    return ([Path(runtime) / "majula"] if runtime.startswith("/") else []) + [temporary / f"majula-{uid}", *_service_roots()]
+    usual = [Path(runtime) / "majula"] if runtime.startswith("/") else []
+    spare = [spare_root(uid)] if os.path.isdir(spare_root(uid)) else []
+    return [*usual, temporary / f"majula-{uid}", *spare, *_service_roots()]
+
+
+def spare_root(uid: int) -> Path:
+    """Holds the run directories of nodes that have started while the disk of the usual root was full."""
+    return Path(f"/dev/shm/majula-{uid}")  # noqa: S108  # as for /tmp
 
 
 def find_sockets(roots: Iterable[Path], uid: int, name: str) -> list[Path]:
@@ -68,7 +79,7 @@ def is_server(run_dir: Path) -> bool:
 def preferred(run_dirs: list[Path]) -> list[Path]:
     """Those of several running nodes that a client without an address may mean: that of `majula up`, else all but mere signaling
     servers."""
-    pid = _locked_by(folders.data_dir())
+    pid = _locked_by(folders.data_dir()) or holder_of(folders.data_dir())
     own = [run_dir for run_dir in run_dirs if pid and _locked_by(run_dir) == pid]
     return own or without_servers(run_dirs)
 
@@ -78,11 +89,43 @@ def without_servers(run_dirs: list[Path]) -> list[Path]:
     return [run_dir for run_dir in run_dirs if not is_server(run_dir)] or run_dirs
 
 
-def _locked_by(directory: Path) -> bytes:
+def _locked_by(directory: Path) -> int | None:
     try:
-        return (directory / LOCK).read_bytes()
+        return int((directory / LOCK).read_bytes())
+    except (OSError, ValueError):
+        return None
+
+
+def holder_of(directory: Path) -> int | None:
+    """The pid of the process that has locked the directory, also if that was deleted since.
+
+    This does not try the lock, which would refuse a starting node.
+    """
+    real = directory.resolve()
+    pid = _locked_by(directory)  # after a crash, another program may have this pid now
+    if pid is not None and any(lock.parent == real for lock in locks_of(pid)):
+        return pid
+    return next((pid for pid, locks in lock_holders() if any(lock.parent == real for lock in locks)), None)
+
+
+def lock_holders() -> Iterator[tuple[int, list[Path]]]:
+    """The processes that hold any lock, each with its `locks_of`."""
+    try:
+        listed = [line.split() for line in Path("/proc/locks").read_text().splitlines()]  # `1: FLOCK ADVISORY WRITE pid ...`
     except OSError:
-        return b""
+        return
+    for pid in sorted({int(words[4]) for words in listed if words[1] == "FLOCK" and words[3] == "WRITE"}):
+        yield pid, locks_of(pid)
+
+
+def locks_of(pid: int) -> list[Path]:
+    """The lock files of nodes that a process has open. A deleted one has another name than `LOCK`."""
+    files = []
+    with suppress(OSError):  # it has ended, or belongs to another user
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with suppress(FileNotFoundError):  # closed meanwhile
+                files.append(descriptor.readlink())
+    return [file for file in files if file.name in (LOCK, _DELETED_LOCK)]
 
 
 def _owner(directory: Path) -> int:

@@ -13,6 +13,9 @@ UNCHANGED = "; nothing was changed"
 
 _FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
+DISK_FAULTS = (*_FULL, errno.EROFS, errno.EIO)
+"""Errors of a disk that is full or failing. Unlike a wrong path or owner, they may end without a change of the node."""
+
 
 def not_stored(error: OSError) -> DiskFull | Unavailable:
     """What a client is told whose change could not be written."""
@@ -78,14 +81,18 @@ def _put_new(temporary: Path, path: Path) -> None:
 def _rename_locked(temporary: Path, path: Path) -> None:
     import fcntl  # noqa: PLC0415 - not on Windows, where clients run
 
-    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    guard = path.with_name(f".{path.name}.lock")  # not the folder: a running node has a shared lock on that
+    lock = os.open(guard, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     try:
-        fcntl.flock(folder, fcntl.LOCK_EX)
-        if os.path.lexists(path):
-            raise FileExistsError(path)
-        temporary.rename(path)
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        is_taken = os.path.lexists(path)
+        if not is_taken:
+            temporary.rename(path)
+        guard.unlink(missing_ok=True)  # now everybody finds the file, whichever guard they lock
     finally:
-        os.close(folder)
+        os.close(lock)
+    if is_taken:
+        raise FileExistsError(path)
 
 
 def write_synced(path: Path, data: bytes, flags: int) -> None:

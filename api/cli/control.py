@@ -5,8 +5,7 @@ from __future__ import annotations
 import json
 import os
 import socket
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -14,7 +13,16 @@ from urllib.parse import urlsplit
 
 from majula import roles
 from majula.api import folders
-from majula.api.local_sockets import LOCK, find_sockets, is_listening, is_server, preferred, run_roots, without_servers
+from majula.api.local_sockets import (
+    LOCK,
+    find_sockets,
+    is_listening,
+    is_server,
+    lock_holders,
+    preferred,
+    run_roots,
+    without_servers,
+)
 from majula.errors import Conflict, MajulaError, NoSuchNode, Unavailable, from_code
 
 CONTROL = "control.sock"
@@ -119,7 +127,7 @@ def _check_locks(is_meant: Callable[[Path], bool], *, or_of_up: bool = False) ->
     Args:
         or_of_up: the node of `majula up` is meant too, wherever its run directory is.
     """
-    for pid, locks in _lock_holders():
+    for pid, locks in lock_holders():
         held = [lock.parent for lock in locks]
         is_of_up = folders.data_dir().resolve() in held
         is_wanted = any(map(is_meant, held)) or (or_of_up and is_of_up)
@@ -128,24 +136,9 @@ def _check_locks(is_meant: Callable[[Path], bool], *, or_of_up: bool = False) ->
             continue
         deleted = [str(lock.parent) for lock in locks if lock.name != LOCK]
         cause = f"{' and '.join(deleted)} was deleted" if deleted else "it starts or stops, or the socket was deleted"
-        step = "run `majula down`, then `majula up`" if is_of_up else f"stop it by `kill {pid}`, then start it again"
+        step = "run `majula restart`" if is_of_up else f"stop it by `kill {pid}`, then start it again"
         advice = step if deleted else f"if that lasts, {step}"
         raise Unavailable(f"a node runs (pid {pid}), but has no control socket: {cause}; {advice}")
-
-
-def _lock_holders() -> Iterator[tuple[int, list[Path]]]:
-    """The processes of this user that hold locks of a node, with these files. The kernel knows them also after their deletion."""
-    try:
-        listed = [line.split() for line in Path("/proc/locks").read_text().splitlines()]  # `1: FLOCK ADVISORY WRITE pid ...`
-    except OSError:
-        return
-    for pid in sorted({int(words[4]) for words in listed if words[1] == "FLOCK"}):
-        files = []
-        with suppress(OSError):  # it has ended, or belongs to another user
-            for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-                with suppress(FileNotFoundError):  # closed meanwhile
-                    files.append(descriptor.readlink())
-        yield pid, [file for file in files if file.name in (LOCK, f"{LOCK} (deleted)")]
 
 
 def find_server() -> str | None:

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from majula.datadir import load_file, store_file
 from majula.errors import ConfigError
+from majula.storage import DISK_FAULTS
 
 BOOT_EPOCH = "boot_epoch"
 
@@ -23,22 +24,25 @@ _STEP_BITS = 16
 
 
 def count_boot(data_dir: Path, *, wall_s: float, random_bits: Callable[[int], int]) -> int:
-    """Choose the epoch of this start and return it; it is on disk then.
+    """Choose the epoch of this start and return it. It is stored, unless the disk is full or failing: then the next start is
+    like one from a backup.
 
     Args:
         wall_s: seconds since 1970.
 
     Raises:
-        ConfigError: the file cannot be read or written.
+        ConfigError: the file is damaged, or this user may not read or write it.
     """
     path = data_dir / BOOT_EPOCH
     clock_ms = int(1_000 * wall_s)
+    step = 1 + random_bits(_STEP_BITS)
+    epoch = (clock_ms if 0 < clock_ms < _LATEST_MS else 0) + step
     try:
-        last = load_file(path, _decode) or 0
-        epoch = max(last, clock_ms if clock_ms < _LATEST_MS else 0) + 1 + random_bits(_STEP_BITS)
+        epoch = max(epoch, (load_file(path, _decode) or 0) + step)
         store_file(path, b"%d\n" % epoch)
     except OSError as error:
-        raise ConfigError(f"{path} cannot be written: {error.strerror}") from error
+        if error.errno not in DISK_FAULTS:
+            raise ConfigError(f"{path} cannot be written: {error.strerror}") from error
     return epoch
 
 

@@ -18,12 +18,11 @@ from typing import Any
 import majula
 from majula.actorsystem import linux
 from majula.api.cli import control
-from majula.api.local_sockets import LOCK, find_sockets, run_roots
+from majula.api.local_sockets import LOCK, find_sockets, holder_of, locks_of, run_roots
 from majula.config import NodeConfig
 from majula.errors import Unavailable
 from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
-from majula.runner.lock import held_by, holder_of
 from majula.runner.process import LOG_FILE
 from majula.telemetry.operations import COMMAND_AGENT
 
@@ -102,9 +101,9 @@ def _status(config: NodeConfig) -> dict[str, Any]:
     """Empty: the node does not answer. Its run directory depends on who has started it."""
     pid = holder_of(Path(config.data_dir))
     if pid is not None:
-        for directory in held_by(pid):
+        for lock in locks_of(pid):
             with suppress(Unavailable):
-                return dict(control.ask(directory / control.CONTROL, {"command": "status"})["status"])
+                return dict(control.ask(lock.parent / control.CONTROL, {"command": "status"})["status"])
     return {}
 
 

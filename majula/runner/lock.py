@@ -4,58 +4,61 @@ from __future__ import annotations
 
 import fcntl
 import os
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from majula.api.local_sockets import LOCK
-from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, NodeExit
-
-
-def holder_of(directory: Path) -> int | None:
-    """The pid of the process that has locked the directory. This does not try the lock, which would refuse a starting node."""
-    try:
-        pid = int((directory / LOCK).read_bytes())
-    except (OSError, ValueError):
-        return None
-    # After a crash the file keeps a pid that another program may have now.
-    return pid if directory.resolve() in held_by(pid) else None
-
-
-def held_by(pid: int) -> list[Path]:
-    """The directories whose lock files a process has open."""
-    files = []
-    with suppress(OSError):  # it has ended, or belongs to another user
-        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-            with suppress(FileNotFoundError):  # closed meanwhile
-                files.append(descriptor.readlink())
-    return [file.parent for file in files if file.name == LOCK]
+from majula.api.local_sockets import LOCK, holder_of
+from majula.runner.exits import ALREADY_RUNNING, NodeExit, unusable
+from majula.storage import DISK_FAULTS
 
 
 class DirectoryLock:
-    """Creates `directory` if necessary, and locks it. The lock file contains the pid of its holder, for people and for `status`.
+    """Creates `directory` if necessary, and locks it. Once its lock file exists, this needs no room on the disk.
+
+    The lock file contains the pid of its holder, if that can be written. The directory itself gets a shared lock, which keeps
+    systemd's cleaner of temporary files out of it (tmpfiles.d(5), "Age").
 
     Raises:
-        NodeExit: another process holds the lock (ALREADY_RUNNING, with its pid), or the directory cannot be used (BAD_CONFIG).
+        NodeExit: another process holds the lock (ALREADY_RUNNING, with its pid), or as `unusable`.
     """
 
     def __init__(self, directory: Path) -> None:
         self.path = directory / LOCK
-        try:
-            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            # No O_TRUNC: a process that does not get the lock reads the pid of its holder.
-            self._file = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
-        except OSError as error:
-            raise NodeExit(BAD_CONFIG, f"{self.path}: {error.strerror}") from error
-        try:
-            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            holder = os.pread(self._file, 32, 0).decode("ascii", "replace").strip()
-            os.close(self._file)
-            raise NodeExit(ALREADY_RUNNING, f"{directory} is in use by the node with pid {holder or 'unknown'}") from None
-        os.ftruncate(self._file, 0)
-        os.pwrite(self._file, f"{os.getpid()}\n".encode(), 0)
+        with ExitStack() as opened:
+            try:
+                directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+                folder = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+                opened.callback(os.close, folder)
+                with suppress(OSError):  # some network disks lock no directories
+                    fcntl.flock(folder, fcntl.LOCK_SH)  # waits for a cleaner that is in it now
+                self._file = _open(self.path)
+                opened.callback(os.close, self._file)
+                fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                holder = holder_of(directory) or os.pread(self._file, 32, 0).decode("ascii", "replace").strip() or "unknown"
+                raise NodeExit(ALREADY_RUNNING, f"{directory} is in use by the node with pid {holder}") from None
+            except OSError as error:
+                raise unusable(self.path, error) from error
+            self._opened = opened.pop_all()
+        self._write(f"{os.getpid()}\n")
 
     def release(self) -> None:
         """Release the lock. The file stays, because another process may have opened it already to lock it."""
-        os.ftruncate(self._file, 0)
-        os.close(self._file)
+        self._write("")
+        self._opened.close()
+
+    def _write(self, text: str) -> None:
+        with suppress(OSError):  # `holder_of` asks the kernel then
+            os.ftruncate(self._file, 0)
+            os.pwrite(self._file, text.encode(), 0)
+
+
+def _open(path: Path) -> int:
+    """Without O_TRUNC: a process that does not get the lock reads the pid of its holder."""
+    flags = os.O_CLOEXEC | os.O_NOFOLLOW
+    try:
+        return os.open(path, flags | os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError as error:
+        if error.errno not in DISK_FAULTS or not path.exists():
+            raise
+        return os.open(path, flags | os.O_RDONLY)

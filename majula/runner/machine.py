@@ -23,6 +23,7 @@ from majula import roles
 from majula.api import folders
 from majula.api.cli.start import held_interrupts
 from majula.api.console_address import console_url
+from majula.api.local_sockets import holder_of
 from majula.config import NodeConfig
 from majula.config.channels import has_links
 from majula.config.files import host_name, replace_file, shown
@@ -41,7 +42,7 @@ from majula.runner import background, machine_file
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY, OK, USAGE, NodeExit
 from majula.runner.joining import JoinFailed, fetch_certificates, read_invite
 from majula.runner.layout import not_free
-from majula.runner.lock import DirectoryLock, holder_of
+from majula.runner.lock import DirectoryLock
 from majula.runner.plan import make_plan
 from majula.runner.service import Service
 from majula.storage import read_file

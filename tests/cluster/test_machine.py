@@ -17,13 +17,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from majula.api.local_sockets import holder_of
 from majula.config.editing import edited
 from majula.config.plain import given_values
 from majula.identity import files
 from majula.identity.invites import make_invite, read_invitation, write_invitation
 from majula.runner import background, machine
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY, USAGE, NodeExit
-from majula.runner.lock import holder_of
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
 

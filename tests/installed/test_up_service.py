@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from majula.api import folders
+from majula.api.local_sockets import holder_of
 from majula.runner import background, machine, service
 from majula.runner.exits import NodeExit
-from majula.runner.lock import holder_of
 from majula.runner.machine import Options
 from majula.testing import free_ports
 

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from majula.api.local_sockets import holder_of
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, NodeExit
-from majula.runner.lock import DirectoryLock, holder_of
+from majula.runner.lock import DirectoryLock
 
 
 def test_directory_that_is_missing_is_made_private(tmp_path: Path) -> None:
