@@ -1,4 +1,4 @@
-"""`majula up`, `down`, `invite` and `join`: the node of this machine. `majula.runner.machine` does the work."""
+"""`majula up`, `restart`, `down`, `invite` and `join`: the node of this machine. `majula.runner.machine` does the work."""
 
 from __future__ import annotations
 
@@ -45,15 +45,26 @@ def up(**options: object) -> NoReturn:
     """Start this machine's node in the background. The first time, write its file.
 
     The file is ~/.config/majula/majula.yaml. The command returns when the node is ready. It restarts a running node only if an
-    option changes something.
+    option changes something, and takes the change back if the node does not come up with it.
     """
     run_runner("machine", "up", json.dumps(options))
 
 
 @click.command()
-def down() -> NoReturn:
+def restart() -> NoReturn:
+    """Restart the node of `up` or `join`, as after an update.
+
+    It is safe over `majula ssh`: the login ends, but the restart goes on. If the node is known not to start again, it keeps
+    running.
+    """
+    run_runner("machine", "restart", "{}")
+
+
+@click.command()
+@click.option("--disable", is_flag=True, help="Also remove the unit of --service, so that the node does not start at boot.")
+def down(**options: object) -> NoReturn:
     """Stop the node of `up` or `join`. It keeps its files, and its place in the mesh."""
-    run_runner("machine", "down", "{}")
+    run_runner("machine", "down", json.dumps(options))
 
 
 @click.command(context_settings={"allow_extra_args": True})
@@ -91,7 +102,7 @@ def invite(options: NodeOptions, name: str, uses: int, expires_in_s: float) -> N
         )
     answer: identity.InviteAnswer = ask(options, identity.INVITE, identity.InviteRequest(expires_in_s, name, uses))
     if not answer.invitation:
-        raise Conflict("the section `public` is not in force yet: restart the node")
+        raise Conflict("the section `public` is not in force yet: run `majula restart`")
     if options.as_json:
         print_json(answer)
         return

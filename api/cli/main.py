@@ -40,6 +40,7 @@ _MODULES = {
     "raft": "raft",
     "receive": "traffic",
     "reply": "reply",
+    "restart": "machine",
     "routes": "mesh",
     "send": "traffic",
     "serve": "serve",
@@ -62,7 +63,7 @@ _MODULES = {
 """The module of this package that has a function named after the command."""
 
 _SECTIONS = {
-    "First steps": ("up", "invite", "join", "nodes", "status", "console", "down", "demo"),
+    "First steps": ("up", "invite", "join", "nodes", "status", "console", "restart", "down", "demo"),
     "Daily jobs": ("ssh", "serve", "expose", "tunnels", "share", "ls", "cp", "transfers", "allow", "proxies"),
     "Messages and calls": ("pub", "sub", "call", "reply", "send", "receive", "store", "topics", "services", "clients"),
     "Agreement between nodes": ("raft", "elect"),

@@ -10,12 +10,14 @@ import io
 import os
 import re
 import signal
+import stat
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TextIO
 
-_OUTPUT_FAILURES = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF, errno.EPIPE)
+_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+_OUTPUT_FAILURES = (*_FULL, errno.EIO, errno.EBADF, errno.EPIPE)
 
 _CONTROLS = re.compile(r"(?![\t\n]|\r\n)[\x00-\x1f\x7f-\x9f]")
 
@@ -108,12 +110,23 @@ def output_errors() -> Iterator[None]:
     except OSError as error:
         if error.errno not in _OUTPUT_FAILURES or error.filename is not None:
             raise
+        what = "standard output" if _may_be_of_output(error) else "a file"
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes it once more at the end
         if error.errno == errno.EPIPE:
             sys.exit(0)
         with suppress(OSError):
-            print(f"Error: standard output cannot be written: {error.strerror}", file=sys.stderr, flush=True)
+            print(f"Error: {what} cannot be written: {error.strerror}", file=sys.stderr, flush=True)
         sys.exit(1)
+
+
+def _may_be_of_output(error: OSError) -> bool:
+    """The error of a write does not name its file. But a pipe or terminal is never full, nor is a file on a disk with room."""
+    if error.errno not in _FULL or sys.platform == "win32":
+        return True
+    mode = os.fstat(1).st_mode
+    if stat.S_ISREG(mode):
+        return error.errno != errno.ENOSPC or not os.fstatvfs(1).f_bavail
+    return not (stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode) or os.isatty(1))
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from shlex import quote
-from typing import Any
+from typing import Any, BinaryIO
 
 import majula
 from majula.actorsystem import linux
@@ -24,6 +24,7 @@ from majula.errors import Unavailable
 from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
 from majula.runner.process import LOG_FILE
+from majula.storage import DISK_FAULTS, read_file
 from majula.telemetry.operations import COMMAND_AGENT
 
 READY_S = 120.0
@@ -46,8 +47,7 @@ def start(file: Path, config: NodeConfig, log: Path) -> None:
     environment.pop("NOTIFY_SOCKET", None)
     if environment.get("XDG_RUNTIME_DIR", "").startswith("/run/user/"):
         del environment["XDG_RUNTIME_DIR"]  # logind removes it at logout, and would remove the node's sockets with it
-    log.touch(0o600)
-    with log.open("ab") as output:
+    with _opened(log) as output:
         offset = output.tell()
         process = subprocess.Popen(  # noqa: S603 - our own interpreter
             node_command(file),
@@ -62,9 +62,10 @@ def start(file: Path, config: NodeConfig, log: Path) -> None:
     def check_alive() -> None:
         if (code := process.poll()) is None:
             return
-        lines = log.read_bytes()[offset:].decode(errors="replace").splitlines()
+        lines = read_file(log)[offset:].decode(errors="replace").splitlines()
         reasons = [line.removeprefix("majula: ") for line in lines if not line.startswith("{")]
-        message = "\n".join([f"the node did not start; its log is {quote(str(log))}", *reasons[-10:]])
+        unknown = ["the log has no reason, as on a full disk: `majula up --foreground` prints it"]
+        message = "\n".join([f"the node did not start; its log is {quote(str(log))}", *(reasons[-10:] or unknown)])
         raise NodeExit(code if code > 0 else CRASHED, message)
 
     try:
@@ -73,6 +74,17 @@ def start(file: Path, config: NodeConfig, log: Path) -> None:
         process.terminate()  # before it has its lock, the next command would not see it
         process.wait()
         raise
+
+
+def _opened(log: Path) -> BinaryIO:
+    """The log for appending; a node without one, if the disk has no room for a new file."""
+    try:
+        log.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        return open(os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "ab")
+    except OSError as error:
+        if error.errno not in DISK_FAULTS:
+            raise
+        return open(os.devnull, "ab")
 
 
 def until_ready(config: NodeConfig, check_alive: Callable[[], None] | None = None) -> dict[str, Any]:
@@ -84,20 +96,22 @@ def until_ready(config: NodeConfig, check_alive: Callable[[], None] | None = Non
         NodeExit: a role is in quarantine, or the node has ended or takes too long (NOT_READY).
     """
     deadline = time.monotonic() + READY_S
-    while (status := _status(config)).get("state") != "serving":
+    while (status := status_of(config)).get("state") != "serving":
         if check_alive is not None:
             check_alive()
-        elif holder_of(Path(config.data_dir)) is None:
+        elif (pid := holder_of(Path(config.data_dir))) is None:
             raise NodeExit(NOT_READY, f"{config.node_id} has stopped meanwhile: run `majula up`")
+        elif not status and any(lock.name != LOCK for lock in locks_of(pid)):
+            raise NodeExit(NOT_READY, f"{config.node_id} runs, but its sockets were deleted: run `majula restart`")
         if status.get("state") == "degraded" or time.monotonic() > deadline:
             if status:
                 raise NodeExit(NOT_READY, f"{config.node_id} runs, but is {status['state']}: `majula status` says why")
-            raise NodeExit(NOT_READY, f"{config.node_id} runs, but does not answer: run `majula down`, then `majula up`")
+            raise NodeExit(NOT_READY, f"{config.node_id} runs, but does not answer: run `majula restart`")
         time.sleep(_POLL_S)
     return status
 
 
-def _status(config: NodeConfig) -> dict[str, Any]:
+def status_of(config: NodeConfig) -> dict[str, Any]:
     """Empty: the node does not answer. Its run directory depends on who has started it."""
     pid = holder_of(Path(config.data_dir))
     if pid is not None:
@@ -107,8 +121,14 @@ def _status(config: NodeConfig) -> dict[str, Any]:
     return {}
 
 
-async def await_link(address: str, channel: str, patience_s: float) -> LinkLine:
-    """The link of a channel once it is up; after `patience_s`, the channel as it is. address: of the node's Unix socket."""
+def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | None:
+    """The link of a channel once it is up; after `patience_s`, the channel as it is. None: the node has no Unix socket to ask."""
+    addresses = (line["address"] for line in status_of(config).get("addresses", ()))
+    socket = next((address for address in addresses if address.startswith("unix:")), None)
+    return None if socket is None else asyncio.run(_await_link(socket, channel, patience_s))
+
+
+async def _await_link(address: str, channel: str, patience_s: float) -> LinkLine:
     deadline = time.monotonic() + patience_s
     async with majula.connect(address, token="", agent=f"{COMMAND_AGENT}{majula.__version__}") as client:
         while True:
@@ -122,7 +142,7 @@ async def await_link(address: str, channel: str, patience_s: float) -> LinkLine:
 
 
 def pid_of(data_dir: Path) -> int | None:
-    """The running node of this data directory, also if the directory was moved or deleted together with its lock."""
+    """The running node of this data directory, also if the directory was moved together with its lock."""
     if (pid := holder_of(data_dir)) is not None or (data_dir / LOCK).exists():
         return pid
     for path in find_sockets(run_roots(os.environ, os.getuid()), os.getuid(), control.CONTROL):
@@ -133,9 +153,20 @@ def pid_of(data_dir: Path) -> int | None:
     return None
 
 
-def stop(data_dir: Path) -> None:
+def is_of_process_one(pid: int) -> bool:
+    """Whether the node is a container's command, or that of another service manager, which may not start it again."""
+    try:
+        parent = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[1]
+        return int(parent) <= 1 and os.readlink(f"/proc/{pid}/fd/1") != os.devnull  # `start` gives it no output
+    except OSError:
+        return False
+
+
+def stop(data_dir: Path, *, kill_after_s: float | None = None) -> None:
     """Let the node of this data directory drain, if it runs, and wait for its end.
 
+    Args:
+        kill_after_s: kill it if it takes longer; None: never.
     Raises:
         NodeExit: it takes too long (NOT_READY).
     """
@@ -145,6 +176,8 @@ def stop(data_dir: Path) -> None:
         process = linux.pidfd_open(pid)
         try:
             linux.pidfd_send_signal(process, signal.SIGTERM)
+            if kill_after_s is not None and not select.select([process], [], [], kill_after_s)[0]:
+                linux.pidfd_send_signal(process, signal.SIGKILL)
             if not select.select([process], [], [], STOPPED_S)[0]:
                 raise NodeExit(NOT_READY, f"the node (pid {pid}) has not stopped yet: another `majula down` ends its draining")
         finally:

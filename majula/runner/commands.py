@@ -106,7 +106,7 @@ def run_cluster(arguments: list[str]) -> int:
 
 
 def machine(arguments: list[str]) -> int:
-    """`machine up|join|down OPTIONS`: see `majula.runner.machine`."""
+    """`machine up|join|restart|down OPTIONS`: see `majula.runner.machine`."""
     from majula.runner.machine import run  # noqa: PLC0415 - it needs cryptography
 
     return run(arguments)

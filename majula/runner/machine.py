@@ -1,4 +1,4 @@
-"""`majula up`, `join` and `down`: the one node that a user has on this machine.
+"""`majula up`, `join`, `restart` and `down`: the one node that a user has on this machine.
 
 `up` and `join` first check all that they can, then store keys and file, and then start the node. So a refusal changes nothing,
 and a command that was interrupted can be repeated.
@@ -6,7 +6,7 @@ and a command that was interrupted can be repeated.
 
 from __future__ import annotations
 
-import asyncio
+import fcntl
 import json
 import os
 import secrets
@@ -14,38 +14,29 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
+from functools import partial
 from shlex import quote
 
 import msgspec
 
-from majula import roles
 from majula.api import folders
-from majula.api.cli.start import held_interrupts
-from majula.api.console_address import console_url
-from majula.api.local_sockets import holder_of
-from majula.config import NodeConfig
 from majula.config.channels import has_links
-from majula.config.files import host_name, replace_file, shown
-from majula.config.load import Surroundings, read_node_config
+from majula.config.load import Surroundings
 from majula.config.plain import given_values
 from majula.config.values import public_address, split_address
-from majula.errors import ConfigError
+from majula.errors import DiskFull
 from majula.identity import verdicts
 from majula.identity.certificate import SKEW_S, issuer_node_of, key_of, read_certificate
-from majula.identity.files import init_authority, load_authority, load_certificates, store_certificates, unfinished_authority
+from majula.identity.files import init_authority, store_certificates
 from majula.identity.invites import Invitation
 from majula.identity.keys import fingerprint
-from majula.identity.operations import NodeId
 from majula.operations import rfc3339
 from majula.runner import background, machine_file
-from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY, OK, USAGE, NodeExit
+from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, NodeExit, unusable
 from majula.runner.joining import JoinFailed, fetch_certificates, read_invite
-from majula.runner.layout import not_free
-from majula.runner.lock import DirectoryLock
-from majula.runner.plan import make_plan
+from majula.runner.own_node import Options, OwnNode, stop
 from majula.runner.service import Service
-from majula.storage import read_file
+from majula.storage import DISK_FAULTS, read_file
 
 JOIN_LINK_S = 20.0
 _UP_LINK_S = 3.0
@@ -54,26 +45,14 @@ _UP_LINK_S = 3.0
 _REMOVED = "this machine's key was removed from the mesh, and only a new key can join."
 
 
-class Options(msgspec.Struct, frozen=True):
-    """Those of the command line; None: not given. source: of the invite."""
-
-    name: str | None = None
-    port: int | None = None
-    public: str | None = None
-    source: str | None = None
-    compact: bool = False
-    service: bool = False
-    foreground: bool = False
-
-
 def run(arguments: list[str]) -> int:
-    """`machine up|join|down OPTIONS`, with `Options` as JSON."""
+    """`machine up|join|restart|down OPTIONS`, with `Options` as JSON."""
     try:
         name, text = arguments
-        command = {"up": up, "join": join, "down": down}[name]
+        command = {"up": up, "join": join, "restart": restart, "down": down}[name]
         options = msgspec.convert(json.loads(text), Options)
     except (KeyError, ValueError):
-        raise NodeExit(USAGE, "use `majula up`, `majula join` or `majula down`") from None
+        raise NodeExit(USAGE, "use `majula up`, `join`, `restart` or `down`") from None
     try:
         with _alone():
             command(options)
@@ -83,13 +62,15 @@ def run(arguments: list[str]) -> int:
     except OSError as error:
         if error.filename is None:
             raise
-        raise NodeExit(BAD_CONFIG, f"{error.filename} cannot be used: {error.strerror}") from error
+        raise unusable(error.filename, error) from error
+    except DiskFull as error:
+        raise NodeExit(CANNOT_WRITE, error.message) from error
     return OK
 
 
 def up(options: Options) -> None:
     """Create what is missing, and start the node."""
-    node = _OwnNode(options)
+    node = OwnNode(options)
     text = node.text_with(options.name)
     if options.public is not None:
         text = _as_public(node, text, options.public)
@@ -97,14 +78,9 @@ def up(options: Options) -> None:
         raise NodeExit(USAGE, f"this machine has begun to join a mesh: finish with `majula join`. {node.how_to_leave()}")
     config = node.check(text)
     founds = options.public is not None and node.authority is None
-    if founds or text != node.stored:
-        with node.changing(text):
-            if founds:
-                init_authority(node.data_dir, config.node_id, secrets.token_bytes, time.time())
+    node.apply(text, partial(init_authority, node.data_dir, config.node_id, secrets.token_bytes, time.time()) if founds else None)
     if not options.foreground:
-        addresses = node.start()
-        if _dials_public_node(config):
-            print(config.node_id, _link(node, addresses, _UP_LINK_S)[1])
+        _say_link(node)
     if public := config.public:
         print(f"machines join at {public.address}: open the ports {public.port} and {public.port + 1}, both for TCP and UDP")
         print("invite one:  majula invite")
@@ -112,11 +88,21 @@ def up(options: Options) -> None:
         node.become()
 
 
-def _dials_public_node(config: NodeConfig) -> bool:
-    return any(one.name == machine_file.CHANNEL and one.type == "client" for one in config.channels)
+def restart(options: Options) -> None:
+    """Start the node anew as it is, or just start it."""
+    node = OwnNode(options)
+    if not node.stored:
+        raise NodeExit(USAGE, "this machine has no node yet: `majula up` or `majula join` makes one")
+    node.apply(node.stored, restarts=True)
+    _say_link(node)
 
 
-def _as_public(node: _OwnNode, text: bytes, given: str) -> bytes:
+def _say_link(node: OwnNode) -> None:
+    if node.dials_public_node:
+        print(node.config.node_id, _link(node, _UP_LINK_S)[1])
+
+
+def _as_public(node: OwnNode, text: bytes, given: str) -> bytes:
     try:
         address = public_address(given)
     except ValueError as error:
@@ -135,12 +121,13 @@ def _as_public(node: _OwnNode, text: bytes, given: str) -> bytes:
 
 def join(options: Options) -> None:
     """Get a certificate with an invite, start the node, and wait for its link."""
-    node = _OwnNode(options)
+    node = OwnNode(options)
     invitation = read_invite(options.source)
     _check_invite(node, invitation, options.name)
     text = machine_file.as_member(node.text_with(invitation.node_id or options.name), invitation.address)
     name = node.check(text).node_id
     is_member = bool(node.certificate) and text == node.stored
+    store_keys = None
     try:
         # A member asks too: the authority may have forgotten it.
         certificate, root = fetch_certificates(f"http://{invitation.address}", invitation, name, node.data_dir)
@@ -152,21 +139,22 @@ def join(options: Options) -> None:
     else:
         _check_clock(read_certificate(certificate).not_before)
         if not is_member or read_certificate(node.certificate).expires_at <= time.time():
-            with node.changing(machine_file.with_signaling_peer(text, issuer_node_of(certificate))):
-                store_certificates(node.data_dir, certificate, root)
+            text = machine_file.with_signaling_peer(text, issuer_node_of(certificate))
+            store_keys = partial(store_certificates, node.data_dir, certificate, root)
+    node.apply(text, store_keys)
     if options.foreground:
         node.become()
-    is_linked, words = _link(node, node.start(), JOIN_LINK_S)
+    is_linked, words = _link(node, JOIN_LINK_S)
     if not is_linked:
         raise NodeExit(NOT_READY, f"{name} has joined, but {words}")
     print(name, words)
 
 
-def _check_invite(node: _OwnNode, invitation: Invitation, name: str | None) -> None:
+def _check_invite(node: OwnNode, invitation: Invitation, name: str | None) -> None:
     if not invitation.address:
         raise NodeExit(USAGE, "this invite has no address, so it is for `majula node join`: get one from `majula invite`")
     # A member whose data directory was put aside, as the finding of a copied machine advises.
-    is_emptied = not node.certificate and node.config.mesh.auth == "authority" and _dials_public_node(node.config)
+    is_emptied = not node.certificate and node.config.mesh.auth == "authority" and node.dials_public_node
     if node.is_in_mesh and not is_emptied and (not node.root or fingerprint(key_of(node.root)) != invitation.authority):
         raise NodeExit(USAGE, f"this machine is in another mesh, as {node.config.node_id}. {node.how_to_leave()}")
     if node.authority is not None:
@@ -175,7 +163,7 @@ def _check_invite(node: _OwnNode, invitation: Invitation, name: str | None) -> N
         raise NodeExit(USAGE, f"this invite is for the name {invitation.node_id}: leave out --name, or get another invite")
 
 
-def _explained(error: JoinFailed, node: _OwnNode, invitation: Invitation) -> str:
+def _explained(error: JoinFailed, node: OwnNode, invitation: Invitation) -> str:
     """The reason, with the next step for `majula join`."""
     match error.cause:
         case "no_answer":
@@ -197,12 +185,10 @@ def _check_clock(issued_at: float) -> None:
         raise NodeExit(BAD_CONFIG, f"{clocks}: set the wrong one, then join again with the same invite")
 
 
-def _link(node: _OwnNode, addresses: list[str], patience_s: float) -> tuple[bool, str]:
-    """Whether the member with these addresses is linked to its public node, and the same in words."""
-    socket = next((address for address in addresses if address.startswith("unix:")), None)
-    if socket is None:
+def _link(node: OwnNode, patience_s: float) -> tuple[bool, str]:
+    """Whether the member is linked to its public node, and the same in words."""
+    if (link := background.link_of(node.config, machine_file.CHANNEL, patience_s)) is None:
         return False, "cannot be asked for its link without `native.unix`: see its log"
-    link = asyncio.run(background.await_link(socket, machine_file.CHANNEL, patience_s))
     if link.state == "up":
         return True, f"is linked to {link.peer}: {link.way or 'direct'}, by {link.protocol.upper()} to {link.address}"
     if link.reason.partition(":")[0] == verdicts.KEY_REMOVED:
@@ -224,158 +210,38 @@ def down(options: Options) -> None:
         raise NodeExit(BAD_CONFIG, f"{file}: data_dir: {error}") from None
     service = Service(file, os.getuid())
     was_running = background.pid_of(data_dir) is not None
-    _stop(service, data_dir)
-    if not was_running:
+    stop(service, data_dir)
+    if was_running:
+        boot = ", and so does the next boot" if service.is_installed and not options.disable else ""
+        print(f"{given.get('node_id', 'the node')} is down; `majula up` starts it{boot}")
+    else:
         print("the node of `majula up` is not running; `majula node stop` stops other nodes")
-        return
-    boot = ", and so does the next boot" if service.is_installed else ""
-    print(f"{given.get('node_id', 'the node')} is down; `majula up` starts it{boot}")
-
-
-def _stop(service: Service, data_dir: Path) -> None:
-    background.stop(data_dir)
-    if service.is_installed:
-        service.stop()  # systemd may be about to restart a node that has failed
+    if options.disable and service.is_installed:
+        service.write("")
+        print(f"{quote(str(service.path))} is removed: the node does not start at boot any more")
+    elif options.disable:
+        print("it has no unit, so it does not start at boot")
 
 
 @contextmanager
 def _alone() -> Iterator[None]:
+    """One command at a time. The lock is on a folder, so that it writes nothing to a disk that is full or stalled."""
+    folder = folders.log_file().with_name("command")  # its parent may be the data directory too
     try:
-        lock = DirectoryLock(folders.log_file().with_name("command"))  # its folder may be the data directory too
-    except NodeExit as error:
-        if error.code != ALREADY_RUNNING:
+        if not folder.is_dir():
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    except OSError as error:
+        if error.errno not in DISK_FAULTS:
             raise
-        raise NodeExit(ALREADY_RUNNING, "another `majula up`, `join` or `down` is under way: wait for its end") from None
+        lock = os.open(os.path.expanduser("~"), os.O_RDONLY | os.O_DIRECTORY)
     try:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise NodeExit(
+                ALREADY_RUNNING, "another `majula up`, `join`, `restart` or `down` is under way: wait for its end"
+            ) from None
         yield
     finally:
-        lock.release()
-
-
-class _OwnNode:
-    """The node as its files describe it.
-
-    Attributes:
-        stored: the text of its file; empty: there is none yet, and `config` is that of a new node.
-        certificate, root: its own and that of its authority; empty: it has none.
-        authority: None: this node is not one.
-    """
-
-    def __init__(self, options: Options) -> None:
-        self._options = options
-        self.file = folders.node_file()
-        self._service = Service(self.file, os.getuid())
-        if options.service:
-            self._service.check()
-        elif not options.foreground:
-            self._service.check_interpreter()
-        self.stored = read_file(self.file)
-        self._text = self.stored or machine_file.first_text(host_name(), folders.data_dir())
-        self.config = self._read(self._text)
-        self.data_dir = Path(self.config.data_dir)
-        self.certificate, self.root = load_certificates(self.data_dir)
-        is_unfinished = unfinished_authority(self.data_dir) is not None
-        if is_unfinished and options.public is None:
-            raise NodeExit(USAGE, f"`majula up --public HOST` was interrupted here: run it again. {self.how_to_leave()}")
-        self.authority = None if is_unfinished else load_authority(self.data_dir)
-
-    @property
-    def is_in_mesh(self) -> bool:
-        return bool(self.certificate) or has_links(self.config)
-
-    def how_to_leave(self) -> str:
-        """A sentence with commands that put the node's files aside."""
-        suffix = time.strftime("%Y%m%d-%H%M%S")
-        moves = [f"mv {quote(str(path))} {quote(f'{path}.{suffix}')}" for path in (self.file, self.data_dir) if path.exists()]
-        return f"To begin anew, put its files aside:\n  {' && '.join(['majula down', *moves])}"
-
-    def text_with(self, name: str | None) -> bytes:
-        """The file with this name, and with the port and the processes of the options."""
-        if self.certificate:
-            certified = read_certificate(self.certificate).node_id
-            if name not in (None, certified):
-                raise NodeExit(USAGE, f"this machine is {certified} in its mesh, and cannot become {name}. {self.how_to_leave()}")
-            name = certified
-        text = self._text
-        if name is not None:
-            try:
-                text = machine_file.with_name(text, msgspec.convert(name, NodeId))
-            except ValueError:
-                raise NodeExit(USAGE, f"--name: expected up to 128 letters, digits and ._-, got {name!r}") from None
-        if self._options.compact:
-            text = machine_file.as_compact(text)
-        return text if self._options.port is None else machine_file.with_port(text, self._options.port)
-
-    def check(self, text: bytes) -> NodeConfig:
-        """The configuration of this text. Raises if it is invalid, or if a port that it needs is in use."""
-        config = self._read(text)
-        is_running = holder_of(self.data_dir) is not None
-        own = {listener.port for listener in make_plan(self.config).listeners} if is_running else set()
-        for listener in make_plan(config).listeners:
-            if not listener.host or listener.port in own:
-                continue
-            if listener.port == config.majula_servers[0].port:
-                option = "--port PORT"
-            elif listener.role in (roles.SIGNALING, roles.LINKS + machine_file.CHANNEL):
-                option = "--public HOST:PORT"
-            else:
-                continue  # the node reports those that the user has added
-            if reason := not_free(listener):
-                raise NodeExit(CANNOT_BIND, f"{reason}; `{option}` chooses another port")
-        return config
-
-    @contextmanager
-    def changing(self, text: bytes) -> Iterator[None]:
-        """Stop the node, let the block store keys, and write the file. Ctrl-C waits until both are stored."""
-        if read_file(self.file) != self.stored:
-            raise NodeExit(USAGE, f"{self.file} was changed meanwhile: run the command again")
-        self.file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _stop(self._service, self.data_dir)
-        with held_interrupts():
-            lock = DirectoryLock(self.data_dir)
-            try:
-                yield
-                replace_file(self.file, text, mode=None if self.stored else 0o600)
-            finally:
-                lock.release()
-        self.stored = text
-        self.config = self._read(text)
-
-    def start(self) -> list[str]:
-        """Start the node unless it runs, wait until it is ready, and say so. Returns its addresses."""
-        service = self._service
-        if self._options.service:
-            has_changed = service.install()
-            if has_changed or not service.is_active():
-                _stop(service, self.data_dir)
-        was_running = holder_of(self.data_dir) is not None
-        if not was_running:
-            if service.is_installed:
-                service.start()
-            else:
-                background.start(self.file, self.config, folders.log_file())
-        status = background.until_ready(self.config)
-        addresses = [line["address"] for line in status["addresses"]]
-        print(f"{status['node_id']} is up{' already' if was_running else ''}")
-        gateway = next(address for address in addresses if address.startswith("http"))
-        print(f"  gateway  {gateway}")
-        print(f"  console  {console_url(gateway)}   `majula console` opens it")
-        print(f"  file     {quote(str(self.file))}")
-        print(f"  log      {service.log_command if service.is_installed else quote(str(folders.log_file()))}", flush=True)
-        return addresses
-
-    def become(self) -> None:
-        """Replace this process by the node."""
-        command = background.node_command(self.file)
-        sys.stdout.flush()
-        os.chdir(self.file.parent)
-        with held_interrupts():
-            os.execv(command[0], command)  # noqa: S606 - our own interpreter
-
-    def _read(self, text: bytes) -> NodeConfig:
-        loaded = read_node_config(text, shown(self.file), Surroundings.own(directory=self.file.parent))
-        if loaded.refusals:
-            raise ConfigError(problems=loaded.refusals)
-        if not loaded.given.get("data_dir"):  # the default follows the name, and `down` must find it in any case
-            raise NodeExit(BAD_CONFIG, f"{self.file} must name its data directory: add `data_dir: {loaded.config.data_dir}`")
-        return loaded.config
+        os.close(lock)

@@ -26,6 +26,7 @@ class ConfigReloader:
         self._entry: RoleEntry | None = None
         self._is_reload_wanted = False
         self._condition: Condition | None = None
+        self._in_force = 0
 
     def on_registry(self, running: Mapping[Role, RoleEntry]) -> None:
         """Handle a new version of the registry: the config actor may have started, ended or restarted."""
@@ -49,6 +50,8 @@ class ConfigReloader:
     def on_condition(self, condition: Condition) -> None:
         """Remember the state of the configuration for `status`."""
         self._condition = condition
+        if not condition.restart:
+            self._in_force = condition.revision
 
     def status(self) -> dict[str, object] | None:
         """The state of the configuration for `majula status`; None: not known yet."""
@@ -57,6 +60,7 @@ class ConfigReloader:
             return None
         return {
             "revision": found.revision,
+            "in_force": self._in_force,  # the last one that has waited for no restart
             "restart": list(found.restart),
             "refused": list(found.refused),
             "warnings": list(found.warnings),
