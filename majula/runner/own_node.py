@@ -29,13 +29,13 @@ from majula.config.channels import has_links
 from majula.config.files import host_name, replace_file, shown
 from majula.config.load import Surroundings, read_node_config
 from majula.config.revisions import RevisionStore
-from majula.errors import ConfigError, MajulaError
+from majula.errors import ConfigError, DiskFull, MajulaError
 from majula.identity.certificate import read_certificate
 from majula.identity.files import load_authority, load_certificates, unfinished_authority
 from majula.identity.operations import NodeId
 from majula.runner import background, machine_file
 from majula.runner.detached import run_detached
-from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY, USAGE, NodeExit
+from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
 from majula.runner.layout import not_free
 from majula.runner.lock import DirectoryLock
 from majula.runner.plan import make_plan
@@ -346,4 +346,6 @@ def _gateway(status: dict[str, Any]) -> str:
 def _as_exit(error: Exception) -> NodeExit:
     if isinstance(error, NodeExit):
         return error
-    return NodeExit(NOT_READY, error.message if isinstance(error, MajulaError) else describe(error))
+    if isinstance(error, MajulaError):
+        return NodeExit(CANNOT_WRITE if isinstance(error, DiskFull) else NOT_READY, error.message)
+    return NodeExit(NOT_READY, describe(error))

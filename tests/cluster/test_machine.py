@@ -6,84 +6,23 @@ import json
 import os
 import signal
 import socket
-import subprocess
-import sys
 import textwrap
 import time
 from collections.abc import Iterator
-from contextlib import closing, suppress
-from pathlib import Path
+from contextlib import closing
 
 import pytest
 from msgspec.structs import replace
 
-from majula.api.local_sockets import holder_of
 from majula.config.editing import edited
 from majula.config.plain import given_values
 from majula.identity import files
 from majula.identity.invites import make_invite, read_invitation, write_invitation
-from majula.runner import background, machine
-from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY, USAGE, NodeExit
+from majula.runner import machine
+from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY, USAGE
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
-
-JOIN = "majula join --token - --port $PORT"
-
-
-class Home:
-    """A user's folders. `$PORT` is a free port for the gateway."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.file = folder / "config/majula/majula.yaml"
-        self.data_dir = folder / "data/majula"
-        (self.port,) = free_ports(1)
-        self.variables = {f"XDG_{name.upper()}_HOME": str(folder / name) for name in ("config", "data", "state")}
-        self.variables |= {"MAJULA_RUN_ROOT": str(folder / "r"), "PORT": str(self.port)}
-        self.variables["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
-
-    @property
-    def pid(self) -> int | None:
-        return holder_of(self.data_dir)
-
-    def start(self, line: str) -> subprocess.Popen[str]:
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-        return subprocess.Popen(["sh", "-c", line], cwd=self.folder, env=self.variables, text=True, **pipes)
-
-    def run(self, line: str, given: str = "", code: int = 0) -> str:
-        process = self.start(line)
-        said = process.communicate(given)[0]
-        assert process.returncode == code, said
-        return said
-
-    def await_status(self, words: str) -> str:
-        deadline = time.monotonic() + 30
-        while words not in (said := self.run("majula status")):
-            assert time.monotonic() < deadline, said
-        return said
-
-    def invite(self, words: str = "") -> str:
-        return json.loads(self.run(f"majula invite --json {words}"))["invitation"]
-
-    def refusal(self, invite: str, **options: str) -> NodeExit:
-        """Of `join` in this process, which is quicker and lets a test set the clock."""
-        with pytest.MonkeyPatch.context() as patch:
-            for name, value in (self.variables | {"INVITE": invite}).items():
-                patch.setenv(name, value)
-            with pytest.raises(NodeExit) as refused:
-                machine.run(["join", json.dumps({"source": "env:INVITE", "port": self.port, **options})])
-        return refused.value
-
-    def close(self) -> None:
-        background.stop(self.data_dir)
-
-
-def public_address() -> str:
-    """On loopback, with a free port after it."""
-    while True:
-        (port,) = free_ports(1)
-        with suppress(OSError), socket.create_server(("127.0.0.1", port + 1)):
-            return f"127.0.0.1:{port}"
+from tests.cluster.homes import JOIN, Home, public_address
 
 
 def altered(invite: str, **fields: str) -> str:

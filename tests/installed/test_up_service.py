@@ -64,7 +64,7 @@ def test_service_takes_over_from_the_background_once_and_down_stops_it(tmp_path:
 @pytest.mark.skipif(not ANALYZE, reason="needs Debian's systemd")
 def test_user_gets_a_unit_that_needs_no_privileges_and_outlasts_the_login(tmp_path: Path) -> None:
     service.Service(folders.node_file(), uid=4242).install()
-    calls = (tmp_path / "calls").read_text().splitlines()
+    calls = [line for line in (tmp_path / "calls").read_text().splitlines() if "show" not in line]
     assert calls == ["--user daemon-reload", "--user enable majula.service", "--no-ask-password enable-linger 4242"]
     unit = tmp_path / "my config/systemd/user/majula.service"
     settings = dict(line.partition("=")[::2] for line in unit.read_text().splitlines())
@@ -101,7 +101,8 @@ def test_unit_follows_a_moved_interpreter_and_keeps_the_operators_lines(tmp_path
     unit.path.write_text(unit.path.read_text() + "# mine\n")
     with pytest.raises(NodeExit, match="100% gone/python, which is gone: `majula up --service`"):
         machine.up(Options())
-    assert unit.install()
+    unit.install()
     text = unit.path.read_text()
     assert f'ExecStart=":{sys.executable}"' in text and "# mine" in text and "% gone" not in text
-    assert not unit.install()
+    unit.install()
+    assert unit.text == text

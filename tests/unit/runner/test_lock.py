@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import stat
 import subprocess
 import sys
@@ -11,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from majula.api.local_sockets import holder_of
-from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, NodeExit
+from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NodeExit
 from majula.runner.lock import DirectoryLock
+from tests import small_disk
 
 
 def test_directory_that_is_missing_is_made_private(tmp_path: Path) -> None:
@@ -63,3 +65,40 @@ def test_pid_that_a_crash_has_left_is_not_taken_for_the_holder(tmp_path: Path) -
     lock.release()
     lock.path.write_text(f"{os.getpid()}\n")
     assert holder_of(tmp_path) is None
+
+
+def test_holder_is_known_on_a_full_disk(tmp_path: Path) -> None:
+    with small_disk.mounted(tmp_path / "disk", kib=64) as disk:
+        DirectoryLock(disk).release()
+        small_disk.fill(disk / "filler")
+        lock = DirectoryLock(disk)
+        assert (lock.path.read_bytes(), holder_of(disk)) == (b"", os.getpid())
+        with pytest.raises(NodeExit, match=f"pid {os.getpid()}"):
+            DirectoryLock(disk)
+        lock.release()
+        assert holder_of(disk) is None
+
+
+def test_read_only_disk_is_locked_and_is_no_wrong_configuration(tmp_path: Path) -> None:
+    with small_disk.mounted(tmp_path / "disk", kib=64) as disk:
+        DirectoryLock(disk).release()
+        subprocess.run(["mount", "-o", "remount,ro", disk], check=True)
+        lock = DirectoryLock(disk)
+        assert holder_of(disk) == os.getpid()
+        lock.release()
+        with pytest.raises(NodeExit) as caught:
+            DirectoryLock(disk / "new")
+        assert caught.value.code == CANNOT_WRITE
+
+
+@pytest.mark.skipif(not shutil.which("systemd-tmpfiles"), reason="needs Debian's systemd")
+def test_cleaner_of_temporary_files_spares_a_directory_while_it_is_locked(tmp_path: Path) -> None:
+    lock = DirectoryLock(tmp_path / "tmp/root/node")
+    (file := tmp_path / "tmp/root/node/nginx/file").parent.mkdir()
+    file.touch()
+    (rule := tmp_path / "rule.conf").write_text(f"e {tmp_path / 'tmp'} - - - 0\n")
+    subprocess.run(["systemd-tmpfiles", "--clean", rule], check=True)
+    assert file.exists() and lock.path.exists()
+    lock.release()
+    subprocess.run(["systemd-tmpfiles", "--clean", rule], check=True)
+    assert not file.exists()

@@ -1,0 +1,131 @@
+"""`--service` under a real systemd. One machine is both ends: root runs the public node `vps`, and a user the member `home`.
+
+The tests are the steps of one story, since each boot takes seconds.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests import openssh
+from tests.installed.booted import UID, USER, Machine, booted, until
+
+pytestmark = pytest.mark.skipif(not shutil.which("sshd"), reason="needs OpenSSH")
+
+SSH = f"majula ssh -tt -oStrictHostKeyChecking=accept-new -F /etc/ssh/ssh {USER}@home"
+MAJULA = Path(sys.executable).with_name("majula")
+SYSTEMCTL = f"XDG_RUNTIME_DIR=/run/user/{UID} systemctl --user"
+USER_UNIT = f"home/{USER}/.config/systemd/user/majula.service"
+# The shell has this variable, and the user's manager has not.
+AT_HOME = f"XDG_CONFIG_HOME=/home/{USER}/settings {MAJULA}"
+TUNNEL_PORT = 5432
+
+
+def add_unit(machine: Machine, name: str, settings: str) -> None:
+    """Root's node, and the manager of the user, start after it."""
+    before = f"Before=majula.service user@{UID}.service"
+    text = f"[Unit]\n{before}\n[Service]\n{settings}\n[Install]\nWantedBy=multi-user.target\n"
+    (machine.root / f"etc/systemd/system/{name}.service").write_text(text)
+    machine.run(f"systemctl enable {name}")
+
+
+@pytest.fixture(scope="module")
+def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
+    with booted(tmp_path_factory.mktemp("s") / "root") as found:
+        (keys := found.root / "etc/ssh").mkdir()
+        for file in openssh.configure(keys, 22, {"UsePAM": "yes", "AllowUsers": USER}):
+            file.write_text(file.read_text().replace(str(found.root), ""))
+        found.run("chmod 755 /etc/ssh && chmod 644 /etc/ssh/user.pub")
+        add_unit(found, "login", "Type=notify\nRuntimeDirectory=sshd\nExecStart=/usr/sbin/sshd -D -f /etc/ssh/sshd")
+        found.run("systemctl start login")
+        assert "vps is up" in found.run("majula up --public 127.0.0.1 --name vps --compact --service")
+        invite = json.loads(found.run("majula invite home --json"))["invitation"]
+        found.run(f"{AT_HOME} join --compact --port 18081 --token -", user=USER, given=invite)
+        found.run(f"{AT_HOME} expose 22 --to vps", user=USER)
+        yield found
+
+
+def status(machine: Machine) -> dict:
+    return json.loads(machine.run(f"{AT_HOME} status --json", user=USER))
+
+
+def await_login(machine: Machine) -> None:
+    until(lambda: machine.succeeds(f"{SSH} true"))
+
+
+def await_unit(machine: Machine, *, former_pid: int) -> None:
+    """Until the user's unit has a new node that can be logged in to, and no command is under way."""
+    until(lambda: machine.succeeds(f"{SYSTEMCTL} is-active majula && ! kill -0 {former_pid}", user=USER))
+    await_login(machine)
+    until(lambda: machine.succeeds(f"{AT_HOME} up", user=USER))
+    assert machine.run(f"{SYSTEMCTL} show majula -P MainPID", user=USER).strip() == str(status(machine)["pid"])
+
+
+def test_node_is_not_moved_into_a_unit_that_would_end_with_the_login(machine: Machine) -> None:
+    pid = status(machine)["pid"]
+    assert f"sudo loginctl enable-linger {UID}" in machine.run(f"{SSH} {AT_HOME} up --service")
+    assert status(machine)["pid"] == pid
+
+
+def test_up_service_over_majula_ssh_moves_the_node_into_the_unit_of_the_users_manager(machine: Machine) -> None:
+    machine.run(f"loginctl enable-linger {UID}")
+    pid = status(machine)["pid"]
+    said = machine.run(f"{SSH} {AT_HOME} up --service", code=255)  # the node has ended the login
+    assert "restarting" in said and "warning" not in said
+    await_unit(machine, former_pid=pid)
+    assert (machine.root / USER_UNIT).exists()
+
+
+def test_node_starts_outside_its_unit_if_the_unit_fails(machine: Machine) -> None:
+    unit = machine.root / USER_UNIT
+    text = unit.read_text()
+    unit.write_text(text.replace("[Service]\n", "[Service]\nExecStartPre=/bin/false\n"))
+    machine.run(f"{SYSTEMCTL} daemon-reload", user=USER)
+    assert "home runs again, but outside its unit" in machine.run(f"{AT_HOME} restart", user=USER, code=1)
+    await_login(machine)
+    unit.write_text(text)
+
+
+def test_both_nodes_link_after_a_reboot_with_taken_ports(machine: Machine) -> None:
+    machine.run("majula expose 22 --to home")
+    machine.run(f"{AT_HOME} tunnels add {TUNNEL_PORT} vps:22", user=USER)
+    sockets = "".join(f"ListenStream=127.0.0.1:{port}\n" for port in (TUNNEL_PORT, 18081))
+    (machine.root / "etc/systemd/system/other.socket").write_text(f"[Socket]\n{sockets}[Install]\nWantedBy=sockets.target\n")
+    (machine.root / "etc/systemd/system/other.service").write_text("[Service]\nExecStart=/bin/false\n")
+    machine.run("systemctl enable other.socket")
+    machine.halt()
+    machine.boot()
+    await_login(machine)
+    problem = status(machine)["problem"]
+    assert f":{TUNNEL_PORT}" in problem and ":18081" in problem
+    machine.run("systemctl disable --now other.socket")
+    until(lambda: not status(machine)["problem"])
+
+
+def test_both_nodes_link_after_a_reboot_with_a_full_disk(machine: Machine) -> None:
+    def epochs() -> set[int]:
+        return {line["boot_epoch"] for line in json.loads(machine.run("majula nodes --json"))["nodes"]}
+
+    await_login(machine)
+    before = epochs()
+    machine.halt()
+    with machine.full_disk():
+        machine.boot()
+        await_login(machine)
+        assert len(epochs() - before) == 2
+        assert "is full" in status(machine)["problem"]
+        assert "home is down" in machine.run(f"{AT_HOME} down", user=USER)
+        assert "home is linked to vps" in machine.run(f"{AT_HOME} up", user=USER)
+
+
+def test_down_disable_removes_the_units(machine: Machine) -> None:
+    for command, user, systemctl in ((AT_HOME, USER, SYSTEMCTL), (MAJULA, "root", "systemctl")):
+        assert "is removed" in machine.run(f"{command} down --disable", user=user)
+        assert machine.run(f"{systemctl} show majula -P LoadState", user=user).strip() == "not-found"
+    assert not [path for folder in ("etc", "home") for path in (machine.root / folder).rglob("majula.service")]
