@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import Any
@@ -16,6 +19,8 @@ from majula.api.cli.output import print_table
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options, print_answer, show
 from majula.auth.operations import REMOTE_SCOPES
 from majula.config import operations as config
+from majula.config.tunnels import exposed_service
+from majula.errors import PermissionDenied, Unavailable
 from majula.operations import Operation
 from majula.routing import operations as routing
 from majula.tunnel import operations as tunnel
@@ -27,7 +32,7 @@ _TO = click.option(
     default=_ALL_NODES,
     metavar="NODE",
     shell_complete=complete_node,
-    help="Only this node, or garage-*. May be repeated.",
+    help="Only this node, or garage-*. May be repeated. Default: every node of the mesh.",
 )
 _REMOVE = click.option("--remove", is_flag=True, help="Withdraw it: from all nodes, or from those of --to.")
 
@@ -35,27 +40,79 @@ _REMOVE = click.option("--remove", is_flag=True, help="Withdraw it: from all nod
 @click.command()
 @click.argument("target", metavar="[PORT]", required=False)
 @_TO
+@click.option("--add", is_flag=True, help="The nodes that have it keep it; else those of --to replace them.")
 @_REMOVE
+@click.option("--yes", is_flag=True, help="Do not ask if nodes lose access.")
 @DRY_RUN
 @mesh_options
-def expose(options: NodeOptions, target: str | None, to: tuple[str, ...], remove: bool, dry_run: bool) -> None:
+def expose(
+    options: NodeOptions, target: str | None, *, to: tuple[str, ...], add: bool, remove: bool, yes: bool, dry_run: bool
+) -> None:
     """Let tunnels of other nodes reach a service through this node. The node's file is changed, too.
 
     PORT is one of 127.0.0.1, or HOST:PORT; also a network and a range of ports, as 10.0.0.0/8:8000-8100. NODE:PORT exposes the
-    port of that node. Without PORT: list the exposed services.
+    port of that node. Without --to, every node of the mesh may reach it. Without PORT: list the exposed services.
     """
     if target is None:
-        _refuse_change("PORT", to != _ALL_NODES, remove, dry_run)
+        _refuse_change("PORT", to != _ALL_NODES, add, remove, dry_run)
         _print_entries(options, "exposed", ("address", "ports", "nodes"), _in_force(options)["tunnel"]["expose"])
         return
+    if add and (remove or to == _ALL_NODES):
+        raise click.UsageError("--add needs the nodes to add in --to, and no --remove")
     node, _, service = target.partition(":")
     if service and node[:1].isalpha() and node.lower() != "localhost":
         known: routing.NodesAnswer = ask(options, routing.NODES, routing.NodesRequest())
         if options.node in ("", node) and any(line.node == node for line in known.nodes):
             options = options._replace(node=node)
             target = service
+    if not remove and to != _ALL_NODES:
+        to = _new_list(options, target, _names(to), adds=add, asks=not (yes or dry_run))
     request = tunnel.ExposeRequest(target, to, remove, dry_run)
     show(options, tunnel.EXPOSE, request, partial(show_changes, about=": tunnels of nodes "))
+
+
+def _new_list(options: NodeOptions, target: str, given: tuple[str, ...], *, adds: bool, asks: bool) -> tuple[str, ...]:
+    """The nodes that a service is to be exposed to. Names those that lose it: one of them may be the owner's way in."""
+    known = _known_nodes(options, given)
+    offers = config.OffersAnswer((), (), withheld=1)
+    with suppress(PermissionDenied):
+        offers = ask(options, config.OFFERS, config.OffersRequest())
+    if adds and offers.withheld:
+        raise PermissionDenied("--add cannot read the whole list of this node: name all its nodes by --to")
+    service = exposed_service(target)
+    before = tuple(node for one in offers.exposed if (one.address, list(one.ports)) == service for node in one.nodes)
+    if adds:
+        return _ALL_NODES if "*" in before else tuple(dict.fromkeys((*before, *given)))
+    had = dict.fromkeys((*(node for node in known if _matches(node, before)), *before))
+    if losing := [{"*": "every other node"}.get(node, node) for node in had if not _matches(node, given)]:
+        hint = "" if "*" in before else "; with --add they keep it"
+        print_warnings((f"this list replaces the former one of {target}, so these lose access: {', '.join(losing)}{hint}",))
+        if asks and sys.stdin.isatty() and sys.stderr.isatty():
+            click.confirm("Their open connections end, also a login by `majula ssh`. Go on?", abort=True, err=True)
+    return given
+
+
+def _known_nodes(options: NodeOptions, named: Sequence[str]) -> list[str]:
+    """The nodes of the mesh; empty: the caller may not list them. Warns of each name or pattern that fits none."""
+    try:
+        answer: routing.NodesAnswer = ask(options, routing.NODES, routing.NodesRequest(all=True))
+    except (PermissionDenied, Unavailable):
+        return []
+    known = [line.node for line in answer.nodes]
+    for name in named:
+        if not any(fnmatchcase(node, name) for node in known):
+            similar = [node for node in known if get_close_matches(name.lower(), [node.lower()])]
+            hint = f"did you mean {similar[0]}?" if similar else "a node that joins under this name gets access"
+            print_warnings((f"no node {name} is known here; {hint}",))
+    return known
+
+
+def _names(to: Sequence[str]) -> tuple[str, ...]:
+    return tuple(node.strip() for given in to for node in given.split(","))
+
+
+def _matches(node: str, patterns: Sequence[str]) -> bool:
+    return any(fnmatchcase(node, pattern) for pattern in patterns)
 
 
 @click.command()
@@ -80,11 +137,14 @@ def share(
 ) -> None:
     """Let other nodes use a folder with `majula cp`. The node's file is changed, too.
 
-    Nodes that have the folder already keep it. Without DIR: list the shared folders.
+    Without --to, every node of the mesh may use it. Nodes that have the folder already keep it. Without DIR: list the shared
+    folders.
     """
     if folder is not None:
         is_here = folder and not options.node  # an empty variable of a script must not share the working directory
         path = os.path.abspath(os.path.expanduser(folder)) if is_here else folder
+        if not remove and to != _ALL_NODES:
+            _known_nodes(options, _names(to))
         if not _change(options, config.SHARE, config.ShareRequest(path, to, write, remove, dry_run, outward_links, hard_links)):
             return
     else:

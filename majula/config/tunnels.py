@@ -76,12 +76,7 @@ def _add(request: TunnelAddRequest, there: list[dict[str, Any]]) -> dict[str, An
 
 def _expose(request: ExposeRequest, there: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """All entries after the change."""
-    if re.search("/(tcp|udp)$", request.target, re.IGNORECASE):
-        raise InvalidRequest(f"an exposed port is reached by TCP and by UDP: leave out {request.target[-4:]}")
-    host, colon, ports = local_address(request.target).rpartition(":")
-    if not colon:
-        raise InvalidRequest(f"{request.target!r} has no port: expected 5432, 10.0.0.7:5432 or 10.0.0.0/8:8000-8100")
-    service = (LOOPBACK if host.lower() in ("", "localhost") else host.strip("[]"), [port.strip() for port in ports.split(",")])
+    service = exposed_service(request.target)
     others = [entry for entry in there if _service(entry) != service]
     nodes = [node.strip() for given in request.to for node in given.split(",")]
     if request.remove:
@@ -94,6 +89,16 @@ def _expose(request: ExposeRequest, there: list[dict[str, Any]]) -> list[dict[st
     if nodes == ["*"]:
         del entry["nodes"]
     return [*others, entry]
+
+
+def exposed_service(target: str) -> tuple[str, list[str]]:
+    """The address and the ports of the entry for a target. Raises InvalidRequest."""
+    if re.search("/(tcp|udp)$", target, re.IGNORECASE):
+        raise InvalidRequest(f"an exposed port is reached by TCP and by UDP: leave out {target[-4:]}")
+    host, colon, ports = local_address(target).rpartition(":")
+    if not colon:
+        raise InvalidRequest(f"{target!r} has no port: expected 5432, 10.0.0.7:5432 or 10.0.0.0/8:8000-8100")
+    return LOOPBACK if host.lower() in ("", "localhost") else host.strip("[]"), [port.strip() for port in ports.split(",")]
 
 
 def _remaining_nodes(entries: list[dict[str, Any]], removed: list[str], target: str) -> list[str]:

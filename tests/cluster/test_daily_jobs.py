@@ -136,3 +136,33 @@ async def test_absent_member_is_remembered_over_a_restart_until_it_is_forgotten(
         await run(mesh, "laptop", "node forget home")
         assert "home" not in await run(mesh, "laptop", "nodes")
         assert len(await client.nodes(all=True)) == 1
+
+
+async def test_expose_names_who_loses_access_and_add_keeps_them(mesh: Mesh) -> None:
+    async def exposed() -> list[str]:
+        return next(
+            one["nodes"] for one in json.loads(await run(mesh, "home", "expose --json"))["exposed"] if "7" in one["ports"]
+        )
+
+    await run(mesh, "home", "expose 7")
+    assert "lose access: home, vps, every other node" in await run(mesh, "home", "expose 7 --to laptop")
+    assert "warning" not in await run(mesh, "home", "expose localhost:7 --to vps --add")
+    assert await exposed() == ["laptop", "vps"]
+    assert "warning" not in await run(mesh, "home", "expose 7 --to 'lap*,vps' --dry-run")
+    assert "needs the nodes" in await run(mesh, "home", "expose 7 --add", code=2)
+
+    for answer, code, nodes in ((b"\n", 1, ["laptop", "vps"]), (b"y\n", 0, ["Laptop"])):
+        screen, terminal = os.openpty()
+        os.write(screen, answer)
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "majula.api.cli.main", "expose", "7", "--to", "Laptop"),
+            env={**os.environ, "MAJULA_ADDRESS": mesh.nodes["home"].address()},
+            **dict.fromkeys(("stdin", "stdout", "stderr"), terminal),
+        )
+        assert await process.wait() == code
+        shown = os.read(screen, 1 << 16).decode()
+        os.close(screen)
+        os.close(terminal)
+        assert "no node Laptop is known here; did you mean laptop?" in shown
+        assert "lose access: laptop, vps; with --add they keep it" in shown
+        assert await exposed() == nodes
