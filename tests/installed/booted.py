@@ -154,8 +154,8 @@ class Machine:
 @contextmanager
 def booted(folder: Path) -> Iterator[Machine]:
     """A running machine. Skips the test where there can be none."""
-    if not all(map(os.path.exists, ("/lib/systemd/systemd", "/usr/bin/dbus-daemon", "/usr/share/pam-configs/systemd"))):
-        pytest.skip("needs Debian's systemd, dbus and libpam-systemd")
+    if not os.path.exists("/usr/lib/systemd/user/dbus.socket"):
+        pytest.skip("needs Debian's systemd, dbus and dbus-user-session")
     mount = next((line.split()[1] for line in Path("/proc/mounts").read_text().splitlines() if " cgroup2 " in line), "")
     own = Path(mount + Path("/proc/self/cgroup").read_text().rpartition("0::")[2].strip())
     if os.geteuid() or not mount or not os.access(own, os.W_OK):
