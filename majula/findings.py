@@ -152,6 +152,12 @@ AUDIT_NOT_STORED: Final = _declare(
     "Audit entries or revocations cannot be written to disk. They wait in memory, and a restart loses them.",
     "Make room in the data directory, or repair its disk, before the node restarts.",
 )
+LISTENER_CLOSED: Final = _declare(
+    "listener_closed",
+    "problem",
+    "The node runs without a listener: its port is taken or forbidden, or its address, its certificate or nginx is missing.",
+    "Remove the cause that the text names, and the node opens the listener within seconds. Or give it another address.",
+)
 VERSION_OUTDATED: Final = _declare(
     "version_outdated",
     "warning",
@@ -234,6 +240,12 @@ NGINX_FAILING: Final = _declare(
     "problem",
     "nginx is missing, does not start, or refuses its configuration.",
     "Install nginx, or remove the cause that the text names.",
+)
+NGINX_AS_ROOT: Final = _declare(
+    "nginx_as_root",
+    "warning",
+    "The node runs as root, and so do the workers of nginx, which read the requests of strangers.",
+    'Run the node as another user: see "Without root" in the guide to proxies.',
 )
 PROXY_DOWN: Final = _declare(
     "proxy_down",

@@ -36,6 +36,7 @@ ARGUED = {
     "actorsystem/rundir.py:prepare": "the run directory is made before anything runs in it",
     "actorsystem/rundir.py:remove_sockets_of": "the same",
     "runner/socket_passing.py:": "the same",
+    "runner/listeners.py:": "the name of a Unix socket, or the head of /proc/net/tcp, once a second while a listener is closed",
     "api/sdk/blocking.py:": "a fork waits for a thread that ends at once, and no process of a node has this thread",
     "runner/control.py:start": "the same",
     "runner/control.py:close": "the same",

@@ -43,7 +43,17 @@ from majula.errors import ConfigError, MajulaError
 from majula.findings import Finding
 from majula.messages.auth import Withdrawn
 from majula.messages.base import Address, Message, Role
-from majula.messages.config import Attach, Listening, Prepare, Prepared, Reload, Settings, SettingsApplied, Voters
+from majula.messages.config import (
+    Attach,
+    ClosedListeners,
+    Listening,
+    Prepare,
+    Prepared,
+    Reload,
+    Settings,
+    SettingsApplied,
+    Voters,
+)
 from majula.messages.link import TrustApplied, TrustChanged
 from majula.messages.operations import Caller
 from majula.operations import ConfigChangeAnswer, Operation
@@ -119,6 +129,8 @@ class ConfigActor(MajulaActor):
                 self.spawn(self._end_removed(message, sender), name="config.removed_nodes")
             case Voters():
                 self._live.voters[message.group] = message
+            case ClosedListeners():
+                self._live.closed_roles = message.roles
             case Attach():
                 self._runner = sender
                 self._attached.set()

@@ -21,10 +21,11 @@ from typing import Any, assert_never
 
 from majula import roles
 from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
+from majula.actors.io.certificates import why_unusable
 from majula.actors.io.loopback import SharedAddresses
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import container_bytes, keep_freed_memory, resident_bytes
-from majula.actorsystem.sockets import take_sockets
+from majula.actorsystem.sockets import late_sockets, take_sockets
 from majula.auth.book import TOKENS
 from majula.election.rows import CANDIDATES, HANDOVER_S
 from majula.errors import (
@@ -140,7 +141,8 @@ class GatewayActor(MajulaActor):
         self._stray_batches = 0
         self._refusals = EventThrottle()
         await self._measure_container()
-        self._sockets = await take_sockets(self.run_dir, self._socket_names())
+        self._sockets = await take_sockets(self.run_dir, self._socket_names(), obstacles=await self._obstacles())
+        self._waiting_for_sockets: asyncio.Task[None] | None = None
         for path in config.transports:
             module, _, name = path.partition(":")
             self._transports.append(getattr(importlib.import_module(module), name)())
@@ -169,6 +171,19 @@ class GatewayActor(MajulaActor):
         for transport in self._transports:
             await transport.start(self, self._sockets)
         self._is_serving = True
+        if self._sockets.closed and not self.switch.is_draining:
+            self._waiting_for_sockets = self.spawn(self._wait_for_sockets(), name="gateway.wait_for_sockets")
+
+    async def _wait_for_sockets(self) -> None:
+        async for taken in late_sockets(self.run_dir, self._sockets.closed, self._obstacles):
+            for transport in self._transports if taken else ():
+                await transport.start(self, taken)
+
+    async def _obstacles(self) -> dict[str, str]:
+        """Without a usable certificate, the ports with TLS stay closed."""
+        config = self.settings
+        reason = await asyncio.to_thread(why_unusable, config.cert_file, config.key_file) if config.cert_file else ""
+        return {config.http_socket: reason, config.native_tcp_socket: reason}
 
     async def _report_clients(self) -> None:
         """Report the clients to telemetry: arrivals and departures at once, figures each second. After a failed report everything
@@ -300,6 +315,8 @@ class GatewayActor(MajulaActor):
         self._after_event()
 
     async def on_drain(self, deadline: float) -> None:
+        if self._waiting_for_sockets is not None:
+            self._waiting_for_sockets.cancel()
         self.switch.drain(self.loop.time())
         self._idle = asyncio.Event()
         self.wake()

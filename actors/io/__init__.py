@@ -2,5 +2,5 @@
 
 `streams` carries byte streams to the same role of other nodes. `udp` has UDP sockets, `dialing` addresses and failures as text.
 `last_seen` keeps on disk when other nodes were reachable. `loopback` has TCP sockets that only the node's user can use.
-`nats` keeps a connection to NATS, by `nats_client`.
+`nats` keeps a connection to NATS, by `nats_client`. `certificates` checks the files of a listener.
 """

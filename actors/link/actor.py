@@ -28,7 +28,7 @@ from majula.actors.link.sockets import LinkSocket, Listener, bind, connect_tcp, 
 from majula.actors.link.tls import Certificate, client_context
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import keep_freed_memory
-from majula.actorsystem.sockets import take_sockets
+from majula.actorsystem.sockets import late_sockets, take_sockets
 from majula.identity.certificate import self_signed, to_pem
 from majula.identity.files import load_identity
 from majula.identity.seal import Sealer, SealError
@@ -104,6 +104,8 @@ class LinkActor(MajulaActor):
         self._drained: asyncio.Event | None = None
         self._counts = Counter(internal_errors_total=0, router_busy_total=0)
         self._listeners: list[Listener | KcpListener] = []
+        self._closed_sockets: dict[str, str] = {}  # why, by name
+        self._waiting_for_sockets: asyncio.Task[None] | None = None
         self._reported: link.Channel | None = None
         self._certificate: Certificate | None = None
         self._context: ssl.SSLContext | None = client_context() if config.tls == "on" else None
@@ -128,14 +130,33 @@ class LinkActor(MajulaActor):
         return admission
 
     async def _listen(self, config: LinkSettings, admission: ConnectionAdmission) -> None:
-        bound = list((await take_sockets(self.run_dir, config.sockets)).values()) or [bind(config.address, self._kind)]
-        if config.protocol == "tcp":
-            self._listeners = [Listener(self, one, admission, self._certificate, silence_s=config.silence_s) for one in bound]
-            return
-        assert self._certificate is not None
-        endpoint = KcpEndpoint(self, self._counts)
-        endpoint.accept(admission, self._certificate)
-        self._listeners = [KcpListener(self, bound[0], endpoint)]
+        taken = await take_sockets(self.run_dir, config.sockets, obstacles=await self._obstacles())
+        self._accept_on(taken.values() if config.sockets else [bind(config.address, self._kind)], admission)
+        self._closed_sockets = taken.closed
+        if taken.closed:
+            self._waiting_for_sockets = self.spawn(self._wait_for_sockets(admission), name="link.wait_for_sockets")
+
+    async def _wait_for_sockets(self, admission: ConnectionAdmission) -> None:
+        async for taken in late_sockets(self.run_dir, self._closed_sockets, self._obstacles):
+            self._accept_on(taken.values(), admission)
+            self._closed_sockets = taken.closed
+            self._after_event(self._time())
+
+    async def _obstacles(self) -> dict[str, str]:
+        """Without a certificate the sockets stay closed. Its files are read again each second."""
+        if self._certificate is None or self._certificate.context is not None:
+            return {}
+        return dict.fromkeys(self.settings.sockets, self._certificate.problem)
+
+    def _accept_on(self, sockets: Iterable[socket.socket], admission: ConnectionAdmission) -> None:
+        for bound in sockets:
+            if self.settings.protocol == "tcp":
+                self._listeners.append(Listener(self, bound, admission, self._certificate, silence_s=self.settings.silence_s))
+            else:
+                assert self._certificate is not None
+                endpoint = KcpEndpoint(self, self._counts)
+                endpoint.accept(admission, self._certificate)
+                self._listeners.append(KcpListener(self, bound, endpoint))
 
     def on_settings(self, config: LinkSettings) -> None:
         """Apply weight, heartbeats, limits, whitelist and certificates. A new address needs a restart of the actor."""
@@ -255,6 +276,8 @@ class LinkActor(MajulaActor):
 
     async def on_drain(self, deadline: float) -> None:
         """Accept and dial nobody, write what waits, then end each connection with a reason, so that peers reconnect elsewhere."""
+        if self._waiting_for_sockets is not None:
+            self._waiting_for_sockets.cancel()
         for listener in self._listeners:
             listener.stop_accepting()
         self._targets.stop()
@@ -479,8 +502,10 @@ class LinkActor(MajulaActor):
             self.arm(deadline)
 
     def _report_channel(self, now: float) -> None:
-        if self._listeners:
-            channel = link.Channel(self.settings.name, "listening", self.settings.address, protocol=self.settings.protocol)
+        if self._listeners or self._closed_sockets:
+            config, reason = self.settings, "; ".join(self._closed_sockets.values())
+            state = "listening" if self._listeners else "waiting"
+            channel = link.Channel(config.name, state, config.address, reason, protocol=config.protocol)
             if channel != self._reported and self.send_role(roles.ROUTER, link.ChannelState(channel)):
                 self._reported = channel
         for target, channel in self._targets.changed(now):

@@ -88,8 +88,9 @@ class Certificate:
 
 
 def _stamp(path: str) -> tuple[int, int, int]:
+    """By the time of the last change of any kind, so that a chmod counts."""
     found = os.stat(path)
-    return found.st_mtime_ns, found.st_ino, found.st_size
+    return found.st_ctime_ns, found.st_ino, found.st_size
 
 
 def _first(pem: str) -> bytes:

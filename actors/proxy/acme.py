@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import importlib.util
 import subprocess
 import sys
 import time
@@ -22,6 +21,7 @@ from majula.errors import ConfigError
 from majula.operations import rfc3339
 from majula.proxy.acme import CHALLENGE_PATH, CHALLENGE_ROOT, Order, OrderHistory, OrderResult, renewal_at, why_unobtainable
 from majula.proxy.certificates import Certificate, read_certificate, read_chain
+from majula.proxy.installation import find_obstacle
 from majula.proxy.settings import AcmeSettings
 from majula.storage import write_file
 
@@ -125,14 +125,6 @@ class AcmeAccount:
 
 def _digest(text: str) -> str:
     return blake2s(text.encode(), digest_size=8).hexdigest()
-
-
-def find_obstacle() -> str:
-    """Why this installation can order nothing; empty: it can. It blocks."""
-    importlib.invalidate_caches()  # the library may have been installed since the last look
-    if importlib.util.find_spec("acme") is None:
-        return "automatic HTTPS needs certbot's library: pip install 'majula[acme]'"
-    return ""
 
 
 def remove_expired(data_dir: str, used: Container[str], now: float) -> None:

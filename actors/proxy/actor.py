@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Awaitable, Iterator, Set
+from collections.abc import AsyncIterator, Awaitable, Iterator, Set
 from hashlib import blake2s
 from itertools import islice
 from pathlib import Path
@@ -18,19 +18,19 @@ import msgspec
 from msgspec.structs import replace
 
 from majula import findings, roles
-from majula.actors.proxy.acme import find_obstacle
 from majula.actors.proxy.authorities import Authorities, needs_authorities
 from majula.actors.proxy.certificates import Certificates
 from majula.actors.proxy.direct_dials import Withdrawal
 from majula.actors.proxy.mapped_paths import MappedPaths
 from majula.actors.proxy.nginx import Nginx
 from majula.actors.proxy.passwords import write_password_files
+from majula.actors.proxy.ports import Ports
 from majula.actors.proxy.sites import Claim, Sites
 from majula.actors.proxy.store import EntryStore
 from majula.actors.proxy.targets import Targets, verifying_context
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
-from majula.actorsystem.sockets import take_sockets
+from majula.actorsystem.sockets import RETRY_S
 from majula.auth.withdrawal import Withdrawals
 from majula.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from majula.findings import Finding
@@ -43,6 +43,7 @@ from majula.proxy.certificates import covering
 from majula.proxy.directives import Machine
 from majula.proxy.entries import Entries, checked_mapping, checked_proxy, target_socket
 from majula.proxy.health import Health, outages
+from majula.proxy.installation import NO_NGINX, find_nginx, find_obstacle
 from majula.proxy.nginx import configuration, needs_https, origin
 from majula.proxy.operations import (
     CertificatesAnswer,
@@ -95,12 +96,13 @@ class ProxyManagerActor(MajulaActor):
         self._mapped = MappedPaths(self, self._store, self._targets, self._try_target)
         self._sites = Sites(self, self._store, self._set_proxy, self._until_removed)
         self._entries_changed()
-        sockets = await take_sockets(self.run_dir, list(config.sockets)) if config.sockets else {}
-        self._nginx = Nginx(Path(self.run_dir), list(sockets.values()), self._is_due)
+        self._ports = Ports(self.run_dir, config)
+        self._nginx = Nginx(Path(self.run_dir), self._ports.sockets, self._is_due)
         self._certificates = Certificates(self, self._nginx.folder, config, self._is_due)
         self._authorities = Authorities(self._nginx.folder)
         self._tasks: list[asyncio.Task[None]] = []
-        if sockets:
+        if config.sockets:
+            await self._ports.take("" if await asyncio.to_thread(find_nginx) else NO_NGINX)
             await asyncio.to_thread(self._nginx.end_predecessor)
             self._tasks = [self.spawn(self._keep_applying(), name="proxy.apply"), self.spawn(self._count(), name="proxy.log")]
 
@@ -117,7 +119,7 @@ class ProxyManagerActor(MajulaActor):
     async def _reroute(self, withdrawal: Withdrawal | None) -> None:
         await self._until_applied()
         if withdrawal is not None:
-            await withdrawal.carry_out(self._nginx.master_pid)
+            await withdrawal.carry_out(self._nginx.master_pids)
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         if role == roles.TUNNEL:
@@ -166,6 +168,8 @@ class ProxyManagerActor(MajulaActor):
     def findings(self) -> Iterator[Finding]:
         if self._problem:
             yield findings.NGINX_FAILING(self._problem)
+        if self._nginx.is_running and self._machine.is_root:
+            yield findings.NGINX_AS_ROOT("the workers of nginx run as root, so a fault in nginx gives a visitor the machine")
         if self._authorities.problem and any(map(needs_authorities, self._store.entries.proxies.values())):
             yield findings.PROXY_AUTHORITIES_UNUSABLE(self._authorities.problem)
         yield from self._certificates.findings()
@@ -208,7 +212,7 @@ class ProxyManagerActor(MajulaActor):
                 self.audit(caller.who, (operations.SERVE if claim else operations.SET).name, detail)
         if not request.dry_run:
             self._certificates.hurry(proxy.hosts)
-            if problem := await self._until_applied():
+            if problem := await self._until_applied() or self._why_closed(proxy):
                 raise Unavailable(f"the proxy is stored, but not served yet: {problem}", retry_after_s=1.0)
         return self._line(proxy, [Health(proxy, target, error) for target, error in zip(proxy.targets, errors, strict=True)])
 
@@ -226,7 +230,7 @@ class ProxyManagerActor(MajulaActor):
     def list_proxies(self, request: ProxiesRequest, caller: Caller) -> ProxiesAnswer:
         health, proxies = self._targets.health, self._store.entries.proxies.values()
         lines = (self._line(proxy, [health[target_socket(proxy, one)] for one in proxy.targets]) for proxy in proxies)
-        return ProxiesAnswer(tuple(lines), self._problem)
+        return ProxiesAnswer(tuple(lines), self._problem or "; ".join(self._ports.closed.values()))
 
     @serves(operations.CONFIG)
     def show_configuration(self, request: ProxiesRequest, caller: Caller) -> NginxAnswer:
@@ -251,17 +255,27 @@ class ProxyManagerActor(MajulaActor):
             raise InvalidRequest(outcome.problem, parameter="targets")
         return outcome.problem
 
+    def _schemes(self, proxy: Proxy) -> dict[str, str]:
+        """By which each host is served. A host that waits for its certificate is left out."""
+        settings, found = self._settings, {}
+        for host in proxy.hosts:
+            if settings.https and covering(host, self._certificates.served.values()):
+                found[host] = "https"
+            elif settings.http and not needs_https(proxy, host, settings):
+                found[host] = "http"
+        return found
+
+    def _why_closed(self, proxy: Proxy) -> str:
+        """Why a port that its visitors need is closed; empty: none is."""
+        return "; ".join(filter(None, map(self._ports.why_closed, sorted(set(self._schemes(proxy).values())))))
+
     def _line(self, proxy: Proxy, targets: list[Health]) -> ProxyLine:
-        settings = self._settings
-        certificates = {
-            host: covering(host, self._certificates.served.values()) if settings.https else None for host in proxy.hosts
-        }
+        schemes = self._schemes(proxy)
         urls = (
-            origin("https" if one else "http", host, settings) + proxy.path
-            for host, one in certificates.items()
-            if one or (settings.http and not needs_https(proxy, host, settings))
+            origin(one, host, self._settings) + proxy.path for host, one in schemes.items() if not self._ports.why_closed(one)
         )
-        expires = rfc3339(min((one.expires_at for one in certificates.values() if one), default=0.0))
+        certificates = (covering(host, self._certificates.served.values()) for host, one in schemes.items() if one == "https")
+        expires = rfc3339(min((one.expires_at for one in certificates if one), default=0.0))
         traffic = self._traffic.get(proxy.name) or ProxyTraffic()
         return ProxyLine(proxy.name, tuple(urls), tuple(one.line() for one in targets), traffic, expires, proxy)
 
@@ -287,7 +301,8 @@ class ProxyManagerActor(MajulaActor):
         tried = await self._targets.connect(proxy.name, proxy.targets[0].node, proxy.targets[0].url)
         error = tried.problem or ("" if health.is_up else health.line().error)
         own = next((one for one in self._certificates.lines() if request.host in one.hosts), None)
-        problem = self._problem or ("" if self._nginx.text and proxy.name in self._served.proxies else "nginx is starting")
+        is_served = self._nginx.text and proxy.name in self._served.proxies
+        problem = self._problem or self._why_closed(proxy) or ("" if is_served else "nginx is starting")
         url = next(iter(self._line(proxy, []).urls), "")
         return SiteLine(url, proxy.user, error, own.state if own else "", own.error if own else "", problem)
 
@@ -301,7 +316,7 @@ class ProxyManagerActor(MajulaActor):
         """The configuration of nginx, and its revision. It blocks."""
         import crossplane  # noqa: PLC0415  # a node without proxies does not load it
 
-        machine = self._targets.routed(machine)
+        machine = replace(self._targets.routed(machine), closed=tuple(self._ports.closed))
         parts = (list(entries.proxies.values()), list(self._certificates.usable.values()), self._settings, machine)
         rendered = self._rendered
         if rendered[0] != parts:
@@ -325,7 +340,7 @@ class ProxyManagerActor(MajulaActor):
             problem = ""
             try:
                 await self._apply(self._store.entries)
-                await self._certificates.taken(self._store.changing)
+                await self._certificates.taken(self._store.changing, has_http=not self._ports.why_closed("http"))
             except Unavailable as error:
                 problem = error.message
             if not self._nginx.is_running:
@@ -336,7 +351,7 @@ class ProxyManagerActor(MajulaActor):
             applied.set_result(problem)
             await asyncio.sleep(began_at + _RELOAD_S - self.loop.time())
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_FILES_S):
+                async with asyncio.timeout(RETRY_S if self._ports.closed and not problem else _FILES_S):
                     await self._is_due.wait()
 
     async def _apply(self, entries: Entries) -> None:
@@ -349,6 +364,7 @@ class ProxyManagerActor(MajulaActor):
         if not self._nginx.text:  # a running master stays at its version when the program is upgraded
             version = await asyncio.to_thread(self._nginx.installed_version)
             self._machine = replace(self._machine, nginx_version=version)
+        await self._open_ports(entries)
         ca_file = self._machine.ca_file
         text, revision = await asyncio.to_thread(self._render, entries, self._machine)
         await self._targets.issue_permit()
@@ -358,7 +374,8 @@ class ProxyManagerActor(MajulaActor):
         is_start = not self._nginx.text
         await self._targets.open()
         self._maybe_served.update(entries.proxies)
-        await self._nginx.apply(text, revision)
+        async with self._closing_at_failure():
+            await self._nginx.apply(text, revision)
         self._maybe_served = set(entries.proxies)
         self.event("proxy.started" if is_start else "proxy.reloaded", revision=revision)
         self._served = entries
@@ -368,6 +385,24 @@ class ProxyManagerActor(MajulaActor):
         if ca_file:
             async with self._store.changing:
                 await asyncio.to_thread(self._authorities.remove_old_copies, ca_file)
+
+    async def _open_ports(self, entries: Entries) -> None:
+        """Take the sockets that have become free. After a failure of nginx, only when it passes its test again."""
+        if self._ports.closed and self._ports.obstacle:
+            text, _ = await asyncio.to_thread(self._render, entries, self._machine)
+            async with self._closing_at_failure():
+                if problem := await self._nginx.test(text):
+                    raise Unavailable(problem)
+        with contextlib.suppress(OSError):  # the main process is stalled; the next round asks again
+            await self._ports.take()
+
+    @contextlib.asynccontextmanager
+    async def _closing_at_failure(self) -> AsyncIterator[None]:
+        try:
+            yield
+        except Unavailable as error:
+            await self._ports.close_except(self._nginx.served, error.message)
+            raise
 
     async def _read_authorities(self) -> None:
         """For nginx and the checks alike. The caller holds `changing`. Raises Unavailable."""

@@ -91,10 +91,15 @@ class Certificates:
             used = {*automatic.values(), *chain.from_iterable(settings.certificates)}
             await asyncio.to_thread(remove_expired, settings.data_dir, used, time.time())
 
-    async def taken(self, changing: asyncio.Lock) -> None:
-        """nginx runs with what was read last. changing: is held while `nginx -t` tries a change, which may name old copies."""
+    async def taken(self, changing: asyncio.Lock, *, has_http: bool) -> None:
+        """nginx runs with what was read last.
+
+        Args:
+            changing: is held while `nginx -t` tries a change, which may name old copies.
+            has_http: the port for challenges is open. Without it an order would fail, and count against the authority's limits.
+        """
         self.served = self.usable
-        if self._account is not None and not self._was_ordering:  # else its certificate may be newer than the reading
+        if self._account is not None and has_http and not self._was_ordering:  # its certificate may be newer than the reading
             await self._account.order_next(self._obtained())
         copies = {one.copy for one in self.usable.values()}
         if copies != self._copies:

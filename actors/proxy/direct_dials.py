@@ -70,7 +70,7 @@ class Withdrawal:
         self._permit = permit
         self._endpoints = {_canonical(*endpoint) for endpoint in endpoints}
 
-    async def carry_out(self, master_pid: int | None) -> None:
+    async def carry_out(self, master_pids: Collection[int]) -> None:
         """Reset the connections of nginx to these addresses. It holds also if nginx has not reloaded.
 
         One look is not enough: a worker repeats a GET whose connection was reset, and remembers its permit for a moment.
@@ -78,9 +78,10 @@ class Withdrawal:
         await asyncio.to_thread(self._permit.unlink, missing_ok=True)
         loop = asyncio.get_running_loop()
         forgotten_at = loop.time() + PERMIT_CACHED_S
-        while master_pid is not None:
+        while master_pids:
             is_forgotten = loop.time() >= forgotten_at
-            if not await asyncio.to_thread(self._disconnect_workers, master_pid) and is_forgotten:
+            found = [await asyncio.to_thread(self._disconnect_workers, pid) for pid in master_pids]
+            if not any(found) and is_forgotten:
                 return
             await asyncio.sleep(_LOOK_S)
 

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import os
 import re
-import shutil
 import signal
 import socket
 import subprocess
@@ -20,6 +19,7 @@ from majula.actors.proxy.access_log import AccessLog
 from majula.actorsystem import linux
 from majula.actorsystem.process import signal_at_end_of_parent
 from majula.errors import Unavailable
+from majula.proxy.installation import NO_NGINX, find_nginx
 from majula.proxy.nginx import ERROR_LOG, PID_FILE, REVISION_SOCKET
 from majula.storage import read_file, write_file
 
@@ -34,13 +34,17 @@ _POLL_S = 0.01  # nginx tells nobody when it has reloaded
 class Nginx:
     """One master with its workers, in a process group of their own.
 
+    A master inherits sockets only at its start. So a socket that opens later needs a new master, and the former one finishes its
+    connections beside it, as the former workers do after a reload.
+
     Args:
-        sockets: listening; nginx inherits them, so no restart refuses a connection.
+        sockets: listening; nginx inherits them, so no restart refuses a connection. The caller may change the list.
         has_ended: is set when the master ends.
 
     Attributes:
         text: the configuration that nginx has last confirmed; empty: it does not run.
         is_in_doubt: it was given another one since, which it may still take.
+        served: the sockets that the master has inherited.
     """
 
     def __init__(self, run_dir: Path, sockets: list[socket.socket], has_ended: asyncio.Event) -> None:
@@ -48,6 +52,8 @@ class Nginx:
         self._sockets, self._has_ended = sockets, has_ended
         self._loop = asyncio.get_running_loop()
         self._master: subprocess.Popen[bytes] | None = None
+        self._former: list[subprocess.Popen[bytes]] = []  # fewer than the addresses
+        self.served: list[socket.socket] = []
         self._is_gone = asyncio.Event()
         self._testing = asyncio.Lock()
         self._log = AccessLog()
@@ -56,18 +62,19 @@ class Nginx:
         self.is_in_doubt = False
 
     @property
-    def master_pid(self) -> int | None:
-        """None: nginx does not run."""
-        return self._master.pid if self._master else None
+    def master_pids(self) -> list[int]:
+        """Of the master, and of former ones that still have connections."""
+        return [master.pid for master in (self._master, *self._former) if master is not None]
 
     def end_predecessor(self) -> None:
         """End what a former manager has left. It blocks."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        group = read_file(self.folder / PID_FILE).strip()
-        for pid in psutil.pids() if group.isdigit() else ():
+        written = (read_file(file).strip() for file in self.folder.glob(f"{PID_FILE}*"))
+        groups = {int(text) for text in written if text.isdigit()}
+        for pid in psutil.pids() if groups else ():
             with contextlib.suppress(OSError):  # it has ended, or is of another user
-                if os.getpgid(pid) == int(group) and self.folder.samefile(f"/proc/{pid}/cwd"):
-                    os.killpg(int(group), signal.SIGKILL)
+                if (group := os.getpgid(pid)) in groups and self.folder.samefile(f"/proc/{pid}/cwd"):
+                    os.killpg(group, signal.SIGKILL)
 
     async def test(self, text: str) -> str:
         """What `nginx -t` has against a configuration; empty: nothing. Raises Unavailable."""
@@ -83,11 +90,12 @@ class Nginx:
         try:
             command, workers = await asyncio.to_thread(self._prepare, text)
             self.is_in_doubt = True
-            if self._master is None:
+            if self._master is None or self.served != self._sockets:
                 async with self._testing:  # a test binds the socket for a moment
+                    await self._retire()
                     await asyncio.to_thread(self._revision_socket.unlink, missing_ok=True)
                     self._start(command)
-                    await self._until_applied(revision, [])
+                    await self._until_applied(revision, workers)
             else:
                 os.kill(self._master.pid, signal.SIGHUP)
                 await self._until_applied(revision, workers)
@@ -112,9 +120,8 @@ class Nginx:
 
     def kill(self) -> None:
         """End all its processes. The workers of a dead master would go on serving."""
-        if self._master is not None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self._master.pid, signal.SIGKILL)
+        for pid in self.master_pids:
+            _kill_group(pid)
 
     async def close(self) -> None:
         """Kill it, and give up the ports and the log. On a compact node this process goes on."""
@@ -138,9 +145,9 @@ class Nginx:
             return ()
 
     def _command(self, file: str) -> list[str]:
-        program = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin:/usr/local/sbin")
+        program = find_nginx()
         if program is None:
-            raise Unavailable("there is no nginx on this machine: install the package nginx-light, or nginx")
+            raise Unavailable(NO_NGINX)
         return [program, "-e", ERROR_LOG, "-p", f"{self.folder}/", "-c", file]
 
     def _test(self, text: str) -> str:
@@ -165,6 +172,17 @@ class Nginx:
                 return self._command(_FILE), psutil.Process(master.pid).children()
         return self._command(_FILE), []
 
+    async def _retire(self) -> None:
+        """Let a running master finish its connections. New ones wait in the sockets for its successor."""
+        if (master := self._master) is None:
+            return
+        self._former.append(master)
+        self._master, self.text, self.served = None, "", []
+        os.kill(master.pid, signal.SIGQUIT)
+        async with asyncio.timeout(_APPLY_S):  # it removes this file, which must not be that of its successor yet
+            while master in self._former and await asyncio.to_thread(self._revision_socket.exists):  # noqa: ASYNC110
+                await asyncio.sleep(_POLL_S)
+
     def _start(self, command: list[str]) -> None:
         """Not in a thread: the kernel would send the signal for the end of the parent when that thread ends."""
         descriptors = [sock.fileno() for sock in self._sockets]
@@ -182,15 +200,20 @@ class Nginx:
             start_new_session=True,  # also a group of its own for the scheduler, beside that of the tunnel actor
             preexec_fn=partial(signal_at_end_of_parent, signal.SIGTERM),  # noqa: PLW1509 - one system call, without locks
         )
+        self.served = list(self._sockets)
         watched = linux.pidfd_open(self._master.pid)
         self._loop.add_reader(watched, self._ended, self._master, watched)
 
     def _ended(self, master: subprocess.Popen[bytes], watched: int) -> None:
         self._loop.remove_reader(watched)
         os.close(watched)
-        self.kill()  # before it is reaped, so that its id is nobody else's
+        _kill_group(master.pid)  # before it is reaped, so that its id is nobody else's
         master.poll()
-        self._master, self.text = None, ""
+        if master in self._former:
+            self._former.remove(master)
+            return
+        self._master, self.text, self.served = None, "", []
+        self.kill()  # a former master would remove the pid file of the next one
         self._is_gone.set()
         self._has_ended.set()
 
@@ -210,6 +233,11 @@ class Nginx:
                 return (await reader.read()).rpartition(b"\n")[2].decode()
         except (ConnectionError, FileNotFoundError):
             return ""
+
+
+def _kill_group(master_pid: int) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(master_pid, signal.SIGKILL)
 
 
 def _run(*command: str) -> subprocess.CompletedProcess[bytes]:

@@ -9,6 +9,7 @@ import logging
 import secrets
 import socket
 import time
+from collections.abc import Collection, Iterable
 from ipaddress import ip_address
 from math import inf
 from typing import Any, cast
@@ -23,7 +24,7 @@ from majula.actors.signaling.joining import PATHS, JoiningPort
 from majula.actors.signaling.websocket import SignalingSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import serves
-from majula.actorsystem.sockets import take_sockets
+from majula.actorsystem.sockets import late_sockets, take_sockets
 from majula.errors import Conflict, MajulaError, PermissionDenied
 from majula.identity.files import load_identity
 from majula.identity.verdicts import DUPLICATE_KEY
@@ -116,16 +117,28 @@ class SignalingActor(MajulaActor):
         self._joining = JoiningPort(
             lambda request: self.send_role(roles.IDENTITY, request), lambda ip: self._registry.may_attempt(ip, self.loop.time())
         )
-        sockets = (await take_sockets(self.run_dir, list(config.sockets))).values()
-        self._udp = [self._tell_addresses(bound) for bound in sockets if bound.type == socket.SOCK_DGRAM]
-        http = web.Server(self._handle)
-        self._servers = [
-            await self.loop.create_server(lambda: _Connection(http, self._admission), sock=bound, backlog=_BACKLOG)
-            for bound in sockets
-            if bound.type == socket.SOCK_STREAM
-        ]
+        self._http = web.Server(self._handle)
+        self._udp: list[UdpSocket] = []
+        self._servers: list[asyncio.Server] = []
+        taken = await take_sockets(self.run_dir, config.sockets)
+        await self._accept_on(taken.values())
+        self.spawn(self._wait_for_sockets(taken.closed), name="signaling.wait_for_sockets")
         self._forget_at = 0.0
         self.arm(self.loop.time())
+
+    async def _wait_for_sockets(self, closed: Collection[str]) -> None:
+        async for taken in late_sockets(self.run_dir, closed):
+            await self._accept_on(taken.values())
+
+    async def _accept_on(self, sockets: Iterable[socket.socket]) -> None:
+        def make() -> _Connection:
+            return _Connection(self._http, self._admission)
+
+        for bound in sockets:
+            if bound.type == socket.SOCK_DGRAM:
+                self._udp.append(self._tell_addresses(bound))
+            else:
+                self._servers.append(await self.loop.create_server(make, sock=bound, backlog=_BACKLOG))
 
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, TrustChanged):

@@ -11,6 +11,7 @@ import asyncio
 import os
 import socket
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import cache, partial
 from typing import assert_never
 
@@ -24,7 +25,7 @@ from majula.actors.tunnel.udp import UdpTunnels
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import keep_freed_memory
 from majula.actorsystem.serving import serves
-from majula.actorsystem.sockets import MOST_SOCKETS, SocketsRefused, take_sockets
+from majula.actorsystem.sockets import MOST_SOCKETS, RETRY_S, SocketsRefused, take_sockets
 from majula.auth.withdrawal import Withdrawals
 from majula.errors import DeadlineExceeded, LimitReached, MajulaError, NotFound, PermissionDenied, Unavailable
 from majula.findings import Finding
@@ -75,6 +76,8 @@ class TunnelActor(MajulaActor):
         self._for_proxies: dict[str, ActiveTunnel] = {}
         self._withdrawals = Withdrawals((), config.remote_policy)
         self._listen_lock = asyncio.Lock()
+        self._why_closed: dict[str, str] = {}  # by the name of the socket
+        self._waiting_for_ports: asyncio.Task[None] | None = None
         self._paths_known = asyncio.Event()
         self._remote = RemoteListening(self)
         self._throttle = EventThrottle()
@@ -167,6 +170,8 @@ class TunnelActor(MajulaActor):
         self._end()
 
     def _end(self) -> None:
+        if self._waiting_for_ports is not None:
+            self._waiting_for_ports.cancel()
         for tunnel in (self._tunnels | self._for_proxies).values():
             tunnel.close()
         for side in list(self._sides.values()):
@@ -175,7 +180,7 @@ class TunnelActor(MajulaActor):
 
     def statistics(self) -> dict[str, int | float | str]:
         counts = {**self._streams.statistics(), **self._udp.statistics()}
-        return {"listening": len(self._tunnels), "connections": len(self._sockets), **counts}
+        return {"listening": len(self._tunnels) - len(self._why_closed), "connections": len(self._sockets), **counts}
 
     def findings(self) -> Iterator[Finding]:
         """The tunnels of proxies have checks of their own."""
@@ -199,6 +204,7 @@ class TunnelActor(MajulaActor):
         sent_bytes = found.sent_bytes + sum(one.read_bytes for one in found.connections)
         received_bytes = found.received_bytes + sum(one.written_bytes for one in found.connections)
         unreachable = self._unreachable(rule) if self._streams.knows_paths else ""
+        closed = self._why_closed.get(rule.socket, "")
         if rule.at:  # these are the connections to the service, not those of programs
             sent_bytes, received_bytes = received_bytes, sent_bytes
         return TunnelLine(
@@ -210,10 +216,10 @@ class TunnelActor(MajulaActor):
             opened=found.opened,
             sent_bytes=sent_bytes,
             received_bytes=received_bytes,
-            error=(remote and remote.error) or unreachable or found.failed,
+            error=closed or (remote and remote.error) or unreachable or found.failed,
             protocol=rule.protocol,
             at=rule.at,
-            state="listening" if remote is None or remote.is_open else "waiting",
+            state="waiting" if closed or (remote is not None and not remote.is_open) else "listening",
         )
 
     @serves(CHECK)
@@ -221,6 +227,8 @@ class TunnelActor(MajulaActor):
         rule = next((rule for rule in self.settings.rules if rule.name == request.name), None)
         if rule is None:
             raise NotFound(f"there is no tunnel {request.name!r}: `majula tunnels list` shows them", name=request.name)
+        if closed := self._why_closed.get(rule.socket):
+            return TunnelCheckAnswer(closed, rule.protocol)
         silent = f"node {rule.at}"
         try:
             async with asyncio.timeout(_CHECK_S):
@@ -331,27 +339,42 @@ class TunnelActor(MajulaActor):
         rules = {rule.socket: rule for rule in self.settings.rules}
         for name in self._tunnels.keys() - rules.keys():
             self._tunnels.pop(name).close()
+            self._why_closed.pop(name, None)
         for name, rule in rules.items():
             self._tunnels.setdefault(name, ActiveTunnel(rule)).rule = rule
         self._remote.apply(self.settings.rules)
 
     async def _listen(self) -> None:
-        """Open the ports of new rules."""
+        """Open the ports of new rules. If some stay closed, a task waits for them."""
         async with self._listen_lock:
             settings = self.settings
-            new = [name for name, tunnel in self._tunnels.items() if tunnel.port is None and not tunnel.rule.at]
-            for first in range(0, len(new), MOST_SOCKETS):
-                try:
-                    taken = await take_sockets(self.run_dir, new[first : first + MOST_SOCKETS])
-                except SocketsRefused:
-                    if self.settings is settings:
-                        raise
-                    return  # one was removed just now; this method was called again
-                for name, sock in taken.items():
-                    if name in self._tunnels:
-                        await self._open(name, self._tunnels[name], sock)
-                    else:
-                        sock.close()
+            missing = [name for name, tunnel in self._tunnels.items() if tunnel.port is None and not tunnel.rule.at]
+            try:
+                await self._take([name for name in missing if name not in self._why_closed])
+            except SocketsRefused:
+                if self.settings is settings:
+                    raise
+                return  # one was removed just now; this method was called again
+        if self._why_closed and (self._waiting_for_ports is None or self._waiting_for_ports.done()):
+            self._waiting_for_ports = self.spawn(self._wait_for_ports(), name="tunnel.wait_for_ports")
+
+    async def _wait_for_ports(self) -> None:
+        while self._why_closed:
+            await asyncio.sleep(RETRY_S)
+            async with self._listen_lock:
+                with suppress(OSError):  # the main process is stalled, or a rule was removed just now
+                    await self._take(list(self._why_closed))
+
+    async def _take(self, names: list[str]) -> None:
+        for first in range(0, len(names), MOST_SOCKETS):
+            taken = await take_sockets(self.run_dir, names[first : first + MOST_SOCKETS])
+            self._why_closed |= {name: reason for name, reason in taken.closed.items() if name in self._tunnels}
+            for name, sock in taken.items():
+                self._why_closed.pop(name, None)
+                if name in self._tunnels:
+                    await self._open(name, self._tunnels[name], sock)
+                else:
+                    sock.close()
 
     async def _open(self, name: str, tunnel: ActiveTunnel, sock: socket.socket) -> None:
         """Serve the listening socket of a rule."""

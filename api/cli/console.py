@@ -24,13 +24,14 @@ from urllib.parse import urlsplit
 import click
 
 import majula
-from majula import roles
+from majula import findings, roles
 from majula.api.cli.output import print_json, printable
 from majula.api.cli.requests import Ending, NodeOptions, connect, node_options
 from majula.api.console_address import console_url
 from majula.auth import operations as auth
 from majula.config import operations as config
-from majula.errors import NotFound
+from majula.errors import NotFound, Unavailable
+from majula.telemetry import operations as telemetry
 
 VALID_MINUTES = 5
 """Long enough to forward a port first."""
@@ -58,6 +59,8 @@ async def _console(options: NodeOptions, *, wants_browser: bool) -> None:
         info = await client.info(timeout_s=options.timeout_s)
         shown = await client.ask(config.SHOW, config.ConfigShowRequest(), timeout_s=options.timeout_s)
         gateway = _entry_of(info.gateway, shown.document)
+        if not (options.address or "").startswith(("http", "ws")):
+            await _require_open(client, info.gateway, gateway["port"], options.timeout_s)
         url = plain_url = url_of(gateway, options.address or "")
         token = None
         if gateway["auth"] == "token" and info.version.startswith("0.1."):
@@ -79,6 +82,16 @@ async def _console(options: NodeOptions, *, wants_browser: bool) -> None:
             _say("no browser was opened: this machine has no display", *how_to_forward(plain_url, info.node))
         elif not await (_open_privately(client, url, token.id) if token else asyncio.to_thread(webbrowser.open, url)):
             _say("no browser has opened the console: open the address yourself")
+
+
+async def _require_open(client: majula.Client, role: str, port: int, timeout_s: float) -> None:
+    """Raise Unavailable unless the gateway has its port. Another program there would get the token from the browser."""
+    status: telemetry.StatusAnswer = await client.ask(telemetry.STATUS, telemetry.StatusRequest(), timeout_s=timeout_s)
+    for one in status.findings:
+        if (one.code, one.role) == (findings.LISTENER_CLOSED.name, role) and one.subject.endswith(f":{port}"):
+            raise Unavailable(f"there is no console now: {one.text}")
+    if status.state == "starting":  # its findings may still be missing
+        raise Unavailable("the node is starting: try again in a moment")
 
 
 def _say(*lines: str) -> None:

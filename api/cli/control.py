@@ -100,7 +100,8 @@ def find_control_socket(
     searched = run_roots(os.environ, os.getuid()) if roots is None else roots
     found = [path for path in find_sockets(searched, os.getuid(), CONTROL) if is_listening(path)]
     if address:
-        return next((path for path in found if _has_address(path, address)), None)
+        statuses = {path: _status(path) for path in found}
+        return next((path for key in ("addresses", "closed") for path in found if _line_of(statuses[path], key, address)), None)
     if not found:
         real_roots = [root.resolve() for root in searched]
         _check_locks(lambda folder: folder.parent in real_roots, or_of_up=True)
@@ -150,13 +151,32 @@ def find_server() -> str | None:
     return f"{_UNIX}{found[0]}" if len(found) == 1 else None
 
 
-def _has_address(path: Path, address: str) -> bool:
-    """Whether the node with this control socket listens at the address."""
+def refuse_stranger(address: str) -> None:
+    """Raise Unavailable if a node of this user should listen at this loopback address and cannot, and no other node of the user
+    does. Whatever program answers there must get no token."""
+    if not hasattr(os, "getuid") or not any(host in address for host in (*_LOOPBACK, "127.")):
+        return
+    statuses = [_status(path) for path in find_sockets(run_roots(os.environ, os.getuid()), os.getuid(), CONTROL)]
+    if any(_line_of(status, "addresses", address) for status in statuses):
+        return
+    for status in statuses:
+        if closed := _line_of(status, "closed", address):
+            step = f"leave out --address and {_ADDRESS} to use its Unix socket"
+            raise Unavailable(f"node {status['node_id']} is not at {address}; {step}. {closed['reason']}")
+
+
+def _status(path: Path) -> dict[str, Any]:
+    """Empty: the node does not answer."""
     try:
-        listed = ask(path, {"command": "status"})["status"]["addresses"]
+        return dict(ask(path, {"command": "status"})["status"])
     except MajulaError:
-        return False
-    return any(_is_same(address, line["address"]) for line in listed if not line["role"].startswith(roles.LINKS))
+        return {}
+
+
+def _line_of(status: Mapping[str, Any], key: str, address: str) -> dict[str, str] | None:
+    """The listener with this address among the `addresses` or the `closed` ones of a status."""
+    listed = (line for line in status.get(key, ()) if not line["role"].startswith(roles.LINKS))
+    return next((line for line in listed if _is_same(address, line["address"])), None)
 
 
 def _is_same(given: str, listened: str) -> bool:

@@ -7,6 +7,7 @@ from a file or environment variable that `--token` names, or from standard input
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import sys
 from collections.abc import Callable
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 import msgspec
 
+from majula.api.cli import control
 from majula.api.cli.exits import TOO_LATE, exit_on_error
 from majula.api.cli.output import CLEAR_SCREEN, draw, print_json, printable
 from majula.api.cli.values import read_input
@@ -145,6 +147,8 @@ def connect(options: NodeOptions, *, client_id: str = "", on_state: StateCallbac
     """A client of the node, for `async with`. With a client id of its own, a command is a program like any other."""
     import majula  # noqa: PLC0415  # `--help` loads no client
 
+    if options.address and (options.token or os.environ.get("MAJULA_TOKEN")):
+        control.refuse_stranger(options.address)
     trust = majula.Trust(ca_file=options.ca_file) if options.ca_file else None
     return majula.connect(
         options.address,

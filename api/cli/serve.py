@@ -79,25 +79,29 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
             config.CHANGE, request, node=options.node, timeout_s=options.timeout_s
         )
         print_warnings(answer.warnings)
-        await _until_nginx_runs(client, options)
-        if problem := (await client.ask(proxy.CERTIFICATES, proxy.ProxiesRequest(), node=options.node)).problem:
-            _end(f"The proxy runs, but orders no certificate yet: {problem}", FAILED)
+        not_served = await _why_not_served(client, options)
+        no_orders = (await client.ask(proxy.CERTIFICATES, proxy.ProxiesRequest(), node=options.node)).problem
+    if not_served or no_orders:
+        click.echo("The settings are stored, and the proxy works when this is solved:", err=True)
+        for line in filter(None, (not_served, no_orders)):
+            click.echo(printable(f"  {line}"), err=True)
+        sys.exit(FAILED)
     print_answer(options, answer, lambda _: _print_enabled(present | change))
 
 
-async def _until_nginx_runs(client: majula.Client, options: NodeOptions) -> None:
-    """Raises Unavailable with the reason why it does not."""
+async def _why_not_served(client: majula.Client, options: NodeOptions) -> str:
+    """Wait until nginx runs or has failed. Empty: it serves all its ports."""
     deadline = asyncio.get_running_loop().time() + options.timeout_s
     while True:
+        starting = ""
         try:
             await client.ask(proxy.CONFIG, proxy.ProxiesRequest(), node=options.node)
         except Unavailable as error:
-            problem = (await client.ask(proxy.LIST, proxy.ProxiesRequest(), node=options.node)).problem
-            if problem or asyncio.get_running_loop().time() > deadline:
-                _end(f"The ports are open, but nothing serves them yet: {problem or error.message}", FAILED)
-            await asyncio.sleep(_POLL_S)
-        else:
-            return
+            starting = error.message
+        problem: str = (await client.ask(proxy.LIST, proxy.ProxiesRequest(), node=options.node)).problem
+        if problem or not starting or asyncio.get_running_loop().time() > deadline:
+            return problem or starting
+        await asyncio.sleep(_POLL_S)
 
 
 def _print_enabled(settings: Mapping[str, Any]) -> None:

@@ -67,14 +67,10 @@ class HttpTransport:
         self._idle.set()
 
     async def start(self, context: GatewayContext, sockets: dict[str, socket.socket]) -> None:
-        """Serve on the socket that `settings.http_socket` names; nothing if it is empty.
-
-        Raises:
-            KeyError: there is no such socket.
-        """
+        """Serve on the socket that `settings.http_socket` names, if it is among these."""
         self.context = context
         settings = context.settings
-        if not settings.http_socket:
+        if settings.http_socket not in sockets:
             return
         self._socket = sockets[settings.http_socket]
         app = web.Application(middlewares=[self._answer])

@@ -39,13 +39,13 @@ class NativeTransport:
         self.context = context
         settings = context.settings
         loop = context.loop
-        if settings.native_socket:
+        if settings.native_socket in sockets:
             sock = sockets[settings.native_socket]
             self._sockets.append(sock)
             self._servers.append(
                 await loop.create_unix_server(lambda: NativeConnection(self, is_local=True), sock=sock, backlog=_BACKLOG)
             )
-        if settings.native_tcp_socket:
+        if settings.native_tcp_socket in sockets:
             sock = sockets[settings.native_tcp_socket]
             self._sockets.append(sock)
             self._listener = TcpListener(

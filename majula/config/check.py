@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from pathlib import Path
 from typing import Literal
 
 from msgspec import Struct
 
-from majula.config.load import load_node_config, read_file
+from majula.config.children import link_role
+from majula.config.derive import gateway_role
+from majula.config.load import LoadedConfig, load_node_config, read_file
 from majula.config.plain import given_values
 from majula.config.reach import reachable
-from majula.config.schema import NodeConfig
+from majula.config.schema import NodeConfig, Tls
 from majula.config.signaling_server import is_server_file
 from majula.errors import ConfigError
+from majula.messages.base import Role
 
 REFUSED = "refused at start"
+CLOSED = "its listener stays closed"
 
 FileKind = Literal["node", "signaling server"]
 
@@ -31,7 +35,7 @@ class Checked(Struct, frozen=True):
         problems: `file:line:column: message`; empty: the file is valid.
         warnings: likewise. A node does not start with one that says `refused at start` (exit code 78).
         reachable: a line for each listener: its address, who can reach it, and its protection.
-        starts: whether a node starts with the file.
+        starts: whether a node starts with the file, and has the certificates of its listeners.
     """
 
     kind: FileKind
@@ -62,23 +66,34 @@ def check_file(
         loaded = load_node_config(path, environment=environment, uid=uid, directory=directory, keeps_name=False)
     except ConfigError as error:
         return Checked(kind, error.problems)
-    refusals = loaded.refusals or unusable_certificates(loaded.config, certificate)
+    refusals = [_labelled(line, loaded.source, REFUSED) for line in loaded.refusals]
+    refusals += [_labelled(line, loaded.source, CLOSED) for line in unusable_certificates(loaded, certificate)]
     return Checked(
         kind,
-        warnings=(*(_refused(line, loaded.source) for line in refusals), *loaded.warnings),
+        warnings=(*refusals, *loaded.warnings),
         reachable=reachable(loaded.config),
         starts=not refusals,
     )
 
 
-def unusable_certificates(config: NodeConfig, certificate: Certificate) -> tuple[str, ...]:
-    """A line for each certificate of a gateway that cannot be used."""
-    tls = [entry.tls for entry in config.majula_servers if entry.tls is not None]
-    return tuple(dict.fromkeys(reason for found in tls if (reason := certificate(found.cert_file, found.key_file))))
+def certificates_of(config: NodeConfig) -> dict[Role, Tls]:
+    """The files of each gateway and channel that has some."""
+    found: dict[Role, Tls | str | None] = {gateway_role(entry): entry.tls for entry in config.majula_servers}
+    found |= {link_role(channel): channel.tcp.tls for channel in config.channels}
+    return {role: tls for role, tls in found.items() if isinstance(tls, Tls)}
 
 
-def _refused(line: str, name: str) -> str:
+def unusable_certificates(loaded: LoadedConfig, certificate: Certificate, ignored: Container[Tls] = ()) -> tuple[str, ...]:
+    """Lines for each certificate of a listener that cannot be used."""
+    lines: list[str] = []
+    for tls in dict.fromkeys(certificates_of(loaded.config).values()):
+        if tls not in ignored:
+            lines += loaded.unreadable_tls.get(tls) or filter(None, [certificate(tls.cert_file, tls.key_file)])
+    return tuple(lines)
+
+
+def _labelled(line: str, name: str, label: str) -> str:
     if not line.startswith(f"{name}:"):
-        return f"{name}:1:1: {REFUSED}: {line}"
+        return f"{name}:1:1: {label}: {line}"
     place, _, message = line.removeprefix(f"{name}:").partition(": ")
-    return f"{name}:{place}: {REFUSED}: {message}"
+    return f"{name}:{place}: {label}: {message}"

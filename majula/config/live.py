@@ -26,7 +26,7 @@ from majula import roles, storage
 from majula.config.access import access_change
 from majula.config.actor import ConfigActorSettings
 from majula.config.channels import ChannelChange, change_of, channels_of
-from majula.config.check import Certificate, unusable_certificates
+from majula.config.check import Certificate, certificates_of, unusable_certificates
 from majula.config.children import listening_of
 from majula.config.compare import Difference, active_config, differences
 from majula.config.decode import Places
@@ -52,7 +52,7 @@ from majula.config.raft_peers import abandoned_groups, entry_change, refused_pee
 from majula.config.reach import reachable
 from majula.config.revisions import Entry, RevisionStore, Source
 from majula.config.rules import refuse_start
-from majula.config.schema import NodeConfig, RaftGroup
+from majula.config.schema import NodeConfig, RaftGroup, Tls
 from majula.config.signaling_server import as_written
 from majula.config.temporary import TemporaryTunnels
 from majula.config.tunnel_schema import Tunnel
@@ -62,6 +62,7 @@ from majula.errors import ConfigError, Conflict, InvalidRequest, MajulaError, No
 from majula.messages.base import Role
 from majula.messages.config import Condition, Listening, RunnerSettings, Voters
 from majula.operations import ConfigChangeAnswer, rfc3339
+from majula.proxy.installation import missing_programs
 from majula.raft.member_operations import ConfigureRequest
 from majula.raft.operations import JoinRequest, LeaveRequest
 from majula.tunnel.settings import TunnelSettings
@@ -112,6 +113,8 @@ class LiveConfiguration:
         self._refused: tuple[str, ...] = ()
         self.voters: dict[str, Voters] = {}
         """The last report of the member of each Raft group."""
+        self.closed_roles: tuple[Role, ...] = ()
+        """The roles that have a closed listener."""
         self._temporary_file = Path(started.config.run_dir) / "tunnels"
         # Of the file as it was read or written last, and as `has_file_changed` saw it last.
         self._signature = self._latest_signature = file_signature(file)
@@ -368,9 +371,8 @@ class LiveConfiguration:
     def _apply(self, text: bytes, *, source: Source, who: str, at: float, is_dry: bool) -> Outcome:
         """The transaction that the module describes; with `is_dry` only its checks."""
         loaded = self._read(text)
-        refusals = (
-            loaded.refusals or unusable_certificates(loaded.config, self._certificate) or self._unsafe_until_restart(loaded)
-        )
+        unusable = unusable_certificates(loaded, self._certificate, self._awaited_certificates(loaded.config))
+        refusals = loaded.refusals or unusable or self._unsafe_until_restart(loaded)
         reasons = refused_peers(self.config.raft, self._active(loaded.config).raft, self._voters_of)
         refusals = (*refusals, *(f"{loaded.source}:1:1: {reason}" for reason in reasons))
         if refusals:
@@ -384,7 +386,10 @@ class LiveConfiguration:
         warnings += tuple(abandoned_groups(self.config, loaded.config, self._voters_of))
         held, wanted = listening_of(self.config), listening_of(self._active(loaded.config))
         if wanted != held and (problem := self._prepare(wanted)):
-            raise ConfigError(problems=(f"{loaded.source}:1:1: {problem}",))
+            lines = problem.splitlines()
+            if loaded.config.proxy != self.config.proxy:  # so that the next attempt does not fail for these
+                lines += missing_programs(has_acme=loaded.config.proxy.acme is not None)
+            raise ConfigError(problems=tuple(f"{loaded.source}:1:1: {line}" for line in lines))
         try:
             if is_new:
                 self._store_text(text, source=source, who=who, at=at)
@@ -397,6 +402,12 @@ class LiveConfiguration:
                 self._prepare(held)
         answer = ConfigChangeAnswer(self.revision, items, warnings, reachable(loaded.config), dry_run=is_dry)
         return Outcome(answer, is_new, {} if is_dry else self._activate())
+
+    def _awaited_certificates(self, new: NodeConfig) -> set[Tls]:
+        """The certificates of closed listeners, unless the change gives them to more listeners. They refuse no change."""
+        present, wanted = certificates_of(self._newest.config), list(certificates_of(new).values())
+        awaited = {tls for role, tls in certificates_of(self.config).items() if role in self.closed_roles}
+        return {tls for tls in awaited if wanted.count(tls) <= list(present.values()).count(tls)}
 
     def _unsafe_until_restart(self, loaded: LoadedConfig) -> tuple[str, ...]:
         """Refusals of what would run: a new channel listens at once, but the new token that protects it needs a restart."""

@@ -50,6 +50,7 @@ class LoadedConfig:
         source: name of the file, `DEFAULT_NAME` for the built-in configuration.
         path: the file, absolute; None: the built-in configuration.
         refusals: reasons why a node must not start with it (exit code 78), as `warnings`.
+        unreadable_tls: likewise, why the files of a listener's certificate cannot be used. That listener stays closed.
         text: the file, byte for byte. May contain secrets.
         given: the plain values in the file, without defaults. May contain secrets.
         secret_variables: names of the environment variables that secrets were read from.
@@ -65,6 +66,7 @@ class LoadedConfig:
     secret_variables: tuple[str, ...] = ()
     path: Path | None = None
     own_paths: tuple[str, ...] = ()
+    unreadable_tls: dict[Tls, tuple[str, ...]] = field(default_factory=dict)
 
     def secrets(self) -> dict[str, str]:
         """The secrets that the file refers to, by reference (`file:PATH`, `env:NAME`)."""
@@ -202,6 +204,7 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
         given=given,
         secret_variables=variables,
         own_paths=_own_paths(config, references, around),
+        unreadable_tls=_unreadable_tls(config, places, name),
     )
 
 
@@ -303,8 +306,9 @@ def _resolve_rules(config: NodeConfig) -> NodeConfig:
     return replace(config, tunnel=replace(config.tunnel, rules=rules))
 
 
-def _refuse_keys(config: NodeConfig, places: Places, refused: Problems) -> None:
-    """Refuse certificates that cannot be read, and private keys that other users can read."""
+def _unreadable_tls(config: NodeConfig, places: Places, source: str) -> dict[Tls, tuple[str, ...]]:
+    """The certificates of listeners that cannot be read, or whose private keys other users can read."""
+    problems: dict[Tls, Problems] = {}
     found: list[tuple[Tls | str | None, tuple[str | int, ...]]] = [
         (gateway.tls, ("majula_servers", at, "tls")) for at, gateway in enumerate(config.majula_servers)
     ]
@@ -315,7 +319,12 @@ def _refuse_keys(config: NodeConfig, places: Places, refused: Problems) -> None:
         for name, path, is_secret in (("cert_file", tls.cert_file, False), ("key_file", tls.key_file, True)):
             reason = files.unusable(Path(path), is_secret=is_secret)
             if reason:
-                refused.add(places.mark(*place, name), reason)
+                problems.setdefault(tls, Problems()).add(places.mark(*place, name), reason)
+    return {tls: its.render(source) for tls, its in problems.items()}
+
+
+def _refuse_keys(config: NodeConfig, places: Places, refused: Problems) -> None:
+    """Refuse files for NATS and the signaling server that cannot be read, and private ones that other users can read."""
     for name, is_secret in _NATS_FILES.items():
         path = getattr(config.nats, name, "")
         if path and (reason := files.unusable(Path(path), is_secret=is_secret)):

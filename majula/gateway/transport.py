@@ -64,7 +64,8 @@ class Transport(Protocol):
     """One transport of a gateway. The actor creates it without arguments by its dotted path."""
 
     async def start(self, context: GatewayContext, sockets: dict[str, socket.socket]) -> None:
-        """Serve on the sockets that the settings name for this transport. An exception ends the gateway."""
+        """Serve on those of these sockets that the settings name for this transport. It is called again with sockets that open
+        later. An exception ends the gateway."""
 
     def apply_settings(self, settings: GatewaySettings) -> None:
         """Apply changed hosts, origins, `ip_allow` and certificate. If the certificate cannot be used, the log says why and the

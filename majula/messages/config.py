@@ -1,7 +1,7 @@
 """Messages of the config actor to other roles and to the runner.
 
 config -> any role       Settings (the role applies them and answers with SettingsApplied)
-runner -> config         Attach (send me changes too), Reload (SIGHUP was received)
+runner -> config         Attach (send me changes too), Reload (SIGHUP was received), ClosedListeners
 config -> runner         Settings, Condition, Prepare (answered by Prepared)
 config -> supervisor     the supervisor's own Settings (`Children`), and those of its children, for their next start
 """
@@ -78,7 +78,7 @@ class Prepare(Message, frozen=True, array_like=True, tag="config.Prepare"):
 
 
 class Prepared(Message, frozen=True, array_like=True, tag="config.Prepared"):
-    """problem: why a socket cannot be opened, in which case none of the new ones is; empty: all are open."""
+    """problem: why new sockets cannot be opened, a line for each cause; then none of them is. Empty: all are open."""
 
     number: int
     problem: str = ""
@@ -86,6 +86,12 @@ class Prepared(Message, frozen=True, array_like=True, tag="config.Prepared"):
 
 class Attach(Message, frozen=True, array_like=True, tag="config.Attach"):
     """The runner is ready. Send it the configuration, now and at each change. The answer is Settings and Condition."""
+
+
+class ClosedListeners(Message, frozen=True, array_like=True, tag="config.ClosedListeners"):
+    """The roles that have a closed listener now. A certificate that such a role lacks already refuses no change."""
+
+    roles: tuple[Role, ...]
 
 
 class Reload(Message, frozen=True, array_like=True, tag="config.Reload"):

@@ -5,7 +5,7 @@ the tunnel actor. So nginx resolves no names, and `tunnel.expose` alone says wha
 
 Read in this order:
 
-- `operations`, `settings`: what a proxy is; where nginx listens.
+- `operations`, `settings`: what a proxy is; where nginx listens. `installation`: the programs that it needs.
 - `entries`: which proxies and mapped paths are valid. `hosts`: which proxies serve a host.
 - `sites`: what the scope `serve:HOST` may do to them.
 - `prefixes`, `headers`, `passwords`: what happens to a request on its way.

@@ -20,7 +20,7 @@ class Route(Struct, frozen=True):
 class Machine(Struct, frozen=True):
     """is_root: else the workers would run as nobody, who cannot open the run directory. ca_file: the authorities of `https`
     targets. ca_folder: if given, OpenSSL looks them up there instead. routes: by the name of a target's socket. permit: see
-    `permit_check`."""
+    `permit_check`. closed: the addresses whose sockets the node lacks."""
 
     run_dir: str
     is_root: bool
@@ -29,6 +29,7 @@ class Machine(Struct, frozen=True):
     permit: str = ""
     nginx_version: tuple[int, ...] = ()
     ca_folder: str = ""
+    closed: tuple[str, ...] = ()
 
 
 def line(name: str, *args: object) -> Directive:

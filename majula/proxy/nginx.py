@@ -36,7 +36,10 @@ def configuration(
     by_host = proxies_by_host(proxies)
     rules = request_rules(proxies, settings.trusted_networks, machine.nginx_version)
     http = [*_defaults(), *rules, *_authorities(proxies, machine)]
-    http += [*(upstream(proxy, machine) for proxy in proxies), *_other_hosts(settings, without_name(by_host, certificates))]
+    http += [
+        *(upstream(proxy, machine) for proxy in proxies),
+        *_other_hosts(settings, machine, without_name(by_host, certificates)),
+    ]
     alike: dict[_Served, list[str]] = {}  # one server for them: nginx loads much faster
     for host, found in sorted(by_host.items()):
         certificate = covering(host, certificates) if settings.https else None
@@ -49,7 +52,7 @@ def configuration(
         locations += host_rules(own)
         if all(proxy.path != "/" for proxy in own):
             locations.append(everything(404))  # without it, nginx would serve files
-        http += _servers(hosts, [*permit_check(machine), *locations], certificate, settings)
+        http += _servers(hosts, [*permit_check(machine), *locations], certificate, settings, machine)
     revision_server = [
         line("listen", f"unix:{machine.run_dir}/{REVISION_SOCKET}"),
         *(line("set", name, "") for name in ("$proxy", "$stripped")),  # declares them while there is no proxy
@@ -58,7 +61,8 @@ def configuration(
     return [
         *([line("user", "root")] if machine.is_root else []),
         line("daemon", "off"),
-        line("pid", PID_FILE),
+        # A master removes its file when it ends, and may outlive the start of its successor, which has more sockets.
+        line("pid", f"{PID_FILE}.{len(machine.closed)}" if machine.closed else PID_FILE),
         line("error_log", ERROR_LOG, "alert"),  # each request past a closed socket is `crit`
         line("pcre_jit", "on"),
         line("worker_processes", "auto"),
@@ -93,31 +97,35 @@ def _defaults() -> Iterator[Directive]:
 
 
 def _servers(
-    hosts: list[str], locations: list[Directive], certificate: Certificate | None, settings: ProxySettings
+    hosts: list[str], locations: list[Directive], certificate: Certificate | None, settings: ProxySettings, machine: Machine
 ) -> Iterator[Directive]:
     named = [line("server_name", *hosts), block("if", "$is_climbing", of=[line("return", 400)])]
     if certificate is not None:
         files = _certificate_files(certificate)
-        yield block("server", of=[*_listen(settings, "https", "ssl"), *files, *named, *locations])
+        yield from _server(_listen(settings, machine, "https", "ssl"), *files, *named, *locations)
         locations = [everything(308, origin("https", "$host", settings) + "$request_uri")]
-    if settings.http:
-        yield block("server", of=[*_listen(settings, "http"), *named, *_challenges(settings), *locations])
+    yield from _server(_listen(settings, machine, "http"), *named, *_challenges(settings), *locations)
 
 
-def _other_hosts(settings: ProxySettings, for_addresses: Certificate | None) -> Iterator[Directive]:
+def _other_hosts(settings: ProxySettings, machine: Machine, for_addresses: Certificate | None) -> Iterator[Directive]:
     """444: nginx closes the connection without an answer."""
-    if settings.http:
-        yield block("server", of=[*_listen(settings, "http", "default_server"), *_challenges(settings), everything(444)])
-    if settings.https:
-        listen = _listen(settings, "https", "ssl", "http2", "default_server")
-        if for_addresses is not None:  # the default server gets the handshakes without a name
-            yield block("server", of=[*listen, *_certificate_files(for_addresses), everything(444)])
-            listen = [*_listen(settings, "https", "ssl"), line("server_name", "~.")]
-        yield block("server", of=[*listen, line("ssl_reject_handshake", "on"), everything(444)])
+    yield from _server(_listen(settings, machine, "http", "default_server"), *_challenges(settings), everything(444))
+    listen = _listen(settings, machine, "https", "ssl", "http2", "default_server")
+    names = []
+    if for_addresses is not None:  # the default server gets the handshakes without a name
+        yield from _server(listen, *_certificate_files(for_addresses), everything(444))
+        listen, names = _listen(settings, machine, "https", "ssl"), [line("server_name", "~.")]
+    yield from _server(listen, *names, line("ssl_reject_handshake", "on"), everything(444))
 
 
-def _listen(settings: ProxySettings, scheme: str, *options: str) -> list[Directive]:
-    return [line("listen", address, *options) for address in settings.addresses(scheme)]
+def _server(listen: list[Directive], *directives: Directive) -> Iterator[Directive]:
+    """Nothing without an address: nginx would choose one itself, for plain HTTP."""
+    if listen:
+        yield block("server", of=[*listen, *directives])
+
+
+def _listen(settings: ProxySettings, machine: Machine, scheme: str, *options: str) -> list[Directive]:
+    return [line("listen", address, *options) for address in settings.addresses(scheme) if address not in machine.closed]
 
 
 def _certificate_files(certificate: Certificate) -> list[Directive]:

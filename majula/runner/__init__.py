@@ -5,7 +5,7 @@
 - `node`: start, serve, restart the tree, drain, stop. It uses all of these:
   - `plan`: from the configuration to the tree of supervisors and actors; `tree`: starts and watches that tree.
   - `lock`: one node for each data directory; `process`: Linux calls for the main process.
-  - `listeners`: binds the sockets; `socket_passing`: passes them to the actors that serve them.
+  - `listeners`: binds the sockets; `first_listeners`: those that a start needs; `socket_passing`: passes them to their actors.
   - `readiness`: whether the node is ready; `status`: `majula status`; `control`: the control socket.
   - `machine_checks`: the findings of disks, keys and files; `machine_watch`: runs those checks.
   - `reloading`: changes of the configuration; `telemetry_reports`: events for telemetry; `node_log`: the log.

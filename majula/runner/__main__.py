@@ -22,7 +22,6 @@ if sys.platform != "linux":  # before the imports below, which fail on other sys
     sys.exit(WRONG_SYSTEM)
 
 from majula.actorsystem.linux import kernel_problem
-from majula.api.listener import server_context
 from majula.config import NodeConfig, load_node_config
 from majula.config.channels import has_links
 from majula.config.signaling_server import ServerNode
@@ -49,7 +48,7 @@ Or runs a signaling server, as run_signaling.py does; without FILE on 127.0.0.1:
 Or checks FILE; prints a file with every setting; writes a first FILE and makes the first token;
 makes the node of CONFIG a cluster's authority, or gets its certificate from one; runs every node of a folder on this machine;
 founds a Raft group anew from a backup.
-exit codes: 0 stopped, 64 usage, 69 cannot listen, 70 a vital part crashed, 71 not Linux 5.4 or newer, 75 already running,
+exit codes: 0 stopped, 64 usage, 69 no gateway, 70 a vital part crashed, 71 not Linux 5.4 or newer, 75 already running,
 78 bad configuration
 """
 
@@ -78,10 +77,6 @@ def main(arguments: list[str] | None = None) -> None:
         loaded = load_node_config(Path(given[0]) if given else None, is_server=is_server or None)
         if loaded.refusals:
             raise ConfigError(problems=loaded.refusals)
-        for entry in loaded.config.majula_servers:
-            if entry.tls is not None:
-                # Each gateway loads its certificate itself; this check refuses an invalid one before anything starts.
-                server_context(entry.tls.cert_file, entry.tls.key_file)
         forget_variables(loaded.secret_variables)
         if damaged := damaged_files(Path(loaded.config.data_dir), loaded.config.node_id):
             raise NodeExit(BAD_CONFIG, "\n".join(damaged))

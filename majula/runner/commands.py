@@ -12,7 +12,7 @@ from shlex import quote
 
 from majula.api.listener import server_context
 from majula.auth.operations import TokenCreateRequest
-from majula.config.check import Checked, check_file
+from majula.config.check import REFUSED, Checked, check_file
 from majula.config.files import generated_name, replace_file, shown
 from majula.config.load import Surroundings, load_node_config, read_node_config
 from majula.config.template import first_node_file, node_template, signaling_template
@@ -181,5 +181,6 @@ def _lines(found: Checked, name: str) -> list[str]:
     lines = [f"problem: {line}" for line in found.problems]
     lines += [f"warning: {line}" for line in found.warnings]
     lines += [f"reachable: {line}" for line in found.reachable]
-    verdict = "can be used" if found.starts else "cannot be used" if found.problems else "is refused at start"
+    failure = "is refused at start" if any(f": {REFUSED}: " in line for line in found.warnings) else "leaves a listener closed"
+    verdict = "can be used" if found.starts else "cannot be used" if found.problems else failure
     return [*lines, f"{name}: {verdict}"]

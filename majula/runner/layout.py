@@ -10,6 +10,7 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -77,8 +78,8 @@ def prepare(files: tuple[Path, ...], state: Path) -> tuple[Member, ...]:
     _make_keys(list(documents.values()), state)
     loaded = {path: load_node_config(path, directory=state) for path in files}
     for found in loaded.values():
-        if found.refusals:
-            raise ConfigError(problems=found.refusals)
+        if refusals := (*found.refusals, *chain.from_iterable(found.unreadable_tls.values())):
+            raise ConfigError(problems=refusals)
     _check_names(loaded)
     if any(found.config.mesh.auth == "authority" for found in loaded.values()):
         _make_authority([found for found in loaded.values() if found.config.mesh.auth == "authority"])

@@ -3,6 +3,9 @@
 The main process binds them once and keeps them. While the actor that serves a socket restarts, the kernel queues new connections,
 so clients notice nothing. If the actor is in quarantine, `ConnectionRefuser` closes new connections at once instead: then clients
 try the next gateway.
+
+A listener is *closed* while its address cannot be bound, or while its actor lacks a certificate or nginx. That actor asks for the
+socket again and again, and each request is a new attempt. So a socket opens only when an actor is there to serve it.
 """
 
 from __future__ import annotations
@@ -13,9 +16,13 @@ import os
 import socket
 import stat
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from itertools import islice, takewhile
 
 from msgspec import Struct
 
+from majula import findings
+from majula.findings import Finding
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
 
@@ -28,6 +35,7 @@ _ACCEPTS_A_TURN = 64
 
 _HTTP = 80
 _FIRST_UNPRIVILEGED = 1_024
+_LISTENING = "0A"  # the state in /proc/net/tcp
 
 
 class Listener(Struct, frozen=True):
@@ -58,40 +66,86 @@ class Listener(Struct, frozen=True):
         address = f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
         return f"{address}/udp" if self.is_udp else address
 
+    @property
+    def is_gateway_port(self) -> bool:
+        """Whether it is the port of a gateway for HTTP and WebSockets."""
+        return self.name.startswith("http")
+
+
+class Closed(Struct, frozen=True):
+    """A listener without a socket. cause: why, and what helps."""
+
+    listener: Listener
+    cause: str
+
+    @property
+    def text(self) -> str:
+        """Role, address and cause."""
+        return f"{self.listener.role} cannot listen on {self.listener.shown}: {self.cause}"
+
+
+def closed_findings(closed: Iterable[Closed]) -> tuple[Finding, ...]:
+    """A finding for each, with the role of its listener."""
+    by_role: dict[Role, list[Finding]] = {}
+    for one in closed:
+        by_role.setdefault(one.listener.role, []).append(findings.LISTENER_CLOSED(one.text, subject=one.listener.shown))
+    return tuple(finding for role, found in by_role.items() for finding in findings.of_role(role, found))
+
 
 class Listeners:
-    """Binds all of `wanted`, or none.
+    """The open and the closed listeners. It begins as `bind` does.
 
-    Raises:
-        NodeExit: one cannot be bound (CANNOT_BIND). The text has role, address and reason.
+    Attributes:
+        closed: by name.
     """
 
     def __init__(self, wanted: Iterable[Listener]) -> None:
         self._sockets: dict[str, socket.socket] = {}
         self._paths: dict[str, tuple[str, int, int]] = {}
+        self.closed: dict[str, Closed] = {}
         self.bind(wanted)
 
     def bind(self, wanted: Iterable[Listener]) -> None:
-        """Bind the new ones of `wanted`, all or none.
+        """Bind the new ones of `wanted`, all or none. One that is closed already is not new.
 
         Raises:
-            NodeExit: as above.
+            NodeExit: some cannot be bound (CANNOT_BIND). The text has a line for each cause, with role and addresses.
         """
-        new: list[str] = []
-        former = list(self._sockets.values())
-        try:
-            for listener in wanted:
-                if listener.name not in self._sockets:
-                    self._sockets[listener.name] = self._bind(listener, former)
-                    new.append(listener.name)
-        except NodeExit:
-            self.release(new)
-            raise
+        new = [one for one in wanted if one.name not in self._sockets and one.name not in self.closed]
+        self.open(new)
+        addresses: dict[tuple[Role, str], list[str]] = {}
+        for one in new:
+            if one.name in self.closed:
+                addresses.setdefault((one.role, self.closed[one.name].cause), []).append(one.shown)
+        if addresses:
+            self.release(one.name for one in new)
+            lines = (f"{role} cannot listen on {', '.join(shown)}: {cause}" for (role, cause), shown in addresses.items())
+            raise NodeExit(CANNOT_BIND, "\n".join(lines))
+
+    def open(self, wanted: Iterable[Listener]) -> None:
+        """Bind each of these that has no socket yet. One that cannot be bound is closed."""
+        missing = [one for one in wanted if one.name not in self._sockets]
+        held = list(self._sockets.values())
+        ports = [one.port for one in (*missing, *(closed.listener for closed in self.closed.values())) if one.port]
+        for listener in missing:
+            try:
+                self._sockets[listener.name] = self._bind(listener)
+                self.closed.pop(listener.name, None)
+            except OSError as error:
+                self.closed[listener.name] = Closed(listener, _why_not(listener, error, held, min(ports, default=0)))
+
+    def keep_closed(self, listener: Listener, cause: str) -> None:
+        """Give up its socket, if it has one, until the next `open`."""
+        self.release([listener.name])
+        self.closed[listener.name] = Closed(listener, cause)
 
     def release(self, names: Iterable[str]) -> None:
-        """Close these sockets, and remove their Unix socket files unless another process has replaced them."""
+        """Forget these listeners and close their sockets. Their Unix socket files are removed, unless another process has
+        replaced them."""
         for name in list(names):
-            self._sockets.pop(name).close()
+            self.closed.pop(name, None)
+            if name in self._sockets:
+                self._sockets.pop(name).close()
             if name in self._paths:
                 path, *identity = self._paths.pop(name)
                 try:
@@ -102,43 +156,57 @@ class Listeners:
                     continue
 
     def by_name(self) -> Mapping[str, socket.socket]:
-        """The listening sockets. The mapping is live: it changes with `bind` and `release`."""
+        """The listening sockets. The mapping is live: it changes when one is opened or closed."""
         return self._sockets
 
     def close(self) -> None:
         """Close all sockets."""
         self.release(self._sockets)
 
-    def _bind(self, listener: Listener, former: list[socket.socket]) -> socket.socket:
-        try:
-            if listener.host:
-                return _bind_inet(listener)
-            _remove_stale(listener.path)
-            bound = bind_unix(listener.path)
-            found = os.lstat(listener.path)
-            self._paths[listener.name] = (listener.path, found.st_dev, found.st_ino)
-            return bound
-        except OSError as error:
-            reason = _why_not(listener, error, former)
-            raise NodeExit(CANNOT_BIND, f"{listener.role} cannot listen on {listener.shown}: {reason}") from error
+    def _bind(self, listener: Listener) -> socket.socket:
+        if listener.host:
+            return _bind_inet(listener)
+        _remove_stale(listener.path)
+        bound = bind_unix(listener.path)
+        found = os.lstat(listener.path)
+        self._paths[listener.name] = (listener.path, found.st_dev, found.st_ino)
+        return bound
 
 
-def _why_not(listener: Listener, error: OSError, held: list[socket.socket]) -> str:
-    """Why a socket cannot be bound, and what helps. held: the sockets that the node uses."""
+def _why_not(listener: Listener, error: OSError, held: list[socket.socket], lowest_port: int) -> str:
+    """Why a socket cannot be bound, and what helps.
+
+    Args:
+        held: the sockets that the node uses.
+        lowest_port: of all that it lacks, so that one command allows them all.
+    """
     if error.errno == errno.EACCES and 0 < listener.port < _FIRST_UNPRIVILEGED:
         # Unlike a capability, this reaches a node that runs, a user's systemd unit, and nginx.
-        setting, file = f"net.ipv4.ip_unprivileged_port_start={listener.port}", "/etc/sysctl.d/50-majula.conf"
-        return (
-            f"permission denied. This lets the users of the machine open ports from {listener.port} on, at once and after a"
+        setting, file = f"net.ipv4.ip_unprivileged_port_start={lowest_port}", "/etc/sysctl.d/50-majula.conf"
+        denied = (
+            f"permission denied. This lets the users of the machine open ports from {lowest_port} on, at once and after a"
             f" reboot: `echo {setting} | sudo tee {file} && sudo sysctl -p {file}`"
         )
-    if error.errno != errno.EADDRINUSE:
-        return error.strerror or str(error)
+        return f"{denied}. And then: {_in_use(listener, held)}" if _is_taken(listener) else denied
+    if error.errno == errno.EADDRNOTAVAIL:
+        return "no interface of this machine has that address"
+    return _in_use(listener, held) if error.errno == errno.EADDRINUSE else error.strerror or str(error)
+
+
+def _in_use(listener: Listener, held: list[socket.socket]) -> str:
     if listener.host and any((one.family, one.type) == _kind(listener) and one.getsockname()[1] == listener.port for one in held):
         return "address in use, as this node has the port already: give that up first, or change the file and restart the node"
     if listener.port == _HTTP and not listener.is_udp:
         return "address in use by another program. If that is the system's own nginx: `sudo systemctl disable --now nginx`"
     return "address in use by another program"
+
+
+def _is_taken(listener: Listener) -> bool:
+    """Whether a program listens on this TCP port of all addresses. Without the permission, `bind` does not tell."""
+    with suppress(OSError), open("/proc/net/tcp6" if ":" in listener.host else "/proc/net/tcp", encoding="ascii") as table:
+        rows = takewhile(lambda row: row[3] == _LISTENING, map(str.split, islice(table, 1, None)))  # they come first
+        return not listener.is_udp and any(row[1].lstrip("0") == f":{listener.port:04X}" for row in rows)
+    return False
 
 
 class ConnectionRefuser:
@@ -154,8 +222,8 @@ class ConnectionRefuser:
         self._active: set[str] = set()
 
     def begin(self, names: Iterable[str]) -> None:
-        """Refuse connections on these sockets."""
-        for name in set(names) - self._active:
+        """Refuse connections on those of these sockets that are open."""
+        for name in (self._sockets.keys() & names) - self._active:
             if self._sockets[name].type == socket.SOCK_DGRAM:
                 continue  # has no connections: what nobody reads is lost
             self._active.add(name)

@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from pathlib import Path
 from types import FrameType
 from typing import Any, Literal, get_args
@@ -28,7 +28,8 @@ from majula.messages.config import Condition, Listening, Prepare, Prepared, Runn
 from majula.messages.supervision import Report, RoleEntry
 from majula.runner.control import ControlSocket
 from majula.runner.exits import BAD_CONFIG, CRASHED, OK, NodeExit
-from majula.runner.listeners import ConnectionRefuser, Listener, Listeners
+from majula.runner.first_listeners import open_at_start
+from majula.runner.listeners import ConnectionRefuser, Listener, Listeners, closed_findings
 from majula.runner.lock import DirectoryLock
 from majula.runner.machine_watch import MachineWatch
 from majula.runner.node_log import LogBridge, LogDescriptor, NodeLog
@@ -121,8 +122,9 @@ class Node:
         try:
             remove_unfinished(Path(self._config.data_dir))
             mark_server(self._run_dir, is_server=isinstance(self._config, ServerNode))
-            listeners = Listeners(self._plan.listeners)
+            listeners = Listeners(())
             try:
+                open_at_start(listeners, self._plan.listeners, self._loaded)
                 LogBridge.install(self._log, self._config.node_id, self._config.log.level)
                 self._warn()
                 self._raise_descriptor_limit()
@@ -196,7 +198,8 @@ class Node:
     async def _open(self, listeners: Listeners) -> tuple[SocketPassing, ControlSocket]:
         self._listeners = listeners
         self._refuser = ConnectionRefuser(self._loop, listeners.by_name())
-        passing = SocketPassing(self._run_dir, listeners.by_name(), on_passed=self._refuser.end)
+        passing = SocketPassing(self._run_dir, listeners.by_name(), prepare=self._on_sockets_asked)
+        self._report_closed()
         control = ControlSocket(self._run_dir, status=self._status, stop=self._on_stop_asked)
         await control.start()
         feed_watchdog(self._loop)
@@ -384,6 +387,7 @@ class Node:
             run_dir=self._config.run_dir,
             running={} if self._tree is None else self._tree.roles,
             listeners=self._plan.listeners,
+            closed=self._listeners.closed,
             ready_s=ready_s,
             quarantined=self._readiness.quarantined,
             has_console=not isinstance(self._config, ServerNode),
@@ -438,17 +442,33 @@ class Node:
         self._reloader.drain_s = new.drain_s
         self._machine.paths = new.watched
         self._plan = self._plan.listening(new.listening)
-        problem = self._prepare(new.listening)
-        if problem:
-            self._say("config.warning", "warning", reason=problem)
+        self._release_others(())
+        self._listeners.open(one for one in self._plan.listeners if one.name not in self._listeners.closed)
         self._board.listeners = self._plan.listeners
+        self._report_closed()
+
+    def _on_sockets_asked(self, obstacles: Mapping[str, str]) -> dict[str, str]:
+        """Close the sockets that their actor cannot serve, and try to open the others. Returns why the closed ones are closed."""
+        self._refuser.end(obstacles)
+        asked = [listener for listener in self._plan.listeners if listener.name in obstacles]
+        for listener in asked:
+            if obstacles[listener.name]:
+                self._listeners.keep_closed(listener, obstacles[listener.name])
+        self._listeners.open(listener for listener in asked if not obstacles[listener.name])
+        self._report_closed()
+        return {name: closed.text for name, closed in self._listeners.closed.items() if name in obstacles}
+
+    def _report_closed(self) -> None:
+        closed = self._listeners.closed.values()
+        self._reports.set_closed(closed_findings(closed))
+        self._reloader.set_closed({one.listener.role for one in closed})
 
     def _release_others(self, wanted: tuple[Listener, ...]) -> None:
         held = {listener.name for listener in (*self._plan.listeners, *wanted)}
-        gone = [name for name in self._listeners.by_name() if name not in held]
+        gone = [name for name in (*self._listeners.by_name(), *self._listeners.closed) if name not in held]
         self._refuser.end(gone)
         self._listeners.release(gone)
 
     async def _status(self) -> dict[str, object]:
-        found = await self._board.read(state=self._state, tree=self._tree, trees=self._trees)
+        found = await self._board.read(state=self._state, tree=self._tree, trees=self._trees, closed=self._listeners.closed)
         return {**found, "configuration": self._reloader.status()}

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from majula import roles
 from majula.messages.base import Address, Message, Role
-from majula.messages.config import Attach, Condition, Reload
+from majula.messages.config import Attach, ClosedListeners, Condition, Reload
 from majula.messages.supervision import RoleEntry
 
 
@@ -27,6 +27,7 @@ class ConfigReloader:
         self._is_reload_wanted = False
         self._condition: Condition | None = None
         self._in_force = 0
+        self._closed = ClosedListeners(())
 
     def on_registry(self, running: Mapping[Role, RoleEntry]) -> None:
         """Handle a new version of the registry: the config actor may have started, ended or restarted."""
@@ -36,6 +37,7 @@ class ConfigReloader:
         self._entry = entry
         if entry is not None:
             self._send(entry.address, Attach())
+            self._send(entry.address, self._closed)
             self._send_reload()
 
     def tree_ended(self) -> None:
@@ -46,6 +48,12 @@ class ConfigReloader:
         """Make the config actor read the file again, now or after its start. Several waiting requests count as one."""
         self._is_reload_wanted = True
         self._send_reload()
+
+    def set_closed(self, closed: set[Role]) -> None:
+        """Tell the config actor which roles have a closed listener, if that has changed."""
+        before, self._closed = self._closed, ClosedListeners(tuple(sorted(closed)))
+        if self._entry is not None and self._closed != before:
+            self._send(self._entry.address, self._closed)
 
     def on_condition(self, condition: Condition) -> None:
         """Remember the state of the configuration for `status`."""

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import msgspec
 
-from majula.actorsystem.sockets import MOST_SOCKETS, NAME, REQUEST_BYTES, peer_uid
+from majula.actorsystem.sockets import MOST_SOCKETS, NAME, PACKET_BYTES, Answer, fitted, peer_uid
 from majula.runner.listeners import bind_unix
 
 # 32 simultaneous requests; each ends after its one packet.
 _MOST_CONNECTIONS = 32
 _PATIENCE_S = 5.0
 
-_names = msgspec.msgpack.Decoder(list[str])
+_obstacles = msgspec.msgpack.Decoder(dict[str, str])
 
 
 class SocketPassing:
@@ -26,13 +26,17 @@ class SocketPassing:
     Args:
         run_dir: private to this user; the uid of each peer is checked too.
         sockets: all listening sockets, by name.
-        on_passed: called with the names of sockets that an actor has got.
+        prepare: opens and closes sockets by the obstacles of a request. Returns why the closed ones are closed, by name.
     """
 
     def __init__(
-        self, run_dir: Path, sockets: Mapping[str, socket.socket], *, on_passed: Callable[[list[str]], None] = lambda names: None
+        self,
+        run_dir: Path,
+        sockets: Mapping[str, socket.socket],
+        *,
+        prepare: Callable[[Mapping[str, str]], Mapping[str, str]] = lambda obstacles: {},
     ) -> None:
-        self._on_passed = on_passed
+        self._prepare = prepare
         self._sockets = sockets
         self._path = run_dir / NAME
         self._path.unlink(missing_ok=True)
@@ -65,17 +69,21 @@ class SocketPassing:
     def _on_request(self, connection: socket.socket) -> None:
         """Answer the one packet of a connection. An invalid one only ends the connection."""
         try:
-            names = _names.decode(connection.recv(REQUEST_BYTES))
-            missing = [name for name in names if name not in self._sockets]
-            if missing or not 0 < len(names) <= MOST_SOCKETS:
-                self.refused += 1
-                connection.send(f"no such socket: {', '.join(missing)[:200]}".encode())
-            else:
-                socket.send_fds(connection, [b"ok"], [self._sockets[name].fileno() for name in names])
-                self._on_passed(names)
+            answer, descriptors = self._answer(_obstacles.decode(connection.recv(PACKET_BYTES)))
+            self.refused += bool(answer.refusal)
+            socket.send_fds(connection, [msgspec.msgpack.encode(answer)], descriptors)
         except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             self.refused += 1
         self._end(connection)
+
+    def _answer(self, obstacles: dict[str, str]) -> tuple[Answer, list[int]]:
+        if not 0 < len(obstacles) <= MOST_SOCKETS:
+            return Answer(refusal=f"expected 1 to {MOST_SOCKETS} names"), []
+        closed = {name: fitted(reason) for name, reason in self._prepare(obstacles).items()}
+        opened = [name for name in obstacles if name not in closed]
+        if unknown := [name for name in opened if name not in self._sockets]:
+            return Answer(refusal=f"no such socket: {', '.join(unknown)[:200]}"), []
+        return Answer(closed), [self._sockets[name].fileno() for name in opened]
 
     def _end(self, connection: socket.socket) -> None:
         self._waiting.pop(connection).cancel()

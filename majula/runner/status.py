@@ -19,7 +19,7 @@ from majula.api.local_sockets import run_roots
 from majula.config import NodeConfig
 from majula.messages.base import Role
 from majula.messages.supervision import ChildStatus, Death, RoleEntry, Status
-from majula.runner.listeners import Listener
+from majula.runner.listeners import Closed, Listener, closed_findings
 from majula.runner.machine_watch import MachineWatch
 from majula.runner.telemetry_reports import insecure_listeners
 from majula.runner.tree import Tree
@@ -54,16 +54,18 @@ class StatusBoard:
         # Here `ago_s` is the moment itself; `_root` turns it into an age.
         self._tree_ends.appendleft(Death(ago_s=time.monotonic(), reason=reason, incarnation=number))
 
-    async def read(self, *, state: State, tree: Tree | None, trees: int) -> dict[str, object]:
+    async def read(self, *, state: State, tree: Tree | None, trees: int, closed: Mapping[str, Closed]) -> dict[str, object]:
         """The whole status, as JSON values.
 
         Args:
             state: of the node.
             tree: the running one; None: it restarts.
             trees: the number of trees since the start of the node.
+            closed: the listeners without a socket, by name.
         """
         lines = [] if tree is None else await self._roles(tree, trees)
-        found = node_findings(state, lines, await self._machine.read())
+        of_machine = await self._machine.read()
+        found = node_findings(state, lines, (*of_machine, *closed_findings(closed.values())))
         return {
             "node_id": self._config.node_id,
             "version": majula.__version__,
@@ -75,9 +77,8 @@ class StatusBoard:
             "up_s": round(time.monotonic() - self._began_at, 3),
             "data_dir": self._config.data_dir,
             "run_dir": self._config.run_dir,
-            "addresses": [
-                {"name": listener.name, "role": listener.role, "address": address_of(listener)} for listener in self.listeners
-            ],
+            "addresses": [_address_line(listener) for listener in self.listeners if listener.name not in closed],
+            "closed": [{**_address_line(one.listener), "reason": one.text} for one in closed.values()],
             "insecure": [*insecure_listeners(self._config), *insecure_paths(lines)],
             "damaged": [one.text for one in found if one.code == findings.FILE_DAMAGED.name],
             "admin_pid": 0 if tree is None else tree.admin_pid,
@@ -114,6 +115,10 @@ class StatusBoard:
         )
 
 
+def _address_line(listener: Listener) -> dict[str, str]:
+    return {"name": listener.name, "role": listener.role, "address": address_of(listener)}
+
+
 def summary(
     *,
     node_id: str,
@@ -124,22 +129,26 @@ def summary(
     running: Mapping[Role, RoleEntry],
     listeners: Sequence[Listener],
     ready_s: float,
+    closed: Mapping[str, Closed] | None = None,
     quarantined: Iterable[Role] = (),
     has_console: bool = True,
 ) -> str:
-    """Several lines: the node, its addresses and console, its roles with their pids or in quarantine, and the commands for
-    status and stop. Paths and addresses are quoted for a shell."""
+    """Several lines: the node, its addresses and console, its closed listeners, its roles with their pids or in quarantine,
+    and the commands for status and stop. Paths and addresses are quoted for a shell."""
+    closed = closed or {}
+    listeners = [listener for listener in listeners if listener.name not in closed]
     lines = [
         f"majula node {node_id} is ready after {ready_s:.2f} s (pid {pid}, configuration {quote(source)})",
         f"  data       {quote(data_dir)}",
         f"  run        {quote(run_dir)}",
     ]
     for listener in listeners:
-        what = "http, ws" if listener.name.startswith("http") else _WHAT.get(roles.kind_of(listener.role), "native")
+        what = "http, ws" if listener.is_gateway_port else _WHAT.get(roles.kind_of(listener.role), "native")
         lines.append(f"  {what:10} {quote(address_of(listener))}   {listener.role}")
     gateways = [address for address in map(address_of, listeners) if address.startswith("http")]
     if has_console and gateways:
         lines.append(f"  console    {quote(console_url(gateways[0]))}   `majula console` opens it")
+    lines += [f"  closed     {one.text}" for one in closed.values()]
     quarantined = tuple(quarantined)
     width = max((len(role) for role in (*running, *quarantined)), default=0)
     lines += [f"  role       {role:{width}}  pid {entry.pid}" for role, entry in running.items()]
@@ -153,6 +162,6 @@ def address_of(listener: Listener) -> str:
     """The address as clients use it."""
     if roles.kind_of(listener.role) in _WHAT:
         return listener.shown
-    if listener.name.startswith("http"):
+    if listener.is_gateway_port:
         return f"http{'s' if listener.has_tls else ''}://{listener.shown}/majula"
     return listener.shown if listener.path else f"majula{'s' if listener.has_tls else ''}://{listener.shown}"

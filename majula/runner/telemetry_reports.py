@@ -36,7 +36,8 @@ class TelemetryReports:
         self._entry: RoleEntry | None = None
         self._ended = 0
         self._state, self._trees = "starting", 0
-        self._findings: tuple[Finding, ...] = ()
+        self._of_machine: tuple[Finding, ...] = ()
+        self._of_listeners: tuple[Finding, ...] = ()
         self._sent: tuple[str, tuple[Finding, ...]] | None = None
         self._insecure = insecure_listeners(config)
 
@@ -70,11 +71,17 @@ class TelemetryReports:
 
     def set_findings(self, findings: tuple[Finding, ...]) -> None:
         """Report the findings of the machine if they have changed."""
-        self._findings = findings
+        self._of_machine = findings
+        self._send_facts()
+
+    def set_closed(self, findings: tuple[Finding, ...]) -> None:
+        """Report the findings of closed listeners if they have changed."""
+        self._of_listeners = findings
         self._send_facts()
 
     def _send_facts(self) -> None:
-        if self._entry is None or (self._state, self._findings) == self._sent:
+        findings = self._of_machine + self._of_listeners
+        if self._entry is None or (self._state, findings) == self._sent:
             return
         facts = NodeFacts(
             state=self._state,
@@ -84,10 +91,10 @@ class TelemetryReports:
             trees=self._trees,
             data_dir=self._config.data_dir,
             insecure=self._insecure,
-            findings=self._findings,
+            findings=findings,
         )
         if self._send(self._entry.address, facts):
-            self._sent = (self._state, self._findings)
+            self._sent = (self._state, findings)
 
     def _flush(self) -> None:
         while self._waiting and self._entry is not None:

@@ -43,8 +43,8 @@ class TunnelLine(msgspec.Struct, frozen=True):
     connections: at present. opened: since the tunnel actor has started. sent_bytes, received_bytes: likewise, to and from the
     service. error: why `node` is unreachable, else why the last failed connection failed. protocol: `tcp`, or `udp`, where each
     client counts as a connection until it was silent for a minute. at: another node that listens, which also
-    counts the clients of a UDP service; empty: this one. state: `listening`, or `waiting` for the node `at`; then `error` gives
-    the reason.
+    counts the clients of a UDP service; empty: this one. state: `listening`, or `waiting` for its port or for the node `at`;
+    then `error` gives the reason.
     """
 
     name: str

@@ -1,16 +1,21 @@
 """The real node, which looks and forgets sooner, so that findings come and go within seconds. Its processes may be stopped for
 minutes before they count as hung, and a transfer can be held as in `bad_disk_node`."""
 
+import os
+import shutil
+import sys
 from functools import partial
 
 from msgspec.structs import force_setattr
 
+from majula import findings
 from majula.actors import telemetry
 from majula.actors.identity import renewal
 from majula.actors.proxy import actor as proxy
 from majula.actors.raft import member
 from majula.actors.store import actor as store
 from majula.actors.store import capture, functions
+from majula.actorsystem import sockets
 from majula.link import dialing
 from majula.rates import FailureStreak
 from majula.routing import duplicates
@@ -28,6 +33,11 @@ def replace(owner, **values):
         setattr(owner, name, value)
 
 
+def without_root(found):
+    """Whoever runs the tests may be root."""
+    return lambda actor: (one for one in found(actor) if one.code != findings.NGINX_AS_ROOT.name)
+
+
 if __name__ == "__main__":
     patient = partial(PingSettings, interval_s=0.25, misses=1_000)
     replace(plan, PingSettings=patient, _COMPACT_PINGS=patient())
@@ -37,7 +47,13 @@ if __name__ == "__main__":
     replace(renewal, _CLOCK_S=0.5)
     replace(dialing, MOST_S=0.5)
     replace(duplicates, REMEMBERED_S=3.0)
-    replace(proxy, _FILES_S=0.5)
+    replace(proxy, _FILES_S=0.5, RETRY_S=0.2)
+    replace(sockets, RETRY_S=0.2)
+    if folder := os.environ.get("ONLY_PROGRAMS_IN"):  # a machine without nginx and certbot's library
+        replace(shutil, which=lambda name, path=None, which=shutil.which: which(name, path=folder))
+        sys.modules["acme"] = None
+    if "SHOWS_ROOT" not in os.environ:
+        replace(proxy.ProxyManagerActor, findings=without_root(proxy.ProxyManagerActor.findings))
     replace(member, _SAVE_ENTRIES=1)
     replace(store, _LOOK_S=0.25)
     replace(functions, _BURY_AGAIN_S=0.5)

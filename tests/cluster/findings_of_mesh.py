@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 import shutil
+import socket
 import time
 from contextlib import closing
 from functools import partial
@@ -164,6 +165,19 @@ async def services_of_two_tunnels_are_dead(stage):
     yield
     for _, far in ports.values():
         stage.callback((await asyncio.start_server(greet, "127.0.0.1", far)).close)
+
+
+@scene(Expected(findings.LISTENER_CLOSED, "tunnel", "address in use by another program"))
+async def port_of_a_tunnel_is_taken_at_the_next_start(stage):
+    (port,) = free_ports(1)
+    rule = {"name": "db", "listen": f"127.0.0.1:{port}", "node": "a", "target": "127.0.0.1:5432"}
+    node = await stage.start(stage.node(tunnel={"rules": [rule]}))
+    yield
+    await node.stop()
+    stranger = stage.enter_context(socket.create_server(("127.0.0.1", port)))
+    await start_again(node)
+    yield
+    stranger.close()
 
 
 @scene(

@@ -78,7 +78,10 @@ async def files_of_certificates_are_lost(stage):
     authority.cert_pem.write_to_path(ca_file)
 
 
-@scene(Expected(findings.NGINX_FAILING, ROLE, "libpcre2-8.so.0"))
+@scene(
+    Expected(findings.NGINX_FAILING, ROLE, "libpcre2-8.so.0"),
+    *2 * [Expected(findings.LISTENER_CLOSED, ROLE, "libpcre2-8.so.0")],
+)
 async def nginx_ends_and_its_installation_is_broken(stage):
     program = stage.folder / "bin" / "nginx"
     program.parent.mkdir()
@@ -94,3 +97,15 @@ async def nginx_ends_and_its_installation_is_broken(stage):
     yield
     program.unlink()
     program.symlink_to(nginx())
+
+
+@scene(Expected(findings.NGINX_AS_ROOT, ROLE, "the workers of nginx run as root"))
+async def root_enables_the_proxy(stage):
+    nginx()
+    if os.geteuid() != 0:
+        pytest.skip("needs root")
+    client = await (await stage.start(stage.node(environment={"SHOWS_ROOT": "1"}))).connect()
+    yield
+    await client.change_config({"proxy": {"http": f"127.0.0.1:{free_ports(1)[0]}"}}, timeout_s=PATIENCE_S)
+    yield
+    await client.change_config({"proxy": None}, timeout_s=PATIENCE_S)  # another user's node takes the proxy over

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 _GONE = ("unreachable", "silent", "down", "starting", "draining", "stopping")
 _ISOLATED = "all other machines are unreachable"
 _FROZEN = "supervisor:root does not answer"  # a node says so of itself while it wakes up
-_WARNING = re.compile(r"  (?:problem: |warning: |raft_group:)")
+_WARNING = re.compile(r"  (?:problem: |warning: (?!.*nginx run as root)|raft_group:)")  # the long run needs root
 _UNREACHABLE = re.compile(r"  mesh .* unreachable: ([\w ]+?) \(")
 
 

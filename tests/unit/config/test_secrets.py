@@ -76,12 +76,13 @@ def test_file_with_a_secret_in_it_is_warned_of_where_others_may_read_it(files: F
     assert "other users can read the token" in warning and SECRET not in warning
 
 
-def test_private_key_that_others_may_read_refuses_the_start(files: Files) -> None:
+def test_private_key_that_others_may_read_is_unusable_but_refuses_no_start(files: Files) -> None:
     files.secret("c.pem", "certificate", mode=0o644)
     files.secret("k.pem", "key", mode=0o644)
     text = "node_id: n\nmajula_servers: [{port: 1, tls: {cert_file: c.pem, key_file: k.pem}}]"
-    (refusal,) = files.refusals(text)
-    assert refusal.startswith("2:62: ") and "(mode 0644)" in refusal
+    ((line,),) = files.load(text).unreadable_tls.values()
+    assert ":2:62: " in line and "(mode 0644)" in line
+    assert files.refusals(text) == []
 
 
 def test_no_form_of_a_loaded_configuration_prints_its_secret(files: Files) -> None:

@@ -71,3 +71,17 @@ def test_host_gets_its_exact_name_before_a_wildcard_that_lasts_longer():
     exact, wild = Certificate("", ("a.shop.test", "shop.test"), 1), Certificate("", ("*.shop.test",), 2)
     assert [covering(host, (exact, wild)) for host in ("shop.test", "a.shop.test", "b.a.shop.test")] == [exact, exact, None]
     assert covering("b.shop.test", (exact, wild)) == wild
+
+
+@pytest.mark.parametrize("closed", [(), ("[::]:80",), ("[::1]:443",), ("[::]:80", "0.0.0.0:80", "[::1]:443")])
+def test_closed_address_is_in_no_server_and_a_host_with_a_certificate_never_falls_back_to_http(closed):
+    settings, machine = (
+        ProxySettings(data_dir="", http="[::]:80", https="[::1]:443"),
+        Machine("/run", False, "/ca", closed=closed),
+    )
+    http = configuration([SHOP], [Certificate("c.pem", SHOP.hosts, 1)], settings, machine, "1")[-1]["block"]
+    servers = [one["block"] for one in http if one["directive"] == "server"][:-1]  # the last one tells the revision
+    listens = [[one["args"] for one in server if one["directive"] == "listen"] for server in servers]
+    assert all(listens)
+    assert {args[0] for its in listens for args in its} == set(settings.sockets.values()) - set(closed)
+    assert all("ssl" in its[0] for server, its in zip(servers, listens, strict=True) if "proxy_pass" in str(server))

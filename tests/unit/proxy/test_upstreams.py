@@ -64,7 +64,7 @@ async def test_worker_that_lends_no_socket_is_ended(tmp_path, monkeypatch):
             process = subprocess.Popen([sys.executable, "-uc", master], **options)
         with process:
             process.stdout.readline()
-            await Withdrawal(tmp_path / "permit", [service.getsockname()]).carry_out(process.pid)
+            await Withdrawal(tmp_path / "permit", [service.getsockname()]).carry_out([process.pid])
             assert process.wait(30) == 0
 
 

@@ -61,7 +61,7 @@ def test_check_tells_of_a_certificate_that_is_none(folder: Path, capsys: pytest.
         "node_id: n\nmajula_servers: [{port: 1, auth: token, tls: {cert_file: c.pem, key_file: k.pem}}]"
     )
     assert run("check", "n.yaml") == BAD_CONFIG
-    assert "refused at start: " in capsys.readouterr().out
+    assert "its listener stays closed: " in capsys.readouterr().out
 
 
 def test_check_leaves_nothing_behind(folder: Path) -> None:

@@ -1,0 +1,30 @@
+"""What proxies need besides Majula: nginx, and certbot's library for automatic certificates. Every function blocks."""
+
+from __future__ import annotations
+
+import importlib.util
+import shutil
+from typing import Final
+
+NO_NGINX: Final = (
+    "there is no nginx on this machine: install the package nginx-light, or nginx. If that starts an nginx of its own, as on"
+    " Debian: `sudo systemctl disable --now nginx`"
+)
+
+
+def find_nginx() -> str | None:
+    """The path of the program; None: it is not installed."""
+    return shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin:/usr/local/sbin")
+
+
+def find_obstacle() -> str:
+    """Why this installation can order no certificate; empty: it can."""
+    importlib.invalidate_caches()  # the library may have been installed since the last look
+    if importlib.util.find_spec("acme") is None:
+        return "automatic HTTPS needs certbot's library: pip install 'majula[acme]'"
+    return ""
+
+
+def missing_programs(*, has_acme: bool) -> list[str]:
+    """A sentence for each."""
+    return list(filter(None, ("" if find_nginx() else NO_NGINX, find_obstacle() if has_acme else "")))

@@ -1,0 +1,65 @@
+"""The listeners of a node that starts: it opens those that it can, and ends only without the few that it cannot do without."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+
+from majula import roles
+from majula.api import folders
+from majula.api.listener import server_context
+from majula.config import LoadedConfig, NodeConfig
+from majula.config.derive import gateway_role
+from majula.config.signaling_server import ServerNode
+from majula.errors import ConfigError
+from majula.messages.base import Role
+from majula.runner.exits import CANNOT_BIND, NodeExit
+from majula.runner.listeners import Listener, Listeners
+
+_HEADING_OF_UP = b"# The node of `majula up`."
+
+
+def open_at_start(listeners: Listeners, wanted: Sequence[Listener], loaded: LoadedConfig) -> None:
+    """Open those of `wanted` that can be opened.
+
+    Raises:
+        NodeExit: a signaling server lacks its TCP port, or a node the ports of all its gateways (CANNOT_BIND). The node of
+            `majula up` starts even then: its owner may reach the machine only by its links.
+    """
+    unusable = _unusable_certificates(loaded.config)
+    for listener in wanted:
+        if listener.has_tls and listener.role in unusable:
+            listeners.keep_closed(listener, unusable[listener.role])
+    listeners.open([one for one in wanted if one.name not in listeners.closed])
+    closed = listeners.closed
+    gateways = [one for one in wanted if one.is_gateway_port]
+    lacking = gateways if all(one.name in closed for one in gateways) and not is_of_up(loaded) else []
+    if isinstance(loaded.config, ServerNode):
+        lacking += [one for one in wanted if one.role == roles.SIGNALING and not one.is_udp and one.name in closed]
+    if lacking:
+        raise NodeExit(CANNOT_BIND, "\n".join(closed[one.name].text for one in lacking))
+
+
+def is_of_up(loaded: LoadedConfig) -> bool:
+    """Whether this is the file of `majula up` or `join`. A unit may lack the XDG_CONFIG_HOME or HOME with which it was written,
+    so its name and first line count too."""
+    if loaded.path is None:
+        return False
+    own = folders.node_file()
+    with suppress(OSError):  # this user has no such file
+        if os.path.samefile(loaded.path, own):
+            return True
+    return loaded.path.resolve().parts[-2:] == own.parts[-2:] and loaded.text.startswith(_HEADING_OF_UP)
+
+
+def _unusable_certificates(config: NodeConfig) -> dict[Role, str]:
+    """The reasons, by gateway. Each gateway checks this too, but only after the decision whether the node starts."""
+    found = {}
+    for entry in config.majula_servers:
+        if entry.tls is not None:
+            try:
+                server_context(entry.tls.cert_file, entry.tls.key_file)
+            except ConfigError as error:
+                found[gateway_role(entry)] = error.message
+    return found
