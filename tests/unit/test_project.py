@@ -26,7 +26,7 @@ FOLDERS = {"majula": ROOT / "majula", "majula.actors": ROOT / "actors", "majula.
 CODE = (*FOLDERS.values(), ROOT / "tests", ROOT / "benchmarks")
 
 # Packages that may touch the world: the system base, the main process, the blocking client, and what tests run nodes with.
-EXEMPT = {"majula.actorsystem", "majula.runner", "majula.sync", "majula.testing"}
+EXEMPT = {"majula.actorsystem", "majula.inbound", "majula.runner", "majula.sync", "majula.testing"}
 LINES = 800
 
 

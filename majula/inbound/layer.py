@@ -1,0 +1,44 @@
+"""A protocol to the transport below it, and a transport to the protocol above it."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, cast
+
+
+class Layer(asyncio.Transport):
+    """Passes on all that concerns neither reading nor the written bytes."""
+
+    _below: asyncio.Transport
+
+    def __init__(self, protocol: asyncio.Protocol) -> None:
+        super().__init__()
+        self._above = protocol
+
+    # --- from below
+
+    def pause_writing(self) -> None:
+        self._above.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._above.resume_writing()
+
+    # --- from above
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        self._above = cast(asyncio.Protocol, protocol)
+
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        return self._above
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return self._below.get_extra_info(name, default)
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        self._below.set_write_buffer_limits(high, low)
+
+    def get_write_buffer_size(self) -> int:
+        return self._below.get_write_buffer_size()
+
+    def abort(self) -> None:
+        self._below.abort()

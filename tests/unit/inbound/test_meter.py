@@ -1,0 +1,104 @@
+"""How the connections of a listener share the event loop. The clock moves only while a protocol works."""
+
+import asyncio
+import socket
+
+import pytest
+
+from majula.inbound.meter import STRANGERS_TURN_S, TRUSTED_READ_BYTES, TRUSTED_TURN_S, Meter, Turns
+from tests.security.test_gateway_tls import event_loop_policy
+
+__all__ = ["event_loop_policy"]
+
+
+class Bench:
+    """One listener. reads: the name of the connection, the turn of the loop, and the bytes."""
+
+    def __init__(self):
+        self.loop = asyncio.get_running_loop()
+        self.turns = Turns(self.loop)
+        self.now, self.turn, self.reads, self.ends = 0.0, 0, [], []
+
+    async def connect(self, name, *, cost_s, is_trusted=False):
+        near, far = socket.socketpair()
+        _, meter = await self.loop.connect_accepted_socket(lambda: Meter(self.turns, Worker(self, name, cost_s)), near)
+        meter.network = name
+        if is_trusted:
+            meter.trust()
+        self.ends.append((meter, far))
+        return meter, far
+
+    async def until(self, condition):
+        async with asyncio.timeout(30):
+            while not condition():
+                self.turn += 1
+                await asyncio.sleep(0)
+
+    def received(self, name):
+        return b"".join(data for reader, _, data in self.reads if reader == name)
+
+
+class Worker(asyncio.Protocol):
+    def __init__(self, bench, name, cost_s):
+        self.bench, self.name, self.cost_s = bench, name, cost_s
+
+    def data_received(self, data):
+        self.bench.now += self.cost_s
+        self.bench.reads.append((self.name, self.bench.turn, data))
+        if data == b"raise":
+            raise ValueError("an error of the protocol")
+
+
+@pytest.fixture
+async def bench(monkeypatch):
+    bench = Bench()
+    monkeypatch.setattr("majula.inbound.meter.perf_counter", lambda: bench.now)
+    yield bench
+    for meter, far in bench.ends:
+        meter.abort()
+        far.close()
+    await asyncio.sleep(0)
+
+
+async def test_trusted_connection_that_has_spent_the_time_is_read_on_in_a_later_turn_and_loses_nothing(bench):
+    _, far = await bench.connect("a", cost_s=2 * TRUSTED_TURN_S, is_trusted=True)
+    sent = bytes(range(251)) * (2 * TRUSTED_READ_BYTES // 251 + 1)
+    far.sendall(sent)
+    far.close()
+    await bench.until(lambda: bench.received("a") == sent)
+    assert len({turn for _, turn, _ in bench.reads}) == len(bench.reads) == 3
+
+
+async def test_many_strangers_of_one_address_delay_neither_another_address_nor_a_trusted_connection(bench):
+    crowd = [await bench.connect("crowd", cost_s=2 * STRANGERS_TURN_S) for _ in range(10)]
+    others = [await bench.connect("other", cost_s=0.0), await bench.connect("trusted", cost_s=0.0, is_trusted=True)]
+    for _, far in (*crowd, *others):
+        far.sendall(b"x")
+    await bench.until(lambda: len(bench.reads) == 12)
+    assert {"other", "trusted"} <= {name for name, _, _ in bench.reads[:4]}
+    assert len({turn for name, turn, _ in bench.reads if name == "crowd"}) == 10
+
+
+async def test_read_that_waits_is_not_passed_to_a_protocol_that_has_paused(bench):
+    (meter, far), (_, witness) = [await bench.connect(name, cost_s=0.0) for name in "ab"]
+    bench.turns.strangers.left_s = 0.0
+    meter.get_buffer(-1)[:1] = b"x"
+    meter.buffer_updated(1)
+    meter.pause_reading()
+    far.sendall(b"y")
+    witness.sendall(b"z")
+    await bench.until(lambda: bench.reads)
+    assert bench.received("a") == b""
+    meter.resume_reading()
+    await bench.until(lambda: bench.received("a") == b"xy")
+
+
+async def test_error_of_one_protocol_ends_its_connection_and_the_others_get_their_turn(bench):
+    errors = []
+    bench.loop.set_exception_handler(lambda _, context: errors.append(context["exception"]))
+    (meter, far), (_, other) = [await bench.connect(name, cost_s=0.0) for name in "ab"]
+    bench.turns.strangers.left_s = 0.0
+    far.sendall(b"raise")
+    other.sendall(b"x")
+    await bench.until(lambda: len(bench.reads) == 2)
+    assert (meter.is_closing(), len(errors)) == (True, 1)
