@@ -15,9 +15,11 @@ from majula.errors import ProtocolError
 from majula.identity.trust import Trust
 from majula.link.handshake import NONCE_BYTES, State
 from majula.link.settings import KnownServer
+from majula.rates import Bucket
 from majula.routing.claimants import Patience
 from majula.signaling.protocol import begin_handshake, continue_handshake
 from majula.wire.mesh import HelloLink
+from majula.wire.websocket import CONTROL_BURST, CONTROL_PER_S
 
 _QUEUE_BYTES = 256 * 1024  # an eighth of a second at the default rate of the relay
 
@@ -47,6 +49,7 @@ class SignalingSocket:
         self._probes: dict[bytes, asyncio.Future[bool]] = {}  # by the payloads of their pings
         self._owed_probes: list[bytes] = []
         self._has_ended = False
+        self._controls = Bucket(CONTROL_PER_S, CONTROL_BURST)
         self.rtt_s = 0.0
         self.peer: HelloLink | None = None  # once the handshake has succeeded
         self.peer_issued_at = 0.0  # of the certificate in the handshake
@@ -86,6 +89,16 @@ class SignalingSocket:
                     raise ProtocolError("a text message: the signaling of Majula for Go is another protocol")
                 case _:
                     raise ConnectionResetError("the connection was closed")
+            await self._count_control()
+
+    async def _count_control(self) -> None:
+        """Too many pings and pongs end a handshake. Later they are read slowly, as they may have piled up during a stall."""
+        now = time.monotonic()
+        self._controls.take(1, now)
+        if wait_s := self._controls.wait_for_debt_s(now):
+            if self.peer is None:
+                raise ProtocolError("too many control frames before the proof")
+            await asyncio.sleep(wait_s)
 
     def send(self, message: bytes) -> bool:
         """Queue a message. False: the queue is full."""

@@ -6,6 +6,8 @@ import pytest
 from aiohttp import WSMessage, WSMsgType
 
 from majula.actors.signaling.websocket import SignalingSocket
+from majula.errors import ProtocolError
+from majula.wire.websocket import CONTROL_BURST
 
 
 class StuckWebSocket:
@@ -50,3 +52,30 @@ async def test_probe_waits_behind_relayed_packets_and_only_its_pong_is_an_answer
     assert await sock.answers() == (last == WSMsgType.PONG)
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
+
+
+class PingingWebSocket:
+    """Pings have arrived without end."""
+
+    pongs = 0
+
+    async def receive(self):
+        assert self.pongs < 10 * CONTROL_BURST, "the loop is held"
+        return WSMessage(WSMsgType.PING, b"", None)
+
+    async def pong(self, payload):
+        self.pongs += 1
+
+
+async def test_flood_of_pings_ends_a_connection_without_a_proof():
+    with pytest.raises(ProtocolError, match="too many control frames"):
+        await SignalingSocket(PingingWebSocket()).receive()
+
+
+async def test_flood_of_pings_after_the_proof_lets_the_loop_turn():
+    sock = SignalingSocket(PingingWebSocket())
+    sock.peer = object()
+    reading = asyncio.create_task(sock.receive())
+    await asyncio.sleep(0)
+    assert not reading.done()
+    reading.cancel()
