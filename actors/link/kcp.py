@@ -15,18 +15,20 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from math import inf
+from time import perf_counter
 from typing import Any
 
 from majula.actors.io.dialing import joined
 from majula.actors.io.udp import Ancillary, BatchSocket, tell_destinations
 from majula.actors.link.sockets import LinkSocket, SocketOwner
 from majula.actors.link.tls import Certificate
+from majula.inbound.meter import READ_COST_BYTES, TRUSTED_READ_BYTES, TRUSTED_TURN_S
 from majula.kcp.buffers import SocketBuffers
 from majula.kcp.conversation import Conversation
 from majula.kcp.cookies import COOKIE_BYTES, Cookies
 from majula.kcp.segments import ACCEPT, COOKIE, DATAGRAM_BYTES, HEADER, HELLO, PUSH, TELL_WINDOW, UNKNOWN, control
 from majula.link.admission import ConnectionAdmission
-from majula.link.handshake import HANDSHAKE_S
+from majula.link.handshake import HANDSHAKE_S, STRANGER_BYTES
 
 Send = Callable[[list[bytes]], None]
 """Sends datagrams to one peer, or loses them."""
@@ -66,6 +68,8 @@ class KcpTransport(asyncio.Transport):
         self._is_connected = self._is_closing = self._has_ended = self._is_scheduled = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = inf
+        self._budget_bytes: int | None = STRANGER_BYTES  # None: the peer has given its proof
+        self._unread = memoryview(b"")  # has arrived, and waits for the next turn of the loop
         self._schedule()
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
@@ -106,7 +110,12 @@ class KcpTransport(asyncio.Transport):
 
     def receive(self, command: int, datagram: bytes) -> bool:
         """Take a datagram with the address and number of this connection. False: it is invalid."""
+        if self._budget_bytes is not None and not self._is_within_budget(datagram):
+            self.end(ConnectionAbortedError("too much input before the proof"))
+            return False
         if command < HELLO:
+            if self._unread:
+                return True  # lost, as at a full socket; the peer sends it again
             self._schedule()
             return self.conversation.receive(datagram)
         if command == UNKNOWN:
@@ -123,6 +132,15 @@ class KcpTransport(asyncio.Transport):
         else:
             return False
         return True
+
+    def _is_within_budget(self, datagram: bytes) -> bool:
+        """Every datagram counts, also repetitions and acknowledgements."""
+        connection = self._sock.connection
+        if self._budget_bytes is None or (connection is not None and connection.is_proven):
+            self._budget_bytes = None
+            return True
+        self._budget_bytes -= len(datagram) + READ_COST_BYTES
+        return self._budget_bytes >= 0
 
     def _schedule(self) -> None:
         if not self._is_scheduled:
@@ -143,13 +161,23 @@ class KcpTransport(asyncio.Transport):
             self._is_scheduled = False
             if not self._has_ended:
                 self._transmit()
+            if self._unread:
+                self._schedule()
         except Exception as error:
             self._owner.crash(error)
 
     def _deliver(self) -> None:
-        data = self.conversation.read()
-        if self._is_connected and not data:
-            return
+        """A segment that fills a gap releases a whole window. What takes too long of that waits for the next turn."""
+        ends_at = perf_counter() + TRUSTED_TURN_S
+        unread = self._unread or memoryview(self.conversation.read())
+        if not self._is_connected and not unread:
+            self._decrypt(unread)  # the dialer begins the handshake
+        while unread and not self._has_ended and perf_counter() < ends_at:
+            self._decrypt(unread[:TRUSTED_READ_BYTES])
+            unread = unread[TRUSTED_READ_BYTES:]
+        self._unread = unread or memoryview(b"")  # an empty slice would keep all bytes
+
+    def _decrypt(self, data: memoryview) -> None:
         self._incoming.write(data)
         pieces: list[bytes] = []
         try:

@@ -99,6 +99,11 @@ class Connection:
         """Counts the first connections that this link has opened; 0: not open, or a further connection."""
 
     @property
+    def is_proven(self) -> bool:
+        """Whether the peer's proof was accepted. The peer sends nothing but its handshake before that."""
+        return self.protocol.handshake.accepted is not None
+
+    @property
     def ip(self) -> str:
         """IP address of the remote end."""
         return self.address.rpartition(":")[0].strip("[]")
