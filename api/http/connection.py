@@ -30,6 +30,7 @@ from majula.errors import InvalidRequest, MajulaError, Overloaded
 from majula.gateway.accounts import Identity
 from majula.gateway.mapped_paths import MappedTarget, forwarded_head
 from majula.gateway.transport import GatewayContext
+from majula.inbound.meter import meter_of
 from majula.wire.http_head import Head, RequestReader
 
 log = logging.getLogger("majula.http")
@@ -46,6 +47,8 @@ PROBES = 3
 reset the connection, the next one finds that out."""
 
 _PROBE = b"HTTP/1.1 100 Continue\r\n\r\n"  # every client of HTTP/1.1 skips it (RFC 9110, 15.2)
+
+_HEAD_BYTES = 32_768  # a stranger's budget is four heads, of at least this size
 
 IDLE_S = 75.0
 """Seconds for which a connection may be idle. Browsers and load balancers keep theirs for a minute."""
@@ -134,6 +137,10 @@ class HttpConnection(asyncio.Protocol):
         self._address = str(peer[0]) if peer else ""
         self._began_at = self._moved_at = self._now()
         owner = self._owner
+        self.meter = meter_of(transport)
+        self.meter.set_budget(4 * max(self._limits.header_bytes, _HEAD_BYTES), drop_bytes=2 * body_limit(self._limits))
+        if owner.context.switch.accounts.is_open and not owner.context.settings.is_metrics_port:
+            self.meter.trust()  # there is no proof to wait for
         if len(owner.connections) + len(owner.websockets) >= self._limits.connections:
             owner.tally.refused += 1
             error = Overloaded("this gateway accepts no more connections", retry_after_s=1.0, limit="connections")
@@ -225,6 +232,12 @@ class HttpConnection(asyncio.Protocol):
 
     # --- requests ----------------------------------------------------------------------------------------------------------
 
+    def count_response(self) -> bool:
+        """A response begins. Returns whether it must close the connection."""
+        if self.meter.count_request() or (self._reader.owes_body and not self.meter.is_trusted):
+            return True  # the rest of a stranger's body may be dropped, and with it the next request
+        return self.is_half_closed and self.finished >= self.started
+
     def _has_no_limit(self, head: Head) -> bool:
         self._checked_path = head.path
         return mapped_target(self._owner.context, head) is not None
@@ -282,6 +295,7 @@ class HttpConnection(asyncio.Protocol):
         except MajulaError as error:
             self._refuse(error)
             return
+        self.meter.trust()
         transport, self._transport = self._transport, None
         owner.connections.discard(self)
         owner.tally.connections = len(owner.connections)

@@ -26,6 +26,7 @@ from majula.errors import InvalidRequest, MajulaError, MethodNotAllowed, NotFoun
 from majula.gateway.accounts import stranger
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
+from majula.inbound.meter import meter_of
 
 log = logging.getLogger("majula.http")
 
@@ -245,6 +246,8 @@ class HttpTransport:
                 raise
         else:
             request[IDENTITY] = identity
+            if identity.token is not None and request.transport is not None:
+                meter_of(request.transport).trust()
 
     async def _on_response_prepare(self, request: web.Request, response: web.StreamResponse) -> None:
         for name, value in SAFETY_HEADERS.items():
@@ -252,7 +255,7 @@ class HttpTransport:
         response.headers["Server"] = "majula"  # without versions
         response.headers.update(cors_headers(request.headers.get("Origin", ""), self.rules))
         connection = getattr(request.protocol, "connection", None)
-        is_last = connection is not None and connection.is_half_closed and connection.finished >= connection.started
+        is_last = connection is not None and connection.count_response()
         if self.is_draining or is_last:
             response.force_close()
 

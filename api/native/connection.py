@@ -15,6 +15,7 @@ from majula.errors import ConnectionLost, InternalError, MajulaError, Overloaded
 from majula.gateway.accounts import Identity, local
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.transport import GatewayContext
+from majula.inbound.meter import meter_of
 from majula.wire.frames import FrameReader, Span, encode_frame, read_header
 from majula.wire.headers import PROTOCOL_VERSION, Error, Hello, Ping
 
@@ -307,6 +308,7 @@ class NativeConnection(asyncio.Protocol):
     async def _admit(self, hello: Hello) -> None:
         try:
             request = ConnectRequest("native", self._identify(hello), hello.client_id, hello.secret, hello.agent)
+            meter_of(self._transport).trust()
             session = await self._context.admit(self, request)
         except MajulaError as error:
             self._refuse(error)

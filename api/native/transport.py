@@ -10,6 +10,7 @@ from majula.api.listener import TcpListener
 from majula.api.native.connection import NativeConnection
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
+from majula.inbound.meter import Meter, Turns
 
 # Limits are in seconds, so one check a second is exact enough. A timer for each connection would cost a heap entry for each read.
 _SWEEP_S = 1.0
@@ -42,8 +43,11 @@ class NativeTransport:
         if settings.native_socket in sockets:
             sock = sockets[settings.native_socket]
             self._sockets.append(sock)
+            turns = Turns(loop)
             self._servers.append(
-                await loop.create_unix_server(lambda: NativeConnection(self, is_local=True), sock=sock, backlog=_BACKLOG)
+                await loop.create_unix_server(
+                    lambda: Meter(turns, NativeConnection(self, is_local=True)), sock=sock, backlog=_BACKLOG
+                )
             )
         if settings.native_tcp_socket in sockets:
             sock = sockets[settings.native_tcp_socket]

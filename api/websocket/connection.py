@@ -35,12 +35,16 @@ from majula.gateway.accounts import Identity
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.transport import GatewayContext
 from majula.wire import websocket
+from majula.wire.frames import Span
 from majula.wire.websocket import Binary, CloseCode, Closed, Opcode, Pinged, Ponged, Text, Violation, WebSocketReader
 
 log = logging.getLogger("majula.websocket")
 
 TAKE_BYTES = 65_536
 """Bytes taken from the outbox at a time: enough to make writes cheap, few enough to report a gap at its place."""
+
+TURN_FRAMES = 1_024
+"""Frames of one message that are served in a turn of the loop. The longest message has 230,000, which take seconds."""
 
 HIGH_WATER_BYTES = 262_144
 """Size of the transport's buffer, beyond which nothing is taken from the outbox."""
@@ -77,6 +81,15 @@ class Tally(msgspec.Struct):
     sent_bytes: int = 0
     violations: int = 0
     failed: int = 0
+
+
+class _Rest(msgspec.Struct, frozen=True):
+    """The frames of a message from number `first` on, which wait for the next turn of the loop."""
+
+    chunk: bytes
+    spans: list[Span]
+    first: int
+    is_goodbye: bool
 
 
 def close_code(error: MajulaError) -> int:
@@ -116,7 +129,7 @@ class WebSocketConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._session: Session | None = None
         self._admission: asyncio.Task[None] | None = None
-        self._waiting: deque[websocket.Event] = deque()  # came before the session was admitted; reading is paused then
+        self._waiting: deque[websocket.Event | _Rest] = deque()  # for the admission or the next turn; reading is paused then
         self._is_paused = False
         self._held: asyncio.TimerHandle | None = None  # set while the client is not read, as it has sent too much
         self._began_at = self.heard_at = self._moved_at = self._now()
@@ -167,7 +180,7 @@ class WebSocketConnection(asyncio.Protocol):
         self._pings = 0
         self._tally.received_bytes += len(data)
         events = self._reader.feed(data, now)
-        if self._admission is not None:
+        if self._admission is not None or self._waiting:
             self._waiting.extend(events)
             return
         for at, event in enumerate(events):
@@ -175,7 +188,7 @@ class WebSocketConnection(asyncio.Protocol):
                 self._take_message(event, now)
             else:
                 self._take(event, now)
-            if self._admission is not None:
+            if self._admission is not None or self._waiting:
                 self._waiting.extend(events[at + 1 :])
                 return
             if self._closing_at is not None:
@@ -214,8 +227,10 @@ class WebSocketConnection(asyncio.Protocol):
 
     # --- from the client ---------------------------------------------------------------------------------------------------
 
-    def _take(self, event: websocket.Event, now: float) -> None:
+    def _take(self, event: websocket.Event | _Rest, now: float) -> None:
         match event:
+            case _Rest():
+                self._serve(event.chunk, event.spans, event.first, event.is_goodbye, now)
             case Text() | Binary():
                 self._take_message(event, now)
             case Pinged(payload=payload):
@@ -244,13 +259,32 @@ class WebSocketConnection(asyncio.Protocol):
             return
         if answers:
             self._answer(answers)
+        self._serve(chunk, spans, 0, is_goodbye, now)
+
+    def _serve(self, chunk: bytes, spans: list[Span], first: int, is_goodbye: bool, now: float) -> None:
+        session, end = self._session, first + TURN_FRAMES
+        assert session is not None
         if spans:
-            self._context.switch.client_ingress.receive(self._session, chunk, spans, now)
-            if self._session.ready_at > now:
-                self._hold(self._session.ready_at)
+            self._context.switch.client_ingress.receive(session, chunk, spans[first:end], now)
             self._context.wake()
+            if end < len(spans) and self._closing_at is None:
+                self._waiting.appendleft(_Rest(chunk, spans, end, is_goodbye))
+                self._hold(now)
+                return
+            if session.ready_at > now:
+                self._hold(session.ready_at)
         if is_goodbye:
             self._close(CloseCode.NORMAL, "")
+
+    def _take_waiting(self) -> None:
+        """Serve what has waited, up to a message that needs another turn. Then read on."""
+        now = self._now()
+        while self._waiting and self._closing_at is None:
+            self._take(self._waiting.popleft(), now)
+            if self._waiting and type(self._waiting[0]) is _Rest:
+                return
+        if self._transport is not None and self._closing_at is None and self._held is None:
+            self._transport.resume_reading()
 
     def _hold(self, until: float) -> None:
         """Stop reading until then. Frames that were read already are served."""
@@ -263,8 +297,10 @@ class WebSocketConnection(asyncio.Protocol):
     def _release(self) -> None:
         self._held = None
         self.heard_at = self._now()  # we did not read, so the client was not silent
-        if self._transport is not None and self._closing_at is None:
-            self._transport.resume_reading()
+        try:
+            self._take_waiting()
+        except Exception:
+            self._fail_internally()
 
     def _answer(self, data: bytes) -> None:
         """Write immediate answers. They are not in the outbox, so a client that does not read them is disconnected."""
@@ -310,11 +346,7 @@ class WebSocketConnection(asyncio.Protocol):
         self._dialect.bind(client_id=session.client_id, secret=session.secret, node_id=self._context.node_id)
         if self._opening.dialect == "msgpack":
             self._write(self._dialect.render([self._context.switch.welcome(session)]))
-        now = self._now()
-        while self._waiting and self._closing_at is None:
-            self._take(self._waiting.popleft(), now)
-        if self._transport is not None and self._closing_at is None and self._held is None:
-            self._transport.resume_reading()
+        self._take_waiting()
         self.flush()
 
     def flush(self) -> None:
