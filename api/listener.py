@@ -19,6 +19,8 @@ from typing import Any, Protocol, cast
 
 from majula.errors import ConfigError
 from majula.gateway.settings import GatewaySettings
+from majula.inbound.meter import Meter, Turns
+from majula.inbound.tls import TlsServer
 
 _log = logging.getLogger(__name__)
 
@@ -71,6 +73,7 @@ class TcpListener:
         self._handshakes: set[_NewConnection] = set()
         self._turned_away = 0
         self._failed = 0
+        self._turns = Turns(loop)
 
     def apply_settings(self, settings: GatewaySettings) -> None:
         """Apply `ip_allow` and the certificate to new connections.
@@ -96,7 +99,7 @@ class TcpListener:
 
     async def open(self, listener: socket.socket) -> asyncio.Server:
         """Serve on this socket."""
-        return await self.loop.create_server(lambda: _NewConnection(self), sock=listener, backlog=_BACKLOG)
+        return await self.loop.create_server(lambda: Meter(self._turns, _NewConnection(self)), sock=listener, backlog=_BACKLOG)
 
     def close(self) -> None:
         """Cancel the handshakes under way."""
@@ -109,6 +112,7 @@ class TcpListener:
             f"{transport}_handshakes": len(self._handshakes),
             f"{transport}_handshakes_failed_total": self._failed,
             f"{transport}_turned_away_total": self._turned_away,
+            f"{transport}_over_budget_total": self._turns.over_budget,
         }
 
     # --- for its new connections
@@ -154,7 +158,7 @@ class _NewConnection(asyncio.Protocol):
 
     def __init__(self, listener: TcpListener) -> None:
         self._listener = listener
-        self._task: asyncio.Task[None] | None = None
+        self._tls: TlsServer | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # A cast: uvloop's transports have the methods of asyncio.Transport without being instances of it.
@@ -174,45 +178,26 @@ class _NewConnection(asyncio.Protocol):
             self._begin(transport, context)
 
     def _begin(self, transport: asyncio.Transport, context: ssl.SSLContext) -> None:
-        """Give the connection a new transport, which begins with the handshake. Nothing has been read yet. `start_tls` on the old
-        transport would lose what uvloop reads in between."""
-        try:
-            connection = socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno()))
-        except OSError as error:  # no descriptor is left
-            _log.warning("listener.no_descriptor", extra={"reason": error.strerror})
-            self._listener.ended(self, failed=True)
-            return
-        finally:
-            transport.abort()
-        connection.setblocking(False)
-        self._task = self._listener.spawn(self._shake_hands(connection, context), name="listener.handshake")
+        self._tls = tls = TlsServer(context, self._listener.make, shutdown_s=_SHUTDOWN_S)
+        transport.set_protocol(tls)
+        tls.connection_made(transport)
+        self._listener.spawn(self._shake_hands(tls), name="listener.handshake")
 
     def abort(self) -> None:
         """Cancel the handshake."""
-        if self._task is not None:
-            self._task.cancel()
+        if self._tls is not None:
+            self._tls.abort()
 
-    async def _shake_hands(self, connection: socket.socket, context: ssl.SSLContext) -> None:
+    async def _shake_hands(self, tls: TlsServer) -> None:
         failed = True
         listener = self._listener
         try:
-            await listener.loop.connect_accepted_socket(
-                listener.make,
-                connection,
-                ssl=context,
-                ssl_handshake_timeout=listener.handshake_s,
-                ssl_shutdown_timeout=_SHUTDOWN_S,
-            )
+            await tls.handshake(listener.handshake_s)
             failed = False
         except (OSError, TimeoutError) as error:  # ssl.SSLError is an OSError
             _log.debug("listener.handshake_failed", extra={"reason": str(error)[:200]})
-        except Exception:
-            # An error of our own; it ends this connection and not the gateway.
-            _log.exception("listener.failed")
         finally:
             listener.ended(self, failed=failed)
-            if failed:
-                connection.close()
 
 
 def server_context(cert_file: str, key_file: str) -> ssl.SSLContext:

@@ -28,6 +28,7 @@ from majula.actorsystem.sockets import late_sockets, take_sockets
 from majula.errors import Conflict, MajulaError, PermissionDenied
 from majula.identity.files import load_identity
 from majula.identity.verdicts import DUPLICATE_KEY
+from majula.inbound.meter import Meter, Turns, meter_of
 from majula.link.admission import ConnectionAdmission
 from majula.link.handshake import HANDSHAKE_S, PROOF_BYTES
 from majula.messages.base import Address, Message
@@ -72,6 +73,7 @@ class _Connection(web.RequestHandler):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
+        self.meter = meter_of(transport)
         loop = asyncio.get_running_loop()
         self.peer = (transport.get_extra_info("peername") or self.peer)[:2]
         if self._admission.admit(self.peer[0], loop.time()):
@@ -117,7 +119,8 @@ class SignalingActor(MajulaActor):
         self._joining = JoiningPort(
             lambda request: self.send_role(roles.IDENTITY, request), lambda ip: self._registry.may_attempt(ip, self.loop.time())
         )
-        self._http = web.Server(self._handle)
+        self._http = web.Server(self._answer)
+        self._turns = Turns(self.loop)
         self._udp: list[UdpSocket] = []
         self._servers: list[asyncio.Server] = []
         taken = await take_sockets(self.run_dir, config.sockets)
@@ -131,8 +134,8 @@ class SignalingActor(MajulaActor):
             await self._accept_on(taken.values())
 
     async def _accept_on(self, sockets: Iterable[socket.socket]) -> None:
-        def make() -> _Connection:
-            return _Connection(self._http, self._admission)
+        def make() -> Meter:
+            return Meter(self._turns, _Connection(self._http, self._admission))
 
         for bound in sockets:
             if bound.type == socket.SOCK_DGRAM:
@@ -178,6 +181,7 @@ class SignalingActor(MajulaActor):
             "online": len(registry.online),
             "offline": len(registry.offline),
             "turned_away_total": turned_away,
+            "over_budget_total": self._turns.over_budget,
             **registry.counts,
         }
 
@@ -210,6 +214,12 @@ class SignalingActor(MajulaActor):
         tell_destinations(bound)
         udp = UdpSocket(self.loop, bound, receive)
         return udp
+
+    async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+        response = await self._handle(request)
+        if cast(_Connection, request.protocol).meter.count_request():
+            response.force_close()
+        return response
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         registry, connection = self._registry, cast(_Connection, request.protocol)
@@ -252,6 +262,7 @@ class SignalingActor(MajulaActor):
     async def _serve(self, sock: SignalingSocket, connection: _Connection) -> None:
         settings, registry = self._settings, self._registry
         hello = await sock.handshake(self._trust, is_node=False)
+        connection.meter.trust()
         welcome = await self._welcome()
         await self._refuse_copy(hello, connection)
         if refused := self._trust.refusal(hello.node_id, hello.key):  # since its proof was checked

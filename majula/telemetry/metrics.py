@@ -152,6 +152,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "no_receiver_total": _count("Messages for a node that is not connected."),
         "refused_total": _count("Nodes that were refused, or sent something invalid."),
         "turned_away_total": _count("Connections that were closed at once, as there were too many handshakes."),
+        "over_budget_total": _count("Connections that were closed for too much input before their proof."),
     },
     "proxy": {
         "proxies": Metric("Proxies of the node."),
@@ -241,6 +242,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "native_handshakes": Metric("TLS handshakes in progress."),
         "native_handshakes_failed_total": _count("TLS handshakes that failed or took too long."),
         "native_turned_away_total": _count("Connections that were closed before anything was read from them."),
+        "native_over_budget_total": _count("TCP connections that were closed for too much input before their token."),
         "http_connections": Metric("HTTP and WebSocket connections."),
         "http_connections_opened": _count("HTTP and WebSocket connections that were opened."),
         "http_requests": _count("HTTP requests."),
@@ -261,6 +263,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "http_handshakes_failed_total": _count("TLS handshakes that failed or took too long."),
         "http_sessions": Metric("Clients that use HTTP only."),
         "http_turned_away_total": _count("Connections that were closed before anything was read from them."),
+        "http_over_budget_total": _count("Connections that were closed for too much input before their token."),
         "inboxes": Metric("Clients for which this gateway keeps the order of private messages."),
         "loop_lag_ms": Metric("Delay of the gateway's event loop at the last measurement, in milliseconds."),
         "memory_bytes": Metric("Resident memory of the gateway, measured by itself."),
