@@ -163,7 +163,7 @@ class MajulaActor(Actor):
 
     def gather(self, step: Callable[[], None]) -> None:
         """Run `step`, and write everything that it sends as soon as it returns, instead of in a later turn of the loop."""
-        self._mailbox.endpoint.gather(step)
+        self._mailbox.endpoint.gather(step, self._mailbox.local_id)
 
     def keep_early(self, frames: bytes, sender: Address) -> bool:
         """Deliver a batch of an unknown sender again when the registry lists the sender. False: the registry lists it already."""

@@ -236,8 +236,12 @@ class Endpoint:
             self._flush_scheduled = True
             self.loop.call_soon(self._flush)
 
-    def gather(self, step: Callable[[], None]) -> None:
-        """Run `step`, and send what it has queued as soon as it returns, instead of in a later turn of the loop."""
+    def gather(self, step: Callable[[], None], running: int | None = None) -> None:
+        """Run `step`, and send what it has queued as soon as it returns, instead of in a later turn of the loop.
+
+        Args:
+            running: the local id of the actor that calls. It gets nothing within this call.
+        """
         if self._is_gathering:
             step()
             return
@@ -245,14 +249,14 @@ class Endpoint:
         try:
             step()
         finally:
-            self._end_gathering()
+            self._end_gathering(running)
 
-    def _end_gathering(self) -> None:
+    def _end_gathering(self, running: int | None = None) -> None:
         try:
             if self._dirty:
                 self._flush()  # first, so that other processes can begin
             if self.local.items:
-                self.local.deliver()
+                self.local.deliver(running)
         finally:
             self._is_gathering = False
             if self._dirty:

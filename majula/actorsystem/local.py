@@ -30,7 +30,8 @@ class Mailbox(Protocol):
 
 
 class LocalDelivery:
-    """Delivers within the process, always after the step that has sent, so that no actor runs within a call of another.
+    """Delivers within the process, in the order of sending and after the step that has sent. No actor gets a delivery while one
+    of its own methods runs.
 
     Args:
         name: of the process.
@@ -58,6 +59,7 @@ class LocalDelivery:
         """What waits for `deliver`, with target and source."""
         self._batch_bytes = 0
         self._scheduled = False
+        self._is_delivering = False
         self._refused: set[tuple[int, int]] = set()  # source, target
 
     def address(self, local: int) -> Address:
@@ -92,14 +94,37 @@ class LocalDelivery:
         self._scheduled = False
         self.deliver()
 
-    def deliver(self) -> None:
-        """Deliver what waits. What is sent meanwhile follows in a later turn of the loop."""
+    def deliver(self, running: int | None = None) -> None:
+        """Deliver what waits. What is sent meanwhile follows in a later turn of the loop.
+
+        Args:
+            running: the actor from whose method this is called. The first item for it waits for a later turn, with all behind it.
+        """
+        if self._is_delivering:
+            return  # called by a receiver: the delivery under way goes on when that returns
+        self._is_delivering = True
+        try:
+            self._deliver_waiting(running)
+        finally:
+            self._is_delivering = False
+        if self._is_stopped():
+            return
+        if self._refused and self._batch_bytes <= DATA_HIGH_BYTES // 2 and len(self.items) <= self._items_limit // 2:
+            refused, self._refused = self._refused, set()
+            for source, target in refused:
+                if source in self._mailboxes:
+                    self._loop.call_soon(self._mailboxes[source].writable, self.address(target))
+        if self.items:
+            self._schedule()
+
+    def _deliver_waiting(self, running: int | None) -> None:
         # Only what was there at the beginning: two actors that answer each other must not hold the loop.
         for _ in range(len(self.items)):
-            if self._is_stopped():
-                return
-            target, source, item = self.items.popleft()
+            target, source, item = self.items[0]
             mailbox = self._mailboxes.get(target)
+            if self._is_stopped() or running == (source if mailbox is None else target):
+                return
+            self.items.popleft()
             if isinstance(item, bytes):
                 self._batch_bytes -= len(item)
                 if mailbox is None:
@@ -110,10 +135,3 @@ class LocalDelivery:
                 mailbox.receive(item, self.address(source))
             elif source in self._mailboxes:
                 self._mailboxes[source].returned(item, self.address(target))
-        if self._refused and self._batch_bytes <= DATA_HIGH_BYTES // 2 and len(self.items) <= self._items_limit // 2:
-            refused, self._refused = self._refused, set()
-            for source, target in refused:
-                if source in self._mailboxes:
-                    self._loop.call_soon(self._mailboxes[source].writable, self.address(target))
-        if self.items:
-            self._schedule()

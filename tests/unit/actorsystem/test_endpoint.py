@@ -1,12 +1,18 @@
-"""Two endpoints in one process, with real sockets."""
+"""Endpoints with real sockets, and actors that share one."""
 
 import asyncio
 import tempfile
 from types import SimpleNamespace
 
+import msgspec
+import pytest
+
+from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.connection import listen
 from majula.actorsystem.endpoint import Endpoint
+from majula.actorsystem.mailbox import ActorMailbox
 from majula.messages.auth import Audited
+from majula.messages.supervision import Start
 
 
 async def test_last_message_of_a_peer_is_read_although_a_write_finds_it_gone_first():
@@ -24,3 +30,91 @@ async def test_last_message_of_a_peer_is_read_although_a_write_finds_it_gone_fir
         await is_returned.wait()
         parent.close()
     assert got == ["first", "last"]
+
+
+class Gatherer(MajulaActor):
+    """Gathers within each delivery, as the actors of the data plane do. Notes where deliveries begin and end."""
+
+    def __init__(self):
+        self.seen, self.errors = [], []
+
+    def on_message(self, message, sender):
+        self.on_frames(message.id.encode(), sender)
+
+    def on_frames(self, frames, sender):
+        self.seen.append(frames.decode())
+        self.gather(lambda: None)
+        self.seen.append("end")
+
+    def on_undeliverable(self, message, target):
+        self.seen.append("returned")
+
+    def ended(self, mailbox, error):
+        self.errors.append(error)
+
+    def start(self):
+        start = Start(role="gatherer", node_id="n1", incarnation=1, config=msgspec.msgpack.encode({}))
+        self._mailbox.receive(start, "nobody")
+
+
+async def turns():
+    for _ in range(5):
+        await asyncio.sleep(0)
+
+
+@pytest.fixture
+async def actors():
+    """Three actors of one process. The first two have started."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        endpoint = Endpoint(asyncio.get_running_loop(), folder, "a1", listen(folder, "a1"))
+        actors = [Gatherer() for _ in range(3)]
+        for local_id, actor in enumerate(actors, 1):
+            endpoint.mailboxes[local_id] = actor._mailbox = ActorMailbox(actor, endpoint, local_id, actor)
+        for actor in actors[:2]:
+            actor.start()
+        await turns()
+        for actor in actors:
+            actor.seen.clear()
+        yield actors
+        endpoint.close()
+    assert [actor.errors for actor in actors] == [[], [], []]
+
+
+async def test_receiver_that_gathers_ends_each_delivery_before_it_gets_the_next(actors):
+    sender, receiver, _ = actors
+    sender.send_frames(receiver.address, b"1")
+    sender.send(receiver.address, Audited("2"))
+    sender.send_frames(receiver.address, b"3")
+    await turns()
+    assert receiver.seen == ["1", "end", "2", "end", "3", "end"]
+
+
+async def test_actor_that_gathers_in_a_callback_gets_nothing_within_it_and_the_order_holds(actors):
+    running, other, _ = actors
+    running.send(other.address, Audited("before"))
+    other.send(running.address, Audited("waits"))
+    running.gather(lambda: running.send(other.address, Audited("behind")))
+    assert (running.seen, other.seen) == ([], ["before", "end"])
+    await turns()
+    assert (running.seen, other.seen) == (["waits", "end"], ["before", "end", "behind", "end"])
+
+
+async def test_message_for_an_ended_actor_does_not_come_back_while_its_sender_gathers(actors):
+    running, gone, _ = actors
+    running.send(gone.address, Audited("lost"))
+    del gone._mailbox.endpoint.mailboxes[2]
+    running.gather(lambda: None)
+    assert running.seen == []
+    await turns()
+    assert running.seen == ["returned"]
+
+
+async def test_new_message_does_not_overtake_those_that_waited_for_the_start(actors):
+    sender, _, late = actors
+    for text in "12":
+        sender.send(late.address, Audited(text))
+    await turns()
+    late.start()
+    sender.send(late.address, Audited("3"))
+    await turns()
+    assert [text for text in late.seen if text != "returned"] == ["1", "end", "2", "end", "3", "end"]
