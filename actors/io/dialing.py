@@ -1,13 +1,23 @@
-"""What links and the signaling roles share when they connect: the timeout, and addresses and failures as text."""
+"""What roles share when they connect: the timeout, the end of a cancelled dial, and addresses and failures as text."""
 
 from __future__ import annotations
 
+import asyncio
 import os
 import ssl
 from typing import Any
 
 DIAL_S = 5.0
 """Timeout for connecting, TLS included. A SYN that is lost twice is sent again after 3 s."""
+
+
+def is_closed_silently(transport: asyncio.BaseTransport | None) -> bool:
+    """Whether the socket of a TCP transport without TLS is closed although `connection_lost` has not returned. Then that call
+    never comes, and every use of the transport raises. uvloop does this if a dial is cancelled after `connection_made`."""
+    if transport is None or transport.get_extra_info("ssl_object") is not None:
+        return False
+    connection = transport.get_extra_info("socket")
+    return connection is None or bool(connection.fileno() < 0)
 
 
 def joined(where: Any) -> str:

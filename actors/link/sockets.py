@@ -10,7 +10,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol, cast
 
-from majula.actors.io.dialing import DIAL_S, describe, joined
+from majula.actors.io.dialing import DIAL_S, describe, is_closed_silently, joined
 from majula.actors.link.portions import PACKET_BYTES, Portions
 from majula.actors.link.tls import Certificate
 from majula.kcp.conversation import Conversation
@@ -147,6 +147,11 @@ class LinkSocket(asyncio.Protocol):
         self._is_closing = True
         self._owner.socket_closed(self, "reset" if isinstance(exc, ConnectionError) else "closed")
 
+    def connecting_cancelled(self) -> None:
+        """Call it if the loop's call that makes the TCP transport is cancelled. If the socket was opened, its end is reported."""
+        if is_closed_silently(self._transport):
+            self.connection_lost(None)
+
     def room_bytes(self, first_bytes: int) -> int:
         """How much to write at once: what leaves within some milliseconds. 0: wait for `socket_writable`.
 
@@ -155,7 +160,9 @@ class LinkSocket(asyncio.Protocol):
         if self.is_paused or self._is_closing:
             return 0
         if self._portions is not None:
-            return self._portions.room_bytes(first_bytes)
+            assert self._transport is not None
+            # With TLS, the loop closes the socket one turn before `connection_lost`.
+            return 0 if self._transport.is_closing() else self._portions.room_bytes(first_bytes)
         assert self.conversation is not None
         return min(max(self.conversation.room_bytes, min(first_bytes, PACKET_BYTES)), TAKE_BYTES)
 
@@ -275,6 +282,7 @@ class Listener:
             self._owner.turned_away(address, f"no TLS: {str(error)[:100]}")
         except BaseException:
             connection.close()
+            sock.connecting_cancelled()
             raise
 
 
@@ -315,13 +323,17 @@ Connect = Callable[[LinkSocket, socket.socket, ssl.SSLContext | None], Awaitable
 
 async def connect_tcp(sock: LinkSocket, connection: socket.socket, context: ssl.SSLContext | None) -> None:
     """A `Connect`."""
-    await asyncio.get_running_loop().create_connection(
-        lambda: sock,
-        sock=connection,
-        ssl=context,
-        server_hostname="" if context is not None else None,
-        ssl_shutdown_timeout=_FAREWELL_S if context is not None else None,
-    )
+    try:
+        await asyncio.get_running_loop().create_connection(
+            lambda: sock,
+            sock=connection,
+            ssl=context,
+            server_hostname="" if context is not None else None,
+            ssl_shutdown_timeout=_FAREWELL_S if context is not None else None,
+        )
+    except asyncio.CancelledError:
+        sock.connecting_cancelled()
+        raise
 
 
 async def dial(
@@ -356,6 +368,8 @@ async def dial(
                 await connect(sock, connection, context)
         except TimeoutError:
             connection.close()
+            if sock.connection is not None:  # it stood at the last moment; its end is reported as that of any connection
+                return ""
             reason = f"no connection within {DIAL_S:g} s" + (_OTHER_PROTOCOL[kind] if kind == socket.SOCK_DGRAM else "")
         except OSError as error:  # ssl.SSLError is one
             connection.close()

@@ -24,6 +24,7 @@ from typing import Any, Protocol, cast
 
 from msgspec import Struct, field
 
+from majula.actors.io.dialing import is_closed_silently
 from majula.actors.io.loopback import Peer, is_own_address, peer_of
 from majula.actors.tunnel.linger import Linger
 from majula.errors import MajulaError
@@ -151,6 +152,19 @@ class TunnelSocket(asyncio.Protocol):
         """The other side, if that is a connection too."""
         return self._other if isinstance(self._other, TunnelSocket) else None
 
+    async def connect(self, address: str, port: int) -> None:
+        """Dial an IP address. If this is cancelled after `opened` was called, `closed` follows.
+
+        Raises:
+            OSError: the connection has failed.
+        """
+        try:
+            await asyncio.get_running_loop().create_connection(lambda: self, address, port)
+        except asyncio.CancelledError:
+            if is_closed_silently(self._transport):
+                self.connection_lost(None)
+            raise
+
     def peer(self) -> Peer | None:
         """The other end, if a process of this machine has it."""
         return peer_of(self._transport.get_extra_info("socket")) if self._transport is not None else None
@@ -276,7 +290,7 @@ class TunnelSocket(asyncio.Protocol):
             self._other.resume()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._transport is not None and self._ends_in_order and exc is None:
+        if self._ends_in_order and exc is None and self._transport is not None and not is_closed_silently(self._transport):
             # Not in `close`: only now the kernel has the last byte. The loop closes the socket after this call.
             with contextlib.suppress(OSError):  # it was reset just now
                 self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _ORDERLY)

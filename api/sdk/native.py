@@ -23,7 +23,8 @@ class NativeConnection(asyncio.Protocol):
         self._receiver = receiver
         self._reader = FrameReader(limit_bytes=READ_LIMIT_BYTES)
         self._transport: asyncio.Transport | None = None
-        self._descriptor = self._socket = -1
+        self._socket: socket.socket | None = None  # not its number: the loop may close it without `connection_lost`
+        self._descriptor = -1
         self._ended = False  # by `close` or `abort`: report nothing more
         self._closed = asyncio.Event()
 
@@ -32,7 +33,7 @@ class NativeConnection(asyncio.Protocol):
         self._transport.set_write_buffer_limits(high=WRITE_HIGH_BYTES)
         endpoint = transport.get_extra_info("socket")
         if endpoint is not None:
-            self._socket = endpoint.fileno()
+            self._socket = endpoint
             forks.register(self)
         if type(transport).__module__.startswith("uvloop") and transport.get_extra_info("ssl_object") is None:
             self._descriptor = endpoint.fileno()
@@ -60,7 +61,7 @@ class NativeConnection(asyncio.Protocol):
             self._receiver.writable()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._descriptor = self._socket = -1
+        self._descriptor = -1
         self._closed.set()
         if not self._ended:
             self._ended = True
@@ -85,7 +86,8 @@ class NativeConnection(asyncio.Protocol):
     def abandon(self) -> None:
         """See `forks`."""
         self._ended = True
-        forks.replace_sockets(self._socket)
+        if self._socket is not None:
+            forks.replace_sockets(self._socket.fileno())
 
     def close(self) -> None:
         self._ended = True

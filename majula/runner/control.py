@@ -71,6 +71,8 @@ class ControlSocket:
                 if not line.endswith(b"\n"):
                     return
                 answer = await self._answer(line)
+                if writer.is_closing():  # reset meanwhile; uvloop would raise RuntimeError
+                    return
                 writer.write(json.dumps(answer, default=str).encode() + b"\n")
                 async with asyncio.timeout(_IDLE_S):
                     await writer.drain()

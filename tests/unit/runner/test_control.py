@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 import stat
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+import uvloop
 
 from majula.runner.control import NAME, ControlSocket
 
@@ -82,3 +84,30 @@ async def test_closed_socket_leaves_no_file(tmp_path: Path) -> None:
     await desk.socket.start()
     await desk.socket.close()
     assert not (tmp_path / NAME).exists()
+
+
+def test_client_that_resets_its_connection_before_its_answer_raises_nothing(tmp_path: Path) -> None:
+    async def leave_early() -> list[object]:
+        errors, asked, is_answered = [], [], asyncio.Event()
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
+
+        async def status() -> dict[str, object]:
+            asked.append(asyncio.current_task())
+            if len(asked) == 2:
+                client.close()  # with the first answer unread, which is a reset
+                for _ in range(10):
+                    await asyncio.sleep(0)
+                is_answered.set()
+            return {}
+
+        control = ControlSocket(tmp_path, status=status, stop=lambda _: None)
+        await control.start()
+        with socket.socket(socket.AF_UNIX) as client:
+            client.connect(str(tmp_path / NAME))
+            client.sendall(b'{"command": "status"}\n' * 2)
+            await is_answered.wait()
+        await asked[1]
+        await control.close()
+        return errors
+
+    assert uvloop.run(leave_early()) == []

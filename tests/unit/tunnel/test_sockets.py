@@ -96,3 +96,25 @@ def test_slow_reader_gets_an_orderly_end_only_after_the_last_byte(make_loop, die
 async def test_host_name_that_cannot_exist_is_an_error_of_the_system(host: str) -> None:
     with pytest.raises(OSError, match="no valid host name"):
         await resolve(asyncio.get_running_loop(), host, 53)
+
+
+@with_each_loop
+def test_dial_that_is_cancelled_just_as_it_connects_ends_its_connection_and_resets_the_other_side(make_loop) -> None:
+    async def cancel_then_write() -> tuple[str, int]:
+        other, closed = Other(), []
+
+        def opened(sock: TunnelSocket) -> None:
+            sock.join(other)
+            dialing.cancel()
+
+        sock = TunnelSocket(opened, closed.append)
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            dialing = asyncio.create_task(sock.connect(*server.getsockname()))
+            await asyncio.wait([dialing])
+            sock.write(b"late")
+            sock.end()
+            async with asyncio.timeout(30):
+                return await other.reason, len(closed)
+
+    with asyncio.Runner(loop_factory=make_loop) as runner:
+        assert runner.run(cancel_then_write()) == (BROKEN_OFF, 1)
