@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests.crashes import STATE_LOG, CrashCheck, unwatch_log, watch_log
 from tests.skips import SkipCheck
 
 # A shell starts a background job with Ctrl-C ignored, `nohup` one with SIGHUP ignored, and a node respects what it inherits:
@@ -44,6 +45,7 @@ _numbers = count()
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     config.option.basetemp = str(_ROOT / "t")  # `tmp_path` and what modules share lie there too
+    config.pluginmanager.register(CrashCheck())
     if extra := os.environ.pop("CHECK_SKIPS", ""):  # workers, and runs that a test starts, must not inherit it
         config.pluginmanager.register(SkipCheck(extra))
 
@@ -68,7 +70,9 @@ def own_surroundings(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         monkeypatch.setenv(f"XDG_{name}_HOME", str(root / name.lower()))
     for name in ("MAJULA_ADDRESS", "MAJULA_TOKEN", "MAJULA_CA"):
         monkeypatch.delenv(name, raising=False)
+    watch_log(root / "state" / STATE_LOG)
     yield
+    unwatch_log(root / "state" / STATE_LOG)
     shutil.rmtree(root, ignore_errors=True)
 
 

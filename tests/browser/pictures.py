@@ -21,6 +21,7 @@ from majula.proxy.operations import ProxyTarget
 from majula.signaling.operations import CONNECT, ConnectNodeRequest
 from majula.testing import free_ports
 from tests.browser.shown import Console
+from tests.crashes import STATE_LOG, watch_log
 
 WIDE, PHONE = {"width": 1280, "height": 880}, {"width": 390, "height": 800}
 
@@ -29,6 +30,7 @@ class Machine:
     def __init__(self, folder, name):
         self.name, self.home, (self.port,) = name, folder / name, free_ports(1)
         self.home.mkdir()
+        watch_log(self.home / ".local/state" / STATE_LOG)
 
     async def run(self, *words, typed=""):
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("XDG_", "MAJULA_"))}

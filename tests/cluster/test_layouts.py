@@ -22,6 +22,7 @@ from majula.runner.layout import node_files, prepare
 from majula.runner.process import child_command
 from majula.testing import free_ports
 from tests.cluster.node_rig import PATIENCE_S
+from tests.crashes import read_line
 
 LAYOUTS = Path(__file__).parents[2] / "cluster_configs"
 FOLDERS = sorted(path.name for path in LAYOUTS.iterdir() if path.is_dir() and path.name != "templates")
@@ -101,6 +102,8 @@ async def up(folder: Path, data: Path) -> AsyncIterator[Cluster]:
             process.send_signal(signal.SIGINT)
             process.send_signal(signal.SIGINT)
             await cluster.ended()
+        for line in cluster.lines:
+            read_line(line)
 
 
 async def until_all_see_all(gateways: dict[str, int]) -> None:

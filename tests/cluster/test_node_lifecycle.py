@@ -15,6 +15,7 @@ import pytest
 import pytest_asyncio
 
 from majula.api.cli.control import ask
+from tests.crashes import provokes
 
 from .node_rig import PROBES, REPOSITORY, NodeRig, descendants, is_alive
 
@@ -74,6 +75,7 @@ async def test_port_in_use_ends_the_start_naming_role_and_address(tmp_path: Path
 
 
 async def test_vital_role_that_cannot_start_ends_the_node_naming_role_and_reason(tmp_path: Path) -> None:
+    provokes("OSError: no luck")
     node = NodeRig(tmp_path / "n")
     node._environment["PROBE_FAIL"] = f"gateway:{node.ports[0]}"
     await node.start()
@@ -82,6 +84,7 @@ async def test_vital_role_that_cannot_start_ends_the_node_naming_role_and_reason
 
 
 async def test_role_that_is_not_vital_and_cannot_start_leaves_the_node_degraded(tmp_path: Path) -> None:
+    provokes("router: OSError: no luck")
     async with NodeRig(tmp_path / "n", environment={"PROBE_FAIL": "router"}) as node:
         assert (await node.status())["state"] == "degraded"
         assert any(line.split()[1:4] == ["router", "in", "quarantine:"] for line in node.out)

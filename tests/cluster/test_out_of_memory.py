@@ -19,6 +19,7 @@ import majula
 from majula.errors import MajulaError
 from tests.cluster.node_clients import GUARD_S, Load, running_node
 from tests.cluster.node_rig import record_recovery
+from tests.crashes import provokes
 
 
 def starve(pid: int) -> None:
@@ -28,6 +29,7 @@ def starve(pid: int) -> None:
 
 
 async def test_role_without_memory_ends_and_is_started_again(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    provokes("^(gateway|topic_manager)")  # a lack of memory comes as several kinds of exception
     async with running_node(tmp_path / "node") as clients, Load(clients) as load:
         node = clients.node
         roles = (f"gateway:{node.ports[1]}", "topic_manager")

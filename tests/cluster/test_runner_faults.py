@@ -15,12 +15,14 @@ from majula.errors import DiskFull
 from tests.cluster.node_clients import GUARD_S, Clients, Load, running_node
 from tests.cluster.node_rig import NodeRig, descendants, is_alive, record_recovery
 from tests.cluster.test_config_reload import Api
+from tests.crashes import provokes
 from tests.small_disk import fill, mounted
 
 
 async def test_exception_in_the_runner_ends_the_node_with_70_and_its_reason(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
+    provokes("runner: RuntimeError: told to fail")
     async with NodeRig(tmp_path / "n", module="tests.cluster.fragile_node") as node:
         tree = descendants(node.process.pid)
         began = time.monotonic()

@@ -21,6 +21,7 @@ from shlex import quote
 
 import psutil
 
+from tests.crashes import STATE_LOG, unwatch_log, watch_log
 from tests.named import REPOSITORY
 from tests.netns.space import Space
 
@@ -121,7 +122,13 @@ def open_machines(behind_routers: Sequence[str] = ("home", "laptop")) -> Iterato
             _attach(router, internet, NETS[name])
             _attach(spaces[name], router, "192.168.1")  # as so often, all have the same private address
             router.run("nft", "-f", "-", stdin=_MASQUERADE)
-        yield {name: Machine(name, space, routers[name], stack) for name, space in spaces.items()}
+        machines = {name: Machine(name, space, routers[name], stack) for name, space in spaces.items()}
+        with ExitStack() as logs:  # they end with the machines
+            for machine in machines.values():
+                log = Path(f"/proc/{machine.init}/root{HOME}/.local/state/{STATE_LOG}")
+                watch_log(log)
+                logs.callback(unwatch_log, log)
+            yield machines
 
 
 def _attach(host: Space, router: Space, net: str) -> None:
