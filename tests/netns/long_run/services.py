@@ -6,7 +6,7 @@ import asyncio
 import socket
 import struct
 import sys
-from contextlib import closing, suppress
+from contextlib import asynccontextmanager, closing, suppress
 
 ECHO_PORT, WEB_PORT = 7000, 3000
 
@@ -34,6 +34,18 @@ class _DatagramEcho(asyncio.DatagramProtocol):
 
     def datagram_received(self, data, addr):
         self._transport.sendto(data, addr)
+
+
+@asynccontextmanager
+async def echo_and_web(echo_port, web_port):
+    """All three services within this process."""
+    datagrams, _ = await asyncio.get_running_loop().create_datagram_endpoint(_DatagramEcho, ("127.0.0.1", echo_port))
+    with (
+        closing(datagrams),
+        closing(await asyncio.start_server(_echo, "127.0.0.1", echo_port)),
+        closing(await asyncio.start_server(_web, "127.0.0.1", web_port)),
+    ):
+        yield
 
 
 async def main(port):
