@@ -13,6 +13,8 @@ from typing import Any, Protocol, cast
 from majula.actors.io.dialing import DIAL_S, describe, is_closed_silently, joined
 from majula.actors.link.portions import PACKET_BYTES, Portions
 from majula.actors.link.tls import Certificate
+from majula.inbound.meter import Meter, Turns
+from majula.inbound.tls import TlsServer
 from majula.kcp.conversation import Conversation
 from majula.link.admission import ConnectionAdmission
 from majula.link.connections import Connection
@@ -101,6 +103,7 @@ class LinkSocket(asyncio.Protocol):
         self._silence_s = silence_s
         self._transport: asyncio.Transport | None = None
         self._portions: Portions | None = None
+        self._meter: Meter | None = None  # of an accepted connection, until its proof
         self._is_closing = False
 
     def set_silence(self, silence_s: float) -> None:
@@ -112,6 +115,7 @@ class LinkSocket(asyncio.Protocol):
         # A cast: uvloop's transports have the methods of asyncio.Transport without being instances of it.
         self._transport = cast(asyncio.Transport, transport)
         self.conversation = transport.get_extra_info("conversation")
+        self._meter = transport.get_extra_info("meter")
         if self.conversation is None:
             self._transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
             tune(transport.get_extra_info("socket"), silence_s=self._silence_s)
@@ -125,6 +129,9 @@ class LinkSocket(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if not self._is_closing:
             self._owner.data_received(self, data)
+        if self._meter is not None and self.connection is not None and self.connection.is_proven:
+            self._meter.trust()
+            self._meter = None
 
     def eof_received(self) -> bool:
         return False
@@ -220,6 +227,7 @@ class Listener:
         self.certificate = certificate
         self.silence_s = silence_s
         self._loop = owner.loop
+        self._turns = Turns(owner.loop)
         self._is_open = True
         listener.setblocking(False)
         self._loop.add_reader(listener.fileno(), self._accept)
@@ -268,14 +276,11 @@ class Listener:
             return
         der = certificate.der if certificate is not None else b""
         sock = LinkSocket(self._owner, address=address, certificate=der, silence_s=self.silence_s)
+        tls = TlsServer(context, lambda: sock, shutdown_s=_FAREWELL_S) if context is not None else None
         try:
-            await self._loop.connect_accepted_socket(
-                lambda: sock,
-                connection,
-                ssl=context,
-                ssl_handshake_timeout=HANDSHAKE_S if context is not None else None,
-                ssl_shutdown_timeout=_FAREWELL_S if context is not None else None,
-            )
+            await self._loop.connect_accepted_socket(lambda: Meter(self._turns, tls or sock), connection)
+            if tls is not None:
+                await tls.handshake(HANDSHAKE_S)
         except (OSError, TimeoutError) as error:  # ssl.SSLError is an OSError
             connection.close()
             self.admission.handshake_ended(ip)
