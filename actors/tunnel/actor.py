@@ -457,9 +457,8 @@ class TunnelActor(MajulaActor):
                 host, port = split_target(target)
                 found = await resolve(self.loop, host, port)
                 for address in exposed_addresses(self.settings, node, target, found):
-                    make = partial(TunnelSocket, partial(made, address), partial(self._closed, tunnel))
                     try:
-                        await self.loop.create_connection(make, address, port)
+                        await TunnelSocket(partial(made, address), partial(self._closed, tunnel)).connect(address, port)
                     except OSError as error:
                         failure = Failure(f"node {self.node_id} cannot connect to {target}: {describe(error)}")
                     else:

@@ -13,6 +13,8 @@ from pathlib import Path
 
 from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES
 
+_ROOM_BYTES, _ROOM_FILES = 1 << 20, 128
+
 
 class RunDirError(Exception):
     """The run directory cannot be used. The text has the cause and the next step."""
@@ -46,6 +48,16 @@ def prepare(path: Path) -> Path:
     if stat.S_IMODE(found.st_mode) != 0o700:
         raise RunDirError(f"{path}: has mode {stat.S_IMODE(found.st_mode):04o}, must be 0700 (chmod 700 {path})")
     return path
+
+
+def has_room(path: Path) -> bool:
+    """Whether the disk on which this directory is, or would be made, takes a run directory. Some disks report no size."""
+    for folder in (path, *path.parents):
+        with suppress(OSError):
+            disk = os.statvfs(folder)
+            lacks_bytes = disk.f_blocks and disk.f_bavail * disk.f_frsize < _ROOM_BYTES
+            return not (lacks_bytes or (disk.f_files and disk.f_favail < _ROOM_FILES) or disk.f_flag & os.ST_RDONLY)
+    return False
 
 
 def _check_parent(folder: Path) -> None:

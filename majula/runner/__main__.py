@@ -11,7 +11,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from majula.actorsystem.rundir import has_room
 from majula.api.cli.start import begin, output_errors, raise_interrupts
+from majula.api.local_sockets import spare_root
+from majula.config.rundir import run_root
 from majula.runner.exits import WRONG_SYSTEM
 
 if __name__ == "__main__":
@@ -48,8 +51,8 @@ Or runs a signaling server, as run_signaling.py does; without FILE on 127.0.0.1:
 Or checks FILE; prints a file with every setting; writes a first FILE and makes the first token;
 makes the node of CONFIG a cluster's authority, or gets its certificate from one; runs every node of a folder on this machine;
 founds a Raft group anew from a backup.
-exit codes: 0 stopped, 64 usage, 69 no gateway, 70 a vital part crashed, 71 not Linux 5.4 or newer, 75 already running,
-78 bad configuration
+exit codes: 0 stopped, 64 usage, 69 no gateway, 70 a vital part crashed, 71 not Linux 5.4 or newer, 73 disk full,
+75 already running, 78 bad configuration
 """
 
 
@@ -74,6 +77,7 @@ def main(arguments: list[str] | None = None) -> None:
                 sys.exit(COMMANDS[given[0]](given[1:]))
         if problem := kernel_problem():
             raise NodeExit(WRONG_SYSTEM, problem)
+        _avoid_full_run_root()
         loaded = load_node_config(Path(given[0]) if given else None, is_server=is_server or None)
         if loaded.refusals:
             raise ConfigError(problems=loaded.refusals)
@@ -96,6 +100,13 @@ def main(arguments: list[str] | None = None) -> None:
     except KeyboardInterrupt:
         sys.exit(128 + signal.SIGINT)
     sys.exit(code)
+
+
+def _avoid_full_run_root() -> None:
+    """The disk that is full often has /tmp too, which a boot empties. Then the default run directory goes into memory."""
+    spare = spare_root(os.getuid())
+    if "MAJULA_RUN_ROOT" not in os.environ and not has_room(Path(run_root(os.environ, os.getuid()))) and has_room(spare):
+        os.environ["MAJULA_RUN_ROOT"] = str(spare)
 
 
 @contextmanager

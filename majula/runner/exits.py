@@ -22,7 +22,7 @@ MEANINGS = {
     "NOT_READY": "only of `majula up`, `join`, `restart` and `down`: the node did not become ready, linked or stopped, or "
     "systemd refused",
     "USAGE": "the command line is invalid",
-    "CANNOT_BIND": "the node cannot listen on an address or socket path; the message names role and address",
+    "CANNOT_BIND": "no gateway gets its port, or a signaling server does not get its own; the message names role and address",
     "CRASHED": "a vital role or the whole tree has spent its restart budget; the message names role and reason",
     "WRONG_SYSTEM": "a node needs Linux 5.4 or newer with its pidfd calls; the client and the other commands work elsewhere too",
     "CANNOT_WRITE": "a full or failing disk does not take what a first start or a change must write; try again later",

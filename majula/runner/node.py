@@ -27,7 +27,7 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.config import Condition, Listening, Prepare, Prepared, RunnerSettings, Settings
 from majula.messages.supervision import Report, RoleEntry
 from majula.runner.control import ControlSocket
-from majula.runner.exits import BAD_CONFIG, CRASHED, OK, NodeExit
+from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, CRASHED, OK, NodeExit
 from majula.runner.first_listeners import open_at_start
 from majula.runner.listeners import ConnectionRefuser, Listener, Listeners, closed_findings
 from majula.runner.lock import DirectoryLock
@@ -50,6 +50,7 @@ from majula.runner.socket_passing import SocketPassing
 from majula.runner.status import State, StatusBoard, summary
 from majula.runner.telemetry_reports import TelemetryReports
 from majula.runner.tree import Tree, TreeEnded, wait_for_former_tree
+from majula.storage import DISK_FAULTS
 from majula.supervision import RestartBudget
 from majula.supervision.budget import BudgetLimits
 from majula.telemetry.events import Level, level_of
@@ -148,7 +149,8 @@ class Node:
             locks.append(DirectoryLock(prepare(self._run_dir)))
         except RunDirError as error:
             locks[0].release()
-            raise NodeExit(BAD_CONFIG, f"run_dir: {error}") from error
+            is_of_disk = isinstance(error.__cause__, OSError) and error.__cause__.errno in DISK_FAULTS
+            raise NodeExit(CANNOT_WRITE if is_of_disk else BAD_CONFIG, f"run_dir: {error}") from error
         except NodeExit:
             locks[0].release()
             raise

@@ -17,6 +17,7 @@ from majula.api.local_sockets import holder_of
 from majula.runner import background, machine
 from majula.runner.exits import NodeExit
 from majula.testing import free_ports
+from tests.crashes import STATE_LOG, watch_log
 
 JOIN = "majula join --token - --port $PORT"
 
@@ -28,6 +29,7 @@ class Home:
         self.folder = folder
         self.file = folder / "config/majula/majula.yaml"
         self.data_dir = folder / "data/majula"
+        watch_log(folder / "state" / STATE_LOG)
         (self.port,) = free_ports(1)
         self.variables = {f"XDG_{name.upper()}_HOME": str(folder / name) for name in ("config", "data", "state")}
         self.variables |= {"MAJULA_RUN_ROOT": str(folder / "r"), "PORT": str(self.port)}

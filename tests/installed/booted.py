@@ -18,6 +18,7 @@ import pytest
 
 import majula
 from tests import small_disk
+from tests.crashes import STATE_LOG, read_line, unwatch_log, watch_log
 
 USER, UID = "owner", 1000
 _PATIENCE_S = 90
@@ -109,6 +110,8 @@ class Machine:
         if self._holder is not None:
             try:
                 if self._init:
+                    for line in self._run("journalctl --output=cat --all", "root", "").stdout.splitlines():
+                        read_line(line)
                     os.kill(self._init, signal.SIGRTMIN + 4)  # power off
                     self._holder.wait(_PATIENCE_S)
             finally:
@@ -163,8 +166,10 @@ def booted(folder: Path) -> Iterator[Machine]:
     with small_disk.mounted(folder, kib=8 << 10) as root:
         subprocess.run(["mount", "-o", "remount,nr_inodes=2000", root], check=True)
         machine = Machine(root, own / f"majula-test-{secrets.token_hex(4)}")
+        watch_log(log := root / "home" / USER / ".local/state" / STATE_LOG)
         try:
             machine.boot()
             yield machine
         finally:
             machine.halt()
+            unwatch_log(log)
