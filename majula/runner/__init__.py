@@ -8,7 +8,8 @@
   - `listeners`: binds the sockets; `first_listeners`: those that a start needs; `socket_passing`: passes them to their actors.
   - `readiness`: whether the node is ready; `status`: `majula status`; `control`: the control socket.
   - `machine_checks`: the findings of disks, keys and files; `machine_watch`: runs those checks.
-  - `reloading`: changes of the configuration; `telemetry_reports`: events for telemetry; `node_log`: the log.
+  - `reloading`: changes of the configuration; `telemetry_reports`: events for telemetry.
+  - `node_log`: the log; `log_relay` and `log_writer`: a process that waits for its disk in place of the node.
 - `exits`: the exit codes.
 - `commands`: what else `python -m majula.runner` does. `tokens`: creates a token while the node is stopped; `joining`:
   certificates of a cluster; `cluster` and `layout`: run all nodes of a folder on this machine.

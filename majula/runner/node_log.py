@@ -70,6 +70,10 @@ class NodeLog:
         """Write from this level on."""
         self._rank = _RANK[level]
 
+    def close(self) -> None:
+        """Close the own copy of the descriptor. The next line opens another."""
+        self._target.close()
+
     def write(self, event: str, level: Level = "info", *, role: str, pid: int, reason: str = "", **fields: object) -> None:
         """Write a line. `event` is a fixed name, `thing.happened`; values are fields."""
         if _RANK[level] >= self._rank and self.admits(f"{event} {reason} {fields or ''}"):
@@ -165,9 +169,9 @@ class LogDescriptor:
     """Writes whole lines, without blocking, to a descriptor that this process shares with others.
 
     The descriptor may be a terminal, a file, a pipe or (under systemd) a socket. Other processes share its flags, so this class
-    cannot make it non-blocking. It opens a pipe or terminal again, non-blocking; it sends to a socket with MSG_DONTWAIT; a file
-    never blocks. If it may not open a pipe (of another user), it polls before each write, and may then still block if another
-    process writes at the same moment.
+    cannot make it non-blocking. It opens a pipe or terminal again, non-blocking; it sends to a socket with MSG_DONTWAIT. If it
+    may not open a pipe (of another user), it polls before each write, and may then still block if another process writes at the
+    same moment. A file blocks while its disk does. `log_relay` replaces standard error in these two cases.
 
     Args:
         descriptor: it must stay open.
@@ -180,11 +184,14 @@ class LogDescriptor:
         self._socket: socket.socket | None = None
         self._poll: select.poll | None = None
 
+    def may_wait(self) -> bool:
+        """Whether `write` can block."""
+        self._open()
+        return self._socket is None and self._descriptor == self._given
+
     def write(self, line: bytes) -> bool:
         """Write a line. False: the descriptor is full or closed. Lines of at most 4,096 bytes are written atomically."""
-        if self._pid != os.getpid():  # a forked child closes descriptors that it does not know
-            self._pid = os.getpid()
-            self._open()
+        self._open()
         try:
             if self._socket is not None:
                 return self._socket.send(line, socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL) > 0
@@ -198,6 +205,9 @@ class LogDescriptor:
             return False
 
     def _open(self) -> None:
+        if self._pid == os.getpid():  # a forked child closes descriptors that it does not know
+            return
+        self._pid = os.getpid()
         self._descriptor, self._socket, self._poll = self._given, None, None
         try:
             mode = os.fstat(self._given).st_mode

@@ -6,7 +6,6 @@ import asyncio
 import ctypes
 import logging
 import os
-import shutil
 import socket
 import sys
 import time
@@ -18,9 +17,7 @@ from typing import Final
 _log = logging.getLogger(__name__)
 
 LOG_FILE: Final = "MAJULA_LOG_FILE"
-"""By this variable `majula up` tells the node which file its standard error appends to."""
-LOG_BYTES: Final = 16 << 20
-_LOG_CHECK_S: Final = 10.0
+"""By this variable `majula up` tells the node which file its standard error appends to. The node keeps it short."""
 
 _BUNDLE: Final = "SSL_CERT_FILE"
 
@@ -104,28 +101,6 @@ def feed_watchdog(loop: asyncio.AbstractEventLoop) -> None:
         notify_systemd("WATCHDOG=1")
         # A quarter, not the usual half: the loop stands still while a tree is replaced.
         loop.call_later(int(timeout_us) / 1e6 / 4, feed_watchdog, loop)
-
-
-def limit_log(loop: asyncio.AbstractEventLoop) -> None:
-    """From now on keep the log of a node in the background short: no service manager does."""
-
-    def check() -> None:
-        loop.run_in_executor(None, rotate_log, Path(os.environ[LOG_FILE])).add_done_callback(lambda _: limit_log(loop))
-
-    if LOG_FILE in os.environ:
-        loop.call_later(_LOG_CHECK_S, check)
-
-
-def rotate_log(path: Path) -> None:
-    """If the log is too long, copy it to `*.1` and empty it. It cannot be renamed, because all processes have it open."""
-    try:
-        if path.exists() and path.stat().st_size > LOG_BYTES:
-            try:
-                shutil.copy(path, f"{path}.1")
-            finally:
-                os.truncate(path, 0)  # all the more if the disk is full
-    except OSError as error:
-        _log.warning("%s cannot be rotated: %s", path, error)
 
 
 def raise_descriptor_limit(wanted: int) -> int:

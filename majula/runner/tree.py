@@ -199,6 +199,8 @@ class Tree:
         while time.monotonic() < until:
             try:
                 if os.waitpid(-1, os.WNOHANG)[0] == 0:
+                    if {os.getpgid(pid) for pid in _children(os.getpid())} == {os.getpgrp()}:
+                        return  # only the writer of the log is left
                     time.sleep(0.002)
             except ChildProcessError:
                 return

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import resource
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from majula.runner.process import LOG_BYTES, raise_descriptor_limit, rotate_log
+from majula.runner.process import raise_descriptor_limit
 
 
 @pytest.fixture
@@ -37,13 +36,3 @@ def test_limit_is_raised_no_further_than_the_system_lets(hard: int) -> None:
 def test_limit_that_suffices_is_left(hard: int) -> None:
     assert raise_descriptor_limit(100) == 200
     assert soft() == 200
-
-
-def test_long_log_is_put_aside_while_it_is_written(tmp_path: Path) -> None:
-    log = tmp_path / "node.log"
-    with log.open("ab", buffering=0) as writer:
-        for data in (bytes(LOG_BYTES), b"\n", b"new\n"):
-            writer.write(data)
-            rotate_log(log)
-    assert log.read_bytes() == b"new\n"
-    assert (tmp_path / "node.log.1").stat().st_size == LOG_BYTES + 1
