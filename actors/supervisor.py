@@ -19,7 +19,7 @@ import msgspec
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import describe, freeze
-from majula.messages.auth import Audit, Audited
+from majula.messages.auth import Audit, Audited, Noted, Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Settings, SettingsApplied
 from majula.messages.supervision import (
@@ -72,6 +72,9 @@ _log = logging.getLogger(__name__)
 # The reason for a child with exit status 0, from `ChildProcess.reap`.
 _NORMAL = "stopped"
 
+# How long a stop waits for the end of a killed child. A hosted one has 1 s before its host is killed.
+_KILLED_S = 1.5
+
 
 def load_actor(path: str) -> type[MajulaActor]:
     """The actor class at a dotted path.
@@ -97,6 +100,8 @@ class SupervisorActor(MajulaActor):
         self._roles_by_address: dict[Address, tuple[Role, int]] = {}
         self._addresses: dict[Role, Address] = {}
         self._start_errors: dict[Role, str] = {}
+        self._unstored: dict[Role, bytes] = {}
+        self._is_stopping = False
         self._new, self._new_from = Settings("", b"", 0), Address("")  # the newest settings, and their sender
         self._has_begun = False
         self._audit_copies = AuditCopies(self.send)
@@ -124,6 +129,7 @@ class SupervisorActor(MajulaActor):
             self.send(sender, self._core.status(message.number, os.getpid(), self.loop.time()))
         elif isinstance(message, Audit):
             self._audit_copies.keep(message)
+            self.send(sender, Noted(message.id))
         elif isinstance(message, Audited):
             self._audit_copies.written(message, sender)
         elif (child := self._roles_by_address.get(sender)) is not None:
@@ -146,6 +152,8 @@ class SupervisorActor(MajulaActor):
                 self._step(SubtreeReceived(role=role, part=message))
             case Escalate():
                 self._step(ChildEscalated(role=role, escalate=message))
+            case Unstored():
+                self._unstored[role] = message.content
             case SettingsApplied():
                 self.send(self._new_from, message)
             case _:
@@ -163,10 +171,21 @@ class SupervisorActor(MajulaActor):
             self.send(target, self._core.as_subtree())
 
     def on_child_exited(self, address: Address, reason: str) -> None:
-        self._step(self._exited(address, reason))
+        if address in self._roles_by_address:  # else `_leave_behind` has reported it
+            self._step(self._exited(address, reason))
 
     def on_bystander_exited(self, address: Address, reason: str) -> None:
-        self._step(msgspec.structs.replace(self._exited(address, reason), is_bystander=True))
+        if address in self._roles_by_address:
+            self._step(msgspec.structs.replace(self._exited(address, reason), is_bystander=True))
+
+    def _kill(self, address: Address) -> None:
+        self.kill_child(address, signal.SIGKILL)
+        if self._is_stopping:
+            self.loop.call_later(_KILLED_S, self._leave_behind, address)
+
+    def _leave_behind(self, address: Address) -> None:
+        """A process with a thread that waits for a stalled disk ends only when the disk answers. It runs no more code."""
+        self.on_child_exited(address, "killed, but it waits for a disk")
 
     def _exited(self, address: Address, reason: str) -> ChildExited:
         role, incarnation = self._roles_by_address.pop(address)
@@ -180,6 +199,7 @@ class SupervisorActor(MajulaActor):
         await self._drained.wait()
 
     async def on_stop(self) -> None:
+        self._is_stopping = True
         self._step(StopRequested())
         await self._stopped.wait()
 
@@ -192,7 +212,7 @@ class SupervisorActor(MajulaActor):
                     case Create():
                         events.append(self._create(effect))
                     case Kill(role=role):
-                        self.kill_child(self._addresses.get(role, ""), signal.SIGKILL)
+                        self._kill(self._addresses.get(role, ""))
                     case PingChild(role=role, sequence=sequence):
                         self._send_to(role, Ping(sequence=sequence))
                     case StopChild(role=role):
@@ -232,6 +252,8 @@ class SupervisorActor(MajulaActor):
             config: bytes = spec.config
             if issubclass(cls, SupervisorActor):
                 config = self._settings_below(config, effect.incarnations)
+            if unstored := self._unstored.get(spec.role):
+                config = msgspec.msgpack.encode({**msgspec.msgpack.decode(config), "unstored": unstored})
             address = self.create_child(
                 cls,
                 role=spec.role,

@@ -20,9 +20,11 @@ from functools import partial
 from pathlib import Path
 from typing import Literal
 
-from msgspec.structs import asdict
+from msgspec import Struct, msgpack
+from msgspec.structs import asdict, replace
 
 from majula import findings, roles
+from majula.actors.config.disk import ConfigDisk
 from majula.actors.config.temporary import TemporaryPorts, audit_notes
 from majula.actors.config.tokens import TokenWriter
 from majula.actors.config.withdrawals import WithdrawalSender
@@ -35,13 +37,13 @@ from majula.config import operations
 from majula.config.actor import ConfigActorSettings
 from majula.config.children import VARYING, ChildChange, child_changes, remote_policy
 from majula.config.entries import changed_entries, named_entries
-from majula.config.live import LiveConfiguration, open_live
+from majula.config.live import LiveConfiguration, UnstoredRevision, open_live
 from majula.config.offers import offers_of
 from majula.config.outcome import Outcome, confirmed_except
 from majula.config.temporary import TemporaryTunnels
 from majula.errors import ConfigError, MajulaError
 from majula.findings import Finding
-from majula.messages.auth import Withdrawn
+from majula.messages.auth import Unstored, Withdrawn
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import (
     Attach,
@@ -82,15 +84,28 @@ Awaited = Literal["applied"] | ChildChange
 """What a change waits for, by role: the role has applied its new settings, or was started, stopped or restarted."""
 
 
+class _Settings(ConfigActorSettings, frozen=True):
+    """unstored: a `_Unstored`, from the supervisor."""
+
+    unstored: bytes = b""
+
+
+class _Unstored(Struct, frozen=True):
+    """What is in force, but not on disk."""
+
+    revocations: tuple[Revoke, ...] = ()
+    revision: UnstoredRevision | None = None
+
+
 class ConfigActor(MajulaActor):
     """Role `config`."""
 
-    config_type = ConfigActorSettings
+    config_type = _Settings
     ends_its_host = True
 
-    async def on_start(self, config: ConfigActorSettings) -> None:
+    async def on_start(self, config: _Settings) -> None:
+        self._unstored = msgpack.decode(config.unstored, type=_Unstored) if config.unstored else _Unstored()
         token_store = await asyncio.to_thread(TokenStore, Path(config.data_dir), secrets.token_bytes)
-        self._tokens = TokenWriter(self, token_store)
         self._runner: Address = ""
         self._attached = asyncio.Event()
         self._changing, self._reloads = asyncio.Lock(), asyncio.Queue[str](1)
@@ -99,6 +114,10 @@ class ConfigActor(MajulaActor):
         self._preparing: dict[int, asyncio.Future[str]] = {}
         self._prepared = 0
         self._live = await asyncio.to_thread(self._open, config)
+        self._tokens = TokenWriter(self, token_store, self._unstored.revocations, self._hand_over_unstored)
+        folders = [Path(config.data_dir), *([Path(config.file).parent] if config.file else [])]
+        self._disk = ConfigDisk(self, self._live, folders=folders, changing=self._changing, on_stored=self._hand_over_unstored)
+        self._hand_over_unstored()
         self._withdrawals = WithdrawalSender(self, self._tokens.revoked, lambda: remote_policy(self._live.config))
         self._temporary = TemporaryPorts(
             self, self._live, changing=self._changing, apply=self._apply_temporary, withdrawals=self._withdrawals.current
@@ -163,6 +182,16 @@ class ConfigActor(MajulaActor):
             yield findings.CONFIG_REFUSED(f"configuration refused, revision {condition.revision} stays: {error}")
         if condition.restart:
             yield findings.RESTART_NEEDED(f"waits for a restart: {', '.join(condition.restart)}")
+        if problem := "; ".join(filter(None, (self._disk.problem(), self._tokens.problem()))):
+            yield findings.AUDIT_NOT_STORED(problem)
+
+    def _hand_over_unstored(self) -> None:
+        """A restart of this actor must not undo a revocation."""
+        unstored = _Unstored(self._tokens.unstored(), self._live.unstored)
+        if unstored != self._unstored:
+            self._unstored = unstored
+            self.send(self.parent, Unstored(msgpack.encode(unstored)))
+            self.findings_changed()
 
     # --- operations on tokens and the audit
 
@@ -174,13 +203,17 @@ class ConfigActor(MajulaActor):
     async def revoke_token(self, request: auth.TokenRequest, caller: Caller) -> auth.RevokedToken:
         if Revoke(request.token, caller.who).is_of_its_own():  # the answer must leave before the caller's session closes
             kept = await self._tokens.left_by(request.token)
-            line = await self._tokens.revoke(request.token, caller.who)
-            self.spawn(self._end_withdrawn(), name="tokens.revoke")
-            return auth.RevokedToken(**asdict(line), kept=kept)
-        line = await self._tokens.revoke(request.token, caller.who)
-        unconfirmed = await self._end_withdrawn()
+            line, not_stored = await self._tokens.revoke(request.token, caller.who)
+            self.spawn(self._end_revoked(), name="tokens.revoke")
+            return auth.RevokedToken(**asdict(line), kept=kept, not_stored=not_stored)
+        line, not_stored = await self._tokens.revoke(request.token, caller.who)
+        unconfirmed = await self._end_revoked()
         kept = await self._tokens.left_by(request.token)
-        return auth.RevokedToken(**asdict(line), kept=kept, unconfirmed=unconfirmed)
+        return auth.RevokedToken(**asdict(line), kept=kept, unconfirmed=unconfirmed, not_stored=not_stored)
+
+    async def _end_revoked(self) -> tuple[Role, ...]:
+        await self._tokens.end_sessions()
+        return await self._end_withdrawn()
 
     async def _end_removed(self, change: TrustChanged, sender: Address) -> None:
         if change.removed_names != self._withdrawals.removed_nodes:
@@ -211,7 +244,7 @@ class ConfigActor(MajulaActor):
 
     def _open(self, settings: ConfigActorSettings) -> LiveConfiguration:
         live = open_live(settings, self.node_id, _certificate, self._prepare)
-        error = live.begin(is_first=self.incarnation == 1, at=time.time(), now=time.monotonic())
+        error = live.begin(is_first=self.incarnation == 1, at=time.time(), now=time.monotonic(), unstored=self._unstored.revision)
         if error is not None:
             _log.warning("config.not_kept", extra={"reason": error.message})
         return live
@@ -342,12 +375,16 @@ class ConfigActor(MajulaActor):
         self, operation: Operation, who: str, change: Callable[..., Outcome], *, is_dry: bool
     ) -> ConfigChangeAnswer:
         """Carry out one change at a time. Answer when the roles have applied it and the audit has its entry."""
+        stall = None if is_dry else await self._disk.stall()
         async with self._changing:
+            self._live.stall = stall
             before, temporary = self._varying_children(), self._live.temporary
             entries = self._named_entries()
             policy = self._live.config.mesh.remote_policy
             outcome = await asyncio.to_thread(change, who=who, at=time.time())
             if outcome.is_new:
+                self._hand_over_unstored()
+                await self._disk.changed()
                 detail = {**outcome.audit_detail(), **changed_entries(entries, self._named_entries())}
                 closed = audit_notes(temporary, self._live.temporary, who, reason="the configuration has changed")
                 await self._tokens.write_audit(*closed, AuditNote(who, operation.name, detail))
@@ -362,7 +399,10 @@ class ConfigActor(MajulaActor):
                     self.event("config.changed", **outcome.event_fields(who))
             if has_new_policy:
                 silent |= await self._temporary.close_withdrawn()
-        return confirmed_except(outcome.answer, silent)
+            answer = confirmed_except(outcome.answer, silent)
+            if outcome.is_new and (problem := self._disk.problem()):
+                answer = replace(answer, warnings=(*answer.warnings, f"the change is in force, but not on disk yet; {problem}"))
+        return answer
 
     def _named_entries(self) -> dict[str, object]:
         return named_entries(self._live.config, self._live.tunnel)
@@ -391,7 +431,7 @@ class ConfigActor(MajulaActor):
     async def _apply_temporary(self, tunnels: TemporaryTunnels, notes: list[AuditNote]) -> set[Role]:
         before = self._varying_children()
         settings = await asyncio.to_thread(self._live.set_temporary, tunnels)
-        await self._tokens.write_audit(*notes)
+        await asyncio.gather(self._disk.changed(), self._tokens.write_audit(*notes))
         return await self._apply(settings, before)
 
     async def _follow_file(self) -> None:

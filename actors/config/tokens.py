@@ -2,29 +2,36 @@
 
 A thread writes the changes to disk; all that wait are one batch. A change is answered when it is on disk and the gateways have
 acknowledged the new table `tokens`. The rules are in `majula.auth` and `majula.tables`.
+
+If the disk is full or stalls, revocations hold all the same. They and the audit entries wait in memory until it takes them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import secrets
 import time
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from itertools import islice
 from math import inf
 from typing import NamedTuple, TypeVar
 
 import msgspec
 
 from majula import roles
+from majula.actors.io.late_write import PATIENCE_S, LateWrite, reason_of
 from majula.actorsystem.actor import MajulaActor
+from majula.auth.audit import is_routine
 from majula.auth.book import TOKENS, encode_entry
 from majula.auth.operations import AuditAnswer, AuditRequest, TokenCreateAnswer, TokenCreateRequest, TokenLine
 from majula.auth.registry import AuditNote, Change, ChangeResult, Claim, Create, MarkUsed, Revoke, TokenRegistry
 from majula.auth.store import TokenStore
-from majula.errors import MajulaError, Overloaded
-from majula.messages.auth import Audit, Audited, Spend, Spent, Used
+from majula.errors import MajulaError, NotFound, Overloaded
+from majula.messages.auth import Audit, Audited, Noted, Spend, Spent, Used
 from majula.messages.base import Address, Message, Role
 from majula.tables import Acknowledged, Effect, TableExchange, Unacknowledged
 
@@ -44,15 +51,33 @@ SWEEP_S = 30.0
 # Entries whose ids are remembered, so that their copies are not written too; also the most that wait for the disk.
 _RECENT_ENTRIES = 16_384
 
+# Entries that stay in memory after the disk has refused them. Fewer than a supervisor keeps, so that one place counts the others.
+REFUSED_ENTRIES = 2_048
+_PORTION = 32  # in one write after that, so that an attempt is cheap, and a little room is enough
+
+# After this time, entries that wait for a disk that does not answer are a finding.
+STALLED_S = 5.0
+
+# How long a stop waits for the disk. The supervisor waits 5 s.
+CLOSE_S = 3.0
+
 _Result = msgspec.Struct | MajulaError | None
+_Answers = list[tuple[asyncio.Future[_Result] | None, _Result]]
 _Answer = TypeVar("_Answer", bound=msgspec.Struct | None)
 
 
 class _Request(NamedTuple):
     """A request that waits for the disk. answer: None if nobody waits for it."""
 
-    wanted: Change | AuditNote | AuditRequest
+    wanted: Change | AuditRequest
     answer: asyncio.Future[_Result] | None = None
+
+
+class _Entry(NamedTuple):
+    """An entry that waits for the disk. settled: done when it is written, or counted as lost."""
+
+    note: AuditNote
+    settled: asyncio.Future[None]
 
 
 class TokenWriter:
@@ -61,30 +86,57 @@ class TokenWriter:
     Args:
         actor: the config actor. This part uses its deadline (`arm`) alone.
         token_store: the files of both.
+        unstored: what `unstored` of the former config actor was.
+        on_unstored: called when that may have changed.
     """
 
-    def __init__(self, actor: MajulaActor, token_store: TokenStore) -> None:
+    def __init__(
+        self, actor: MajulaActor, token_store: TokenStore, unstored: Iterable[Revoke], on_unstored: Callable[[], None]
+    ) -> None:
         now = actor.loop.time()
-        self._actor, self._files = actor, token_store
+        self._actor, self._files, self._on_unstored = actor, token_store, on_unstored
         self._tables = TableExchange(role=actor.role, incarnation=actor.incarnation, random32=secrets.randbits(32), now=now)
         self._table = self._tables.publish(TOKENS, to=roles.GATEWAYS)
         self._waiting: deque[_Request] = deque()
-        self._has_work, self._writing = asyncio.Event(), asyncio.Lock()
-        self._unacknowledged: dict[int, list[tuple[_Request, _Result]]] = {}
-        self._recent: dict[str, asyncio.Future[_Result]] = {}
+        self._entries: list[_Entry] = []
+        self._revocations = {revocation.token: revocation for revocation in unstored}
+        self._disk = LateWrite(actor, self._write_waiting, name="token_store")
+        self._reading = asyncio.Lock()  # held against the rotation of the audit's files
+        self._unacknowledged: dict[int, _Answers] = {}
+        self._recent: dict[str, asyncio.Future[None]] = {}
         self._batches = self._refused = self._audit_lost = 0
-        self._sweep_at = now + SWEEP_S
+        self._sweep_at, self._is_sweep_due = now + SWEEP_S, False
         self._publish(_entries(token_store, time.time()))
-        actor.spawn(self._keep_writing(), name="token_store")
+        if self._revocations:
+            self._disk.begin()
 
     @property
     def registry(self) -> TokenRegistry:
-        """All tokens, as they are on disk."""
-        return self._files.registry
+        """All tokens, as they are on disk, but with all revocations."""
+        if not self._revocations:
+            return self._files.registry
+        registry = self._files.registry.copy()
+        for revocation in self._revocations.values():
+            with suppress(NotFound):  # it had expired, and is forgotten by now
+                registry.apply(revocation, revocation.at, secrets.token_bytes)
+        return registry
 
     def revoked(self) -> tuple[str, ...]:
         """The ids of the revoked tokens."""
         return self.registry.revoked()
+
+    def unstored(self) -> tuple[Revoke, ...]:
+        """The revocations that are not on disk."""
+        return tuple(self._revocations.values())
+
+    def problem(self) -> str:
+        """What a restart would lose, and why; empty: nothing."""
+        reason = self._disk.problem(after_s=0.0 if self._revocations else STALLED_S)
+        if not reason:
+            return ""
+        if self._revocations:
+            return f"a restart would undo the revocation of {', '.join(islice(self._revocations, 5))}: {reason}"
+        return f"a restart would lose entries of the audit: {reason}" if self._entries or self._audit_lost else ""
 
     def statistics(self) -> dict[str, int | float | str]:
         return {
@@ -100,23 +152,57 @@ class TokenWriter:
     async def create(self, request: TokenCreateRequest, who: str) -> TokenCreateAnswer:
         return await self._queue(Create(request, who), TokenCreateAnswer)
 
-    async def revoke(self, token: str, who: str) -> TokenLine:
-        return await self._queue(Revoke(token, who), TokenLine)
+    async def revoke(self, token: str, who: str) -> tuple[TokenLine, str]:
+        """Revoke a token, also if that cannot be stored. Call `end_sessions` next.
+
+        Returns:
+            its line, and why the revocation is not on disk; empty: it is.
+        """
+        record = self.registry.get(token)
+        if not record.revoked_at:
+            self._revocations[token] = Revoke(token, who, time.time())
+        line = self.registry.get(token).line(time.time())
+        failure = await self._disk.wait() if token in self._revocations else None
+        if not record.revoked_at:
+            self._actor.event("token.revoked", token=token, who=who)
+        if failure is None or token not in self._revocations:
+            return line, ""
+        self._on_unstored()
+        return line, reason_of(failure)
+
+    async def end_sessions(self) -> None:
+        """Return when no gateway has a revoked token any more."""
+        for record in self.registry:
+            if record.revoked_at and self._table.get(record.digest) is not None:
+                self._table.remove(record.digest, self._actor.loop.time())
+        acknowledged: asyncio.Future[_Result] = self._actor.loop.create_future()
+        self._confirm([(acknowledged, None)])
+        await acknowledged
 
     async def read_audit(self, request: AuditRequest) -> AuditAnswer:
         """A page of the audit, with all entries that were requested before."""
         return await self._queue(request, AuditAnswer)
 
-    async def write_audit(self, *entries: AuditNote) -> None:
-        """Return when the entries are on disk, or counted as lost."""
-        async with self._writing:
-            await self._write_entries(list(entries), time.time())
+    async def write_audit(self, *notes: AuditNote) -> None:
+        """Return when the entries are on disk, or wait for a disk that has failed."""
+        entries = [Audit(note.who, note.what, note.detail, os.urandom(12).hex()) for note in notes]
+        for entry in entries:
+            self._settled(entry)
+        if entries and await self._disk.wait() is not None:
+            for entry in entries:
+                self._actor.send(self._actor.parent, entry)  # for a successor
 
     async def left_by(self, token: str) -> tuple[str, ...]:
         """What stays when this token is revoked."""
-        async with self._writing:
-            await self._write_waiting()
-            return await asyncio.to_thread(self._files.left_by, token, time.time())
+        await self._disk.wait()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0 if self._disk.is_stalled else PATIENCE_S):
+                await self._reading.acquire()
+            try:
+                return await asyncio.to_thread(self._files.left_by, token, time.time())
+            finally:
+                self._reading.release()
+        return ("perhaps more, as the disk of the audit does not answer",)
 
     # --- events of the actor
 
@@ -146,26 +232,45 @@ class TokenWriter:
         now = max(deadline, self._actor.loop.time())
         if now >= self._sweep_at:
             self._sweep_at = now + SWEEP_S
-            self._has_work.set()
+            self._is_sweep_due = True
+            self._disk.begin()
         self._carry_out(self._tables.timer(now))
 
     async def close(self) -> None:
-        async with self._writing:
-            await self._write_waiting()
-            await asyncio.to_thread(self._files.close, time.time())
+        """Write what waits, unless the disk fails."""
+        if await self._disk.wait(CLOSE_S) is None:
+            await LateWrite(self._actor, lambda: asyncio.to_thread(self._files.close, time.time()), name="token_store").wait()
+        elif problem := self.problem():
+            _log.error("audit.not_stored", extra={"reason": problem, "entries": len(self._entries) + self._audit_lost})
 
     # --- the queue
 
     def _note(self, entry: Audit, sender: Address) -> None:
-        """Queue the first copy of an entry. Tell a supervisor when it can drop its own."""
-        written = self._recent.get(entry.id) if entry.id else None
-        if written is None:
-            written = self._recent[entry.id] = self._actor.loop.create_future()
-            if len(self._recent) > _RECENT_ENTRIES:
-                del self._recent[next(iter(self._recent))]
-            self._enqueue(_Request(AuditNote(entry.who, entry.what, entry.detail), written), limit=_RECENT_ENTRIES)
+        """Tell a supervisor when it can drop its copy, and any other sender when it can answer."""
+        settled = self._settled(entry)
         if any(address == sender and role.startswith(roles.SUPERVISORS) for role, address in self._actor.roles().items()):
-            written.add_done_callback(lambda _: self._actor.send(sender, Audited(entry.id)))
+            settled.add_done_callback(lambda _: self._actor.send(sender, Audited(entry.id)))
+        elif entry.id:
+            self._actor.spawn(self._confirm_entry(entry.id, sender), name="audit.confirm")
+
+    async def _confirm_entry(self, id: str, sender: Address) -> None:
+        await self._disk.wait()
+        self._actor.send(sender, Noted(id))
+
+    def _settled(self, entry: Audit) -> asyncio.Future[None]:
+        """Queue the first copy of an entry. Returns its `_Entry.settled`."""
+        if entry.id and entry.id in self._recent:
+            return self._recent[entry.id]
+        settled = self._recent[entry.id] = self._actor.loop.create_future()
+        if len(self._recent) > _RECENT_ENTRIES:
+            del self._recent[next(iter(self._recent))]
+        if len(self._entries) < _RECENT_ENTRIES:
+            self._entries.append(_Entry(AuditNote(entry.who, entry.what, entry.detail, time.time()), settled))
+        else:
+            self._audit_lost += 1
+            settled.set_result(None)
+        self._disk.begin()
+        return settled
 
     async def _spend(self, message: Spend, sender: Address) -> None:
         try:
@@ -189,90 +294,113 @@ class TokenWriter:
         assert isinstance(result, answer)
         return result
 
-    def _enqueue(self, request: _Request, *, limit: int = WAITING) -> None:
-        if len(self._waiting) < limit:
+    def _enqueue(self, request: _Request) -> None:
+        if len(self._waiting) < WAITING:
             self._waiting.append(request)
-            self._has_work.set()
+            self._disk.begin()
         else:
-            self._answer(request, Overloaded("too many changes wait for the disk", retry_after_s=1.0))
+            self._answer(request.answer, Overloaded("too many changes wait for the disk", retry_after_s=1.0))
 
-    def _answer(self, request: _Request, result: _Result) -> None:
-        if isinstance(result, MajulaError):
-            self._refused += 1
-            self._audit_lost += isinstance(request.wanted, AuditNote)
-        if request.answer is not None and not request.answer.done():
-            request.answer.set_result(result)
+    def _answer(self, answer: asyncio.Future[_Result] | None, result: _Result) -> None:
+        self._refused += isinstance(result, MajulaError)
+        if answer is not None and not answer.done():
+            answer.set_result(result)
 
     # --- the disk
 
-    async def _keep_writing(self) -> None:
-        while True:
-            await self._has_work.wait()
-            async with self._writing:
-                await self._write_waiting()
-
     async def _write_waiting(self) -> None:
-        if self._has_work.is_set():
-            self._has_work.clear()
-            batch = list(self._waiting)
-            self._waiting.clear()
-            await self._write(batch)
+        """First entries of the audit; then the changes, in one write; then requests to read the audit.
 
-    async def _write(self, batch: list[_Request]) -> None:
-        """First the changes, in one write; then entries of the audit; then requests to read it. An empty batch comes from the
-        sweep: it publishes the table without expired tokens."""
-        changes = [(request, request.wanted) for request in batch if isinstance(request.wanted, Change)]
-        wall = time.time()
-        if changes or not batch:
-            results, entries = await asyncio.to_thread(_write_changes, self._files, [change for _, change in changes], wall)
-            await self._finish([(*change, result) for change, result in zip(changes, results, strict=True)], entries)
-        await self._write_entries([request.wanted for request in batch if isinstance(request.wanted, AuditNote)], wall)
+        Raises:
+            MajulaError: entries or revocations still wait.
+        """
+        batch, wall = list(self._waiting), time.time()
+        self._waiting.clear()
+        async with self._reading:
+            if self._disk.has_failed:  # the first room is for revocations
+                failures = [await self._write_changes(batch, wall), await self._write_entries(wall)]
+            else:
+                failures = [await self._write_entries(wall), await self._write_changes(batch, wall)]
         for request in batch:
             if isinstance(request.wanted, AuditRequest):
-                self._answer(request, await asyncio.to_thread(_read_audit, self._files, request.wanted))
-            elif isinstance(request.wanted, AuditNote):
-                self._answer(request, None)
+                self._answer(request.answer, await asyncio.to_thread(_read_audit, self._files, request.wanted))
+        for failure in filter(None, failures):
+            raise failure
 
-    async def _write_entries(self, entries: list[AuditNote], wall: float) -> None:
-        """Entries that cannot be written are counted. The count itself becomes an entry as soon as the disk takes one again."""
-        if not entries:
-            return
-        lost = [AuditNote("", "audit.lost", {"entries": self._audit_lost})] if self._audit_lost else []
-        try:
-            await asyncio.to_thread(self._files.note, [*lost, *entries], wall)
-            self._audit_lost = 0
-        except MajulaError:
-            self._audit_lost += len(entries)
+    async def _write_entries(self, wall: float) -> MajulaError | None:
+        """Entries beyond the bound are counted. The count itself becomes an entry as soon as the disk takes one again."""
+        portion = _PORTION if self._disk.has_failed else _RECENT_ENTRIES
+        for _ in range(0, len(self._entries) + bool(self._audit_lost), portion):
+            entries = self._entries[:portion]
+            lost = self._audit_lost if len(entries) < portion else 0
+            notes = [entry.note for entry in entries] + ([AuditNote("", "audit.lost", {"entries": lost})] if lost else [])
+            try:
+                await asyncio.to_thread(self._files.note, notes, wall)
+            except MajulaError as error:
+                self._drop_surplus()
+                return error
+            self._audit_lost -= lost
+            del self._entries[: len(entries)]
+            for entry in entries:
+                entry.settled.set_result(None)
+        return None
 
-    async def _finish(
-        self, results: Iterable[tuple[_Request, Change, ChangeResult | MajulaError]], entries: dict[str, bytes]
-    ) -> None:
-        """Answer at once what did not change the table. Answer the rest when every gateway has acknowledged the new table: then a
-        new token opens sessions, and a revoked one opens none. A client that revokes its own token gets the answer before its
-        session closes."""
-        changed: list[tuple[_Request, _Result]] = []
-        for request, change, result in results:
-            if isinstance(result, MajulaError):
-                self._answer(request, result)
-                continue
-            event = result.event()
-            if event is not None:
-                self._actor.event(event[0], **event[1])
-            if event is None or (isinstance(change, Revoke) and change.is_of_its_own()):
-                self._answer(request, result.answer)
+    def _drop_surplus(self) -> None:
+        """Routine entries go first, then the newest."""
+        for entry in sorted(self._entries, key=lambda one: is_routine(one.note.what, one.note.detail))[REFUSED_ENTRIES:]:
+            self._audit_lost += 1
+            entry.settled.set_result(None)
+        self._entries = [entry for entry in self._entries if not entry.settled.done()]
+
+    async def _write_changes(self, batch: list[_Request], wall: float) -> MajulaError | None:
+        """Returns why revocations are not stored. The sweep publishes the table without expired tokens."""
+        revocations = self.unstored()
+        requests = [(request.wanted, request.answer) for request in batch if isinstance(request.wanted, Change)]
+        is_sweep, self._is_sweep_due = self._is_sweep_due, False
+        if not (revocations or requests or is_sweep):
+            return None
+        changes = [*revocations, *(change for change, _ in requests)]
+        results, entries = await asyncio.to_thread(_commit, self._files, changes, wall)
+        failure = None
+        for revocation, result in zip(revocations, results, strict=False):
+            if isinstance(result, ChangeResult | NotFound):
+                del self._revocations[revocation.token]
             else:
-                changed.append((request, result.answer))
-        await asyncio.sleep(0)  # the answers above leave in this turn of the loop, before the table
-        self._publish(entries)
+                failure = result
+        if revocations:
+            self._on_unstored()
+        if requests or is_sweep:
+            self._publish(entries)
+            self._finish(zip((answer for _, answer in requests), results[len(revocations) :], strict=True))
+        return failure
+
+    def _finish(self, results: Iterable[tuple[asyncio.Future[_Result] | None, ChangeResult | MajulaError]]) -> None:
+        """Answer at once what did not change the table. Answer the rest when every gateway has acknowledged the new table: then a
+        new token opens sessions."""
+        changed: _Answers = []
+        for answer, result in results:
+            if isinstance(result, MajulaError):
+                self._answer(answer, result)
+            elif (event := result.event()) is None:
+                self._answer(answer, result.answer)
+            else:
+                self._actor.event(event[0], **event[1])
+                changed.append((answer, result.answer))
         if changed:
-            self._batches += 1
-            self._unacknowledged[self._batches] = changed
-            self._carry_out(self._tables.confirm(TOKENS, self._batches, self._actor.loop.time(), timeout_s=ACKNOWLEDGE_S))
+            self._confirm(changed)
 
     # --- the table
 
+    def _confirm(self, answers: _Answers) -> None:
+        self._batches += 1
+        self._unacknowledged[self._batches] = answers
+        self._carry_out(self._tables.confirm(TOKENS, self._batches, self._actor.loop.time(), timeout_s=ACKNOWLEDGE_S))
+
     def _publish(self, entries: dict[str, bytes]) -> None:
         now = self._actor.loop.time()
+        for record in self._files.registry if self._revocations else ():
+            if record.id in self._revocations:
+                entries.pop(record.digest, None)
         for digest in [digest for digest, _ in self._table.items() if digest not in entries]:
             self._table.remove(digest, now)
         for digest, entry in entries.items():
@@ -283,8 +411,8 @@ class TokenWriter:
         for news in self._tables.carry_out(effects, self._actor.send, self._actor.loop.time()):
             if isinstance(news, Acknowledged | Unacknowledged):
                 # Unacknowledged: a gateway hangs. The change is on disk, and the next gateway reads it at its start.
-                for request, answer in self._unacknowledged.pop(news.token):
-                    self._answer(request, answer)
+                for answer, result in self._unacknowledged.pop(news.token):
+                    self._answer(answer, result)
         self._arm()
 
     def _arm(self) -> None:
@@ -292,7 +420,7 @@ class TokenWriter:
         self._actor.arm(deadline if deadline < inf else None)
 
 
-def _write_changes(
+def _commit(
     token_store: TokenStore, changes: list[Change], wall: float
 ) -> tuple[list[ChangeResult | MajulaError], dict[str, bytes]]:
     """In a thread: the result of each change, and the table after them."""

@@ -1,7 +1,8 @@
 """The identity actor: keeps which key belongs to which node, and serves as the cluster's authority if this node is it.
 
 No message waits for it: links and the router use the tables `known` and `known.router`, and continue with their copies while it
-is down. Changes are on disk before it answers. The rules are in `majula.identity`.
+is down. Changes are on disk before it answers. Only removals and renewals hold also if the disk is full or stalls, and are stored
+later. The rules are in `majula.identity`.
 """
 
 from __future__ import annotations
@@ -9,12 +10,14 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from math import inf
 from pathlib import Path
 from typing import TypeVar
 
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from majula import findings, roles
@@ -22,6 +25,7 @@ from majula.actors.identity.removals import Removals
 from majula.actors.identity.renewal import AuthorityClient, keep_renewing, renew_if_due
 from majula.actors.identity.requests import NodeRequests
 from majula.actors.identity.trust import TrustSender
+from majula.actors.io.late_write import PATIENCE_S, LateWrite, reason_of
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.datadir import load_file, store_file
@@ -54,6 +58,7 @@ from majula.identity.operations import (
     RenewAnswer,
     RenewRequest,
 )
+from majula.identity.removals import Removal
 from majula.identity.renewal import RenewalSchedule
 from majula.identity.settings import IdentityRoleSettings
 from majula.messages.base import Address, Message, Role
@@ -101,7 +106,10 @@ class IdentityActor(MajulaActor):
             certificate_s=config.certificate_s,
             public_address=config.public_address,
         )
-        self._changing, self._is_changed, self._writing = asyncio.Lock(), asyncio.Event(), asyncio.Lock()
+        self._changing = asyncio.Lock()
+        self._known_file = LateWrite(self, self._store_known, name="known keys")
+        self._register_file = LateWrite(self, self._store_register, name="register")
+        self._certificate_files = LateWrite(self, self._store_certificates, name="certificates")
         self._check_at = now
         self._requests = NodeRequests(self)
         self._removals = Removals(
@@ -113,12 +121,21 @@ class IdentityActor(MajulaActor):
             on_list=self._decisions.apply_removals,
             on_published=self._arm,
         )
+        if config.unstored:
+            self._take_over(msgpack.decode(config.unstored, type=list[Removal]))
         self._schedule: RenewalSchedule | None = None
         if self._identity.mode == "authority":
             await self._start_renewing(config, is_authority=authority is not None)
         self._publish()
-        self.spawn(self._keep_writing(), name="known keys")
         self._arm()
+
+    def _take_over(self, removals: list[Removal]) -> None:
+        self._removals.add(removals)
+        if (register := self._decisions.register) is not None:
+            for removal in removals:
+                register = register.without_invites_for(removal.node)
+            self._decisions.stored(Decision(None, register))
+            self._register_file.begin()
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         self._trust_sender.role_changed(role, address)
@@ -147,8 +164,8 @@ class IdentityActor(MajulaActor):
         self._carry_out(self._tables.timer(now))
 
     async def on_stop(self) -> None:
-        if self._is_changed.is_set():
-            await self._write()
+        files = (self._known_file, self._register_file, self._certificate_files)
+        await asyncio.gather(*(file.wait() for file in files if not file.is_done))
 
     def statistics(self) -> dict[str, int | float | str]:
         return {
@@ -182,7 +199,7 @@ class IdentityActor(MajulaActor):
     @serves(REMOVE, bound=WAITING)
     async def remove(self, request: RemoveNodeRequest, caller: Caller) -> RemoveNodeAnswer:
         linked_key = self._removals.reachable.get(request.node_id)
-        signed = await self._change(REMOVE, caller, lambda now: self._decisions.remove(request, linked_key, now))
+        signed = await self._change_at_once(REMOVE, caller, lambda now: self._decisions.remove(request, linked_key, now))
         return await self._removals.follow(signed, self._requests)
 
     @serves(INVITE, bound=WAITING)
@@ -195,7 +212,7 @@ class IdentityActor(MajulaActor):
 
     @serves(RENEW, bound=WAITING)
     async def renew(self, request: RenewRequest, caller: Caller) -> RenewAnswer:
-        return await self._change(RENEW, caller, lambda now: self._decisions.renew(request, now))
+        return await self._change_at_once(RENEW, caller, lambda now: self._decisions.renew(request, now))
 
     @serves(CONFIRM, bound=WAITING)
     async def confirm(self, request: ConfirmRequest, caller: Caller) -> ConfirmAnswer:
@@ -205,26 +222,49 @@ class IdentityActor(MajulaActor):
         """Decide, store the change, then answer. One at a time."""
         async with self._changing:
             decision = await asyncio.to_thread(decide, time.time())
-            if decision.removals:  # first, so that a full disk does not keep a stolen machine in
-                self._removals.add(decision.removals)
+            if decision.register is not None:
+                await _on_disk(store_register, self._data_dir, decision.register)
                 self._decisions.stored(decision)
-            await self._store_register(decision)
             if decision.forgotten:
                 self._keys_changed(self._known.forget(decision.forgotten, time.time()))
                 self._trust_sender.set_forgotten(self._known.forgotten())
                 self._carry_out(self._tables.flush(KNOWN_ROUTER, self.loop.time()))  # before the key can be seen again
                 self.send_role(roles.ROUTER, Forgotten(decision.forgotten))
-                await self._write()
+        self._report(operation, caller, decision)
+        if decision.forgotten and (failure := await self._known_file.wait()) is not None:
+            problem = f"the key of {decision.forgotten} is forgotten, but that is not on disk yet: {reason_of(failure)}"
+            raise type(failure)(problem, **failure.detail)
+        return decision.answer
+
+    async def _change_at_once(self, operation: Operation, caller: Caller, decide: Callable[[float], Decision[A]]) -> A:
+        """Decide, apply, then store: a disk must neither keep a stolen machine in nor let a member expire."""
+        async with self._turn_unless_stalled():
+            decision = await asyncio.to_thread(decide, time.time())
+            self._removals.add(decision.removals)
+            self._decisions.stored(decision)
+        self._report(operation, caller, decision)
+        if decision.register is not None:
+            await self._register_file.wait()
+        return decision.answer
+
+    @asynccontextmanager
+    async def _turn_unless_stalled(self) -> AsyncIterator[None]:
+        async with AsyncExitStack() as held:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PATIENCE_S):
+                    await held.enter_async_context(self._changing)
+            yield
+
+    def _report(self, operation: Operation, caller: Caller, decision: Decision[A]) -> None:
         if decision.event is not None:
             self.event(decision.event.name, **decision.event.fields)
         if decision.audited is not None:
             self.audit(caller.who, operation.name, dict(decision.audited))
-        return decision.answer
 
-    async def _store_register(self, decision: Decision[A]) -> None:
-        if decision.register is not None:
-            await _on_disk(store_register, self._data_dir, decision.register)
-            self._decisions.stored(decision)
+    async def _store_register(self) -> None:
+        async with self._changing:
+            if (register := self._decisions.register) is not None:
+                await _on_disk(store_register, self._data_dir, register)
 
     # --- the certificate of this node
 
@@ -241,19 +281,25 @@ class IdentityActor(MajulaActor):
         self.spawn(keep_renewing(self, schedule, renew), name="renewal")
 
     async def _renew_as_authority(self, schedule: RenewalSchedule) -> None:
-        async with self._changing:
+        async with self._turn_unless_stalled():
             decision = self._decisions.renew_own(time.time())
-            await self._store_register(decision)
-            await self._use_certificates(schedule, *decision.answer)
+            self._decisions.stored(decision)
+        await asyncio.gather(self._register_file.wait(), self._use_certificates(schedule, *decision.answer))
 
     async def _renew_as_member(self, schedule: RenewalSchedule, client: AuthorityClient) -> None:
         await self._use_certificates(schedule, *await client.renew(schedule.certificate, schedule.authority))
 
     async def _use_certificates(self, schedule: RenewalSchedule, certificate: bytes, root: bytes) -> None:
-        await _on_disk(partial(store_certificates, authority=root), self._data_dir, certificate)
         schedule.renewed(certificate, root)
         self._decisions.certificates_stored(certificate, root)
+        await self._certificate_files.wait()  # first, because a link that starts reads them
         self._trust_sender.set_certificates(certificate, root)
+
+    async def _store_certificates(self) -> None:
+        assert self._schedule is not None
+        await _on_disk(
+            partial(store_certificates, authority=self._schedule.authority), self._data_dir, self._schedule.certificate
+        )
 
     def _certificate_statistics(self) -> dict[str, int | float | str]:
         if self._schedule is None:
@@ -271,22 +317,15 @@ class IdentityActor(MajulaActor):
         self.event(event.name, **event.fields)
         if event.name != "node.key_changed":  # then the first key stays
             self._publish()
-            self._is_changed.set()
+            self._known_file.begin()
 
-    async def _keep_writing(self) -> None:
-        """Write the known keys after changes. Changes during a write are combined into the next one."""
-        while True:
-            await self._is_changed.wait()
-            try:
-                await self._write()
-            except MajulaError as error:
-                # The keys apply all the same, and would be seen again after a restart. The next change tries again.
-                self.event("node.keys_not_kept", reason=error.message)
-
-    async def _write(self) -> None:
-        async with self._writing:
-            self._is_changed.clear()
+    async def _store_known(self) -> None:
+        try:
             await _on_disk(store_file, self._data_dir / KNOWN_FILE, self._known.encode())
+        except MajulaError as error:
+            if not self._known_file.has_failed:
+                self.event("node.keys_not_kept", reason=error.message)  # they apply all the same
+            raise
 
     def _publish(self) -> None:
         now = self.loop.time()

@@ -11,11 +11,13 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from majula import roles
 from majula.actors.identity.requests import NodeRequests
 from majula.actors.identity.trust import TrustSender
+from majula.actors.io.late_write import LateWrite, reason_of
 from majula.actorsystem.actor import MajulaActor
 from majula.datadir import store_file
 from majula.errors import Conflict, MajulaError
@@ -23,9 +25,10 @@ from majula.identity.files import REMOVED
 from majula.identity.keys import fingerprint
 from majula.identity.operations import RemoveNodeAnswer
 from majula.identity.removals import Removal, RemovalExchange, RemovalList
+from majula.messages.auth import Unstored
 from majula.raft import operations as raft
 from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
-from majula.storage import UNCHANGED, not_stored
+from majula.storage import not_stored
 from majula.tables import Changed, TableExchange
 from majula.tables.mesh import split_mesh_key
 
@@ -35,6 +38,7 @@ _OTHERS = "mesh.removals"
 _CONFIRM_S = 5.0  # half of the time that a gateway waits for an answer
 _GROUPS_S = 2.0
 _RETRY_S = 2.0
+_HANDED_OVER = 1_000  # a successor gets older ones from other nodes
 
 
 class Removals:
@@ -74,14 +78,15 @@ class Removals:
         self._count = len(stored.entries)
         self._names = stored.names()
         self._on_disk = stored.encode()
-        self._writing = asyncio.Lock()
+        self._stored_count = self._count
+        self._disk = LateWrite(actor, self._store, name="identity.removals")
         self._is_unconfirmed = asyncio.Event()
         self._has_news = asyncio.Event()
         self._enforce()
         actor.spawn(self._keep_confirming(), name="identity.removals")
 
     def add(self, removals: Iterable[Removal]) -> None:
-        """Take what this node has signed as the authority."""
+        """Take what this node has signed as the authority, or what the former actor could not store."""
         for removal in removals:
             self._list.add(removal)
         self._step()
@@ -102,15 +107,20 @@ class Removals:
 
     async def _store(self) -> None:
         """Write the list if it has changed. Raises DiskFull or Unavailable."""
-        async with self._writing:
-            content = self._list.encode()
-            if content == self._on_disk:
-                return
-            try:
-                await asyncio.to_thread(store_file, self._path, content)
-            except OSError as error:
-                raise not_stored(error) from error
-            self._on_disk = content
+        content, count = self._list.encode(), len(self._list.entries)
+        if content == self._on_disk:
+            return
+        try:
+            await asyncio.to_thread(store_file, self._path, content)
+        except OSError as error:
+            raise not_stored(error) from error
+        self._on_disk, self._stored_count = content, count
+        self._hand_over_unstored()
+
+    def _hand_over_unstored(self) -> None:
+        """A restart of this actor must not undo a removal."""
+        unstored = list(islice(self._list.entries.values(), self._stored_count, None))[-_HANDED_OVER:]
+        self._actor.send(self._actor.parent, Unstored(msgpack.encode(unstored) if unstored else b""))
 
     async def follow(self, signed: RemoveNodeAnswer, requests: NodeRequests) -> RemoveNodeAnswer:
         """Wait some seconds for the reachable nodes, and say how far a removal has come.
@@ -118,7 +128,12 @@ class Removals:
         Raises:
             Conflict: a reachable node is too old to enforce it. DiskFull, Unavailable: it is not stored here.
         """
-        await self._store()
+        if (failure := await self._disk.wait()) is not None:
+            raise type(failure)(
+                f"{signed.node_id} is removed, but that is not on disk here yet: {reason_of(failure)}. Until the node has stored"
+                " it, do not restart it; then the same command shows which nodes have confirmed",
+                **failure.detail,
+            )
         with suppress(TimeoutError):
             async with asyncio.timeout(_CONFIRM_S):
                 while self._awaited():
@@ -149,6 +164,8 @@ class Removals:
         added = list(islice(self._list.entries.values(), self._count, None))
         for removal in added:
             self._actor.event("node.removed", node=removal.node, key=fingerprint(bytes.fromhex(removal.key)))
+        if added:
+            self._hand_over_unstored()
         if added or self._list.names() != self._names:
             self._enforce()
         self._publish()
@@ -173,10 +190,8 @@ class Removals:
             await self._is_unconfirmed.wait()
             self._is_unconfirmed.clear()
             digest = self._list.digest()
-            try:
-                await self._store()
-            except MajulaError as error:
-                problem = f"a restart would lose the removal of a node: {error.message.removesuffix(UNCHANGED)}"
+            if (error := await self._disk.wait()) is not None:
+                problem = f"a restart would lose the removal of a node: {reason_of(error)}"
                 if problem != self.problem:
                     self._actor.event("node.removals_not_kept", reason=error.message)
                 self.problem = problem

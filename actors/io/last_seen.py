@@ -8,6 +8,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from majula.actors.io.late_write import PATIENCE_S
 from majula.datadir import load_file, store_file, without_checksum
 from majula.errors import ConfigError, Unavailable
 from majula.routing.last_seen import FILE, Sighting, decode_sightings, encode_sightings
@@ -29,6 +30,7 @@ class LastSeenFile:
         self._data_dir = data_dir
         self._is_changed = asyncio.Event()
         self._writing = asyncio.Lock()
+        self._storing: asyncio.Task[None] | None = None
         self.nodes: dict[str, Sighting] = {}
         try:
             self.nodes = load_file(data_dir / FILE, decode_sightings) or {}
@@ -61,15 +63,24 @@ class LastSeenFile:
     async def write(self, core: RouterCore) -> None:
         """Note all reachable nodes, and store the changes. A failure is logged, and the next change tries again."""
         async with self._writing:
+            if not await self._is_disk_free():
+                return
             for node in core.reach.rows:
                 self.note(core, node)
-            if not self._is_changed.is_set():
-                return
-            self._is_changed.clear()
-            try:
-                await asyncio.to_thread(store_file, self._data_dir / FILE, encode_sightings(self.nodes))
-            except OSError as error:
-                _log.warning("node.last_seen_not_kept", extra={"reason": str(error)})
+            if self._is_changed.is_set():
+                self._is_changed.clear()
+                self._storing = asyncio.create_task(asyncio.to_thread(self._store, encode_sightings(self.nodes)))
+                await self._is_disk_free()
+
+    async def _is_disk_free(self) -> bool:
+        """Wait for the last write, but not for long: a disk that stalls must not hold up a stop."""
+        return self._storing is None or bool((await asyncio.wait([self._storing], timeout=PATIENCE_S))[0])
+
+    def _store(self, content: bytes) -> None:
+        try:
+            store_file(self._data_dir / FILE, content)
+        except OSError as error:
+            _log.warning("node.last_seen_not_kept", extra={"reason": str(error)})
 
     def certified(self) -> dict[str, Sighting]:
         """At the authority: all its members, also those that never linked. Blocks.

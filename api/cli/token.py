@@ -153,6 +153,8 @@ def _print_revoked(answer: auth.RevokedToken) -> None:
     fields = [(name, getattr(answer, name)) for name in auth.TokenLine.__struct_fields__]
     fields += [("kept", thing) for thing in answer.kept]
     fields += [("unconfirmed", f"{role} ends what the token has started when it is back") for role in answer.unconfirmed]
+    if answer.not_stored:
+        fields.append(("not_stored", f"{answer.not_stored}: until the node has stored the revocation, a restart would undo it"))
     print_fields(fields)
 
 

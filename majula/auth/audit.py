@@ -83,15 +83,21 @@ def about_stored(data: bytes) -> list[AuditEntry]:
 def without_routine(data: bytes, limit_bytes: int) -> bytes:
     """The newest lines that fit, each once, without routine entries: a busy program must not displace the others."""
     lines = dict.fromkeys(data.splitlines(keepends=True))
-    kept = b"".join(line for line in lines if not _is_routine(_entry(line.rstrip())))
+    kept = b"".join(line for line in lines if not _is_routine_line(line))
     if len(kept) <= limit_bytes:
         return kept
     return kept[-limit_bytes:].partition(b"\n")[2]
 
 
-def _is_routine(entry: AuditEntry | None) -> bool:
-    """A damaged line is not, nor is a change of the configuration, such as `tunnels.add`."""
-    return entry is not None and entry.what.startswith(_ROUTINE) and "revision" not in entry.detail
+def is_routine(what: str, detail: dict[str, Any]) -> bool:
+    """Whether an entry is one of many. A change of the configuration, such as `tunnels.add`, is not."""
+    return what.startswith(_ROUTINE) and "revision" not in detail
+
+
+def _is_routine_line(line: bytes) -> bool:
+    """A damaged line is not."""
+    entry = _entry(line.rstrip())
+    return entry is not None and is_routine(entry.what, entry.detail)
 
 
 def _shortened(detail: dict[str, Any]) -> dict[str, Any]:

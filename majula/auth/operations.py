@@ -55,10 +55,12 @@ class RevokedToken(TokenLine, frozen=True):
 
     kept: what stays: proxies, entries of the configuration and tokens that it has stored, and what it has started at other nodes.
     unconfirmed: roles that did not confirm in time that they have ended what it had started; they do so when they are back.
+    not_stored: why the revocation is not on disk; empty: it is. Until the disk takes it, a restart of the node would undo it.
     """
 
     kept: tuple[str, ...] = ()
     unconfirmed: tuple[str, ...] = ()
+    not_stored: str = ""
 
 
 class TokenCreateRequest(msgspec.Struct, frozen=True):

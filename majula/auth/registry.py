@@ -114,10 +114,11 @@ class Create(Struct, frozen=True):
 
 
 class Revoke(Struct, frozen=True):
-    """Revoke a token for good."""
+    """Revoke a token for good. at: seconds since 1970, if it has held before it is stored."""
 
     token: str
     who: str
+    at: float = 0.0
 
     def is_of_its_own(self) -> bool:
         """Whether a session revokes its own token."""
@@ -142,11 +143,12 @@ Change = Create | Revoke | Claim | MarkUsed
 
 
 class AuditNote(NamedTuple):
-    """The content of an entry in the audit."""
+    """The content of an entry in the audit. at: seconds since 1970; 0: the time of its writing."""
 
     who: str
     what: str
     detail: dict[str, Any]
+    at: float = 0.0
 
 
 class ChangeResult(NamedTuple):
@@ -160,8 +162,6 @@ class ChangeResult(NamedTuple):
         match self:
             case ChangeResult(TokenCreateAnswer(token=line), AuditNote(who=who)):
                 return "token.created", {"token": line.id, "who": who}
-            case ChangeResult(TokenLine(id=token), AuditNote(who=who)):
-                return "token.revoked", {"token": token, "who": who}
             case _:
                 return None
 
@@ -296,8 +296,8 @@ class TokenRegistry:
         record = self.get(change.token)
         if record.revoked_at:
             return ChangeResult(record.line(wall), None)
-        record = self._records[record.id] = replace(record, revoked_at=wall)
-        return ChangeResult(record.line(wall), AuditNote(change.who, "tokens.revoke", {"token": record.id}))
+        record = self._records[record.id] = replace(record, revoked_at=change.at or wall)
+        return ChangeResult(record.line(wall), AuditNote(change.who, "tokens.revoke", {"token": record.id}, change.at))
 
     def _claim(self, change: Claim, wall: float) -> ChangeResult:
         record = self._records.get(change.token)

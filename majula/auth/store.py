@@ -69,7 +69,10 @@ class AuditFiles:
         Raises:
             OSError: nothing was appended.
         """
-        entries = [audit.make_entry(self._number + n, wall, *note) for n, note in enumerate(notes, 1)]
+        entries = [
+            audit.make_entry(number, note.at or wall, note.who, note.what, note.detail)
+            for number, note in enumerate(notes, self._number + 1)
+        ]
         if not entries:
             return entries
         self._cut()

@@ -97,8 +97,13 @@ class IdentityDecisions:
         self._removed: Mapping[str, Removal] = {}
         self._guesses: OrderedDict[str, tuple[int, float]] = OrderedDict()
 
+    @property
+    def register(self) -> Register | None:
+        """The register in force; None: this node is not the authority."""
+        return None if self._authority is None else self._authority.register
+
     def stored(self, decision: Decision[A]) -> None:
-        """Apply a decision whose register is on disk. A removal applies before that."""
+        """Apply a decision whose register is on disk. A removal and a renewal apply before that."""
         if self._authority is not None and decision.register is not None:
             self._authority = msgspec.structs.replace(self._authority, register=decision.register.without_keys(self._removed))
 

@@ -28,7 +28,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from majula.datadir import Edited, load_file, store_file, store_new_file
+from majula.datadir import Edited, load_file, replace_stored_file, store_file, store_new_file
 from majula.errors import ConfigError
 from majula.identity.certificate import (
     CertificateError,
@@ -47,7 +47,7 @@ from majula.identity.register import Authority, Register, decode_register, encod
 from majula.identity.removals import RemovalList
 from majula.identity.settings import NODE_CERTIFICATE, IdentitySettings, Mode
 from majula.identity.trust import Identity, Trust
-from majula.storage import read_file, write_file
+from majula.storage import read_file, sync_directory, write_file
 
 RandomBytes = Callable[[int], bytes]
 T = TypeVar("T")
@@ -191,7 +191,12 @@ def store_register(data_dir: Path, register: Register) -> None:
     former = list(data_dir.glob(f"{STAMP}*"))
     stamp = next(path for number in count() if (path := data_dir / f"{STAMP}{number}") not in former)
     write_file(stamp, b"")
-    store_file(data_dir / REGISTER, encode_register(replace(register, stamp=_stamp(stamp))))
+    try:
+        replace_stored_file(data_dir / REGISTER, encode_register(replace(register, stamp=_stamp(stamp))))
+    except OSError:
+        stamp.unlink(missing_ok=True)  # an empty file fits on a full disk, so each attempt would leave one
+        raise
+    sync_directory(stamp.parent)
     # Last, so that a crash at any step leaves a register with its stamp.
     for path in former:
         with suppress(OSError):  # the register is stored, and the next change tries again

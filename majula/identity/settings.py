@@ -44,8 +44,10 @@ class IdentityRoleSettings(IdentitySettings, frozen=True, kw_only=True):
     certificate_s: lifetime of the certificates that this node issues as the authority.
     public_address: HOST:PORT of this node's joining port, for invites; empty: it has none.
     signaling_url: of this node's signaling server, whose port may be the authority's joining port; empty: there is none.
+    unstored: the removals that the former identity actor could not store; from the supervisor.
     """
 
     certificate_s: float = NODE_S
     public_address: str = ""
     signaling_url: str = ""
+    unstored: bytes = b""

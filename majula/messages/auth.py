@@ -4,6 +4,8 @@ gateway -> config      Spend (a session opens with a single-use token), Used (to
 config -> gateway      Spent (the answer to a Spend)
 any role -> config     Audit (somebody has changed something), directly and through its supervisor
 config -> supervisor   Audited
+both -> that role      Noted
+role -> supervisor     Unstored (revocations that its successor must know)
 config -> role         Withdraw (the rights that are gone); the answer is Withdrawn
 """
 
@@ -65,6 +67,20 @@ class Audited(Message, frozen=True, array_like=True, tag="auth.Audited"):
     """The entry with this id is written, or counted as lost. Empty: the config actor asks for all that are not."""
 
     id: str = ""
+
+
+class Noted(Message, frozen=True, array_like=True, tag="auth.Noted"):
+    """The change of the entry with this id may be answered. From the config actor: the entry is on disk, or waits for a disk that
+    has failed. From a supervisor: it has its copy."""
+
+    id: str
+
+
+class Unstored(Message, frozen=True, array_like=True, tag="auth.Unstored"):
+    """What a role enforces, but could not store. Its supervisor keeps the newest content, and starts each successor with it as
+    the field `unstored` of its settings."""
+
+    content: bytes
 
 
 class Withdraw(Message, frozen=True, array_like=True, tag="auth.Withdraw"):

@@ -156,6 +156,21 @@ async def disk_is_full(stage):
     (disk / "filler").unlink()
 
 
+@scene(
+    Expected(findings.DISK_FULL, "runner", "data is full"),
+    Expected(findings.AUDIT_NOT_STORED, "config", "a restart would undo the revocation of tok-"),
+)
+async def token_is_revoked_on_a_full_disk(stage):
+    disk = stage.disk(kib=8_192)
+    client = await (await stage.start(stage.node(parent=disk))).connect()
+    made = await client.create_token(["publish:a"])
+    yield
+    small_disk.fill(disk / "filler")
+    await client.revoke_token(made.token.id)
+    yield
+    (disk / "filler").unlink()
+
+
 @scene(Expected(findings.DISK_NEARLY_FULL, "runner", "of 32 MiB are free"))
 async def disk_is_nearly_full(stage):
     disk = stage.disk(kib=32_768)

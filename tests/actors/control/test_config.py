@@ -15,6 +15,7 @@ import msgspec
 import pytest
 import pytest_asyncio
 
+from majula.actors.config.tokens import REFUSED_ENTRIES
 from majula.auth import operations as auth
 from majula.auth.book import TOKENS, decode_entry
 from majula.auth.tokens import digest_of
@@ -28,6 +29,7 @@ from majula.messages.supervision import ChildSpec, Stop
 from majula.messages.telemetry import Event
 from majula.tunnel import operations as tunnel
 from tests.actors.supervision.rig import PATIENCE_S, record_recovery
+from tests.small_disk import fill, mounted
 
 from .rig import GATEWAYS, ONE, PROBE, TWO, ControlRig
 from .settings_probe import Obeys
@@ -264,23 +266,32 @@ async def test_full_disk_refuses_changes_with_507_and_reads_go_on_and_it_clears_
         with pytest.raises(DiskFull) as refused:
             await rig.create(scopes=("publish:" + "x" * 240,) * 100)
         assert refused.value.status == 507
-        for _ in range(100):
-            rig.act(ROLE, Audit("uid:1", "log.level", {"filler": "x" * 4_000}))
+        for number in range(40):
+            rig.act(ROLE, Audit("uid:1", "log.level", {"number": number, "filler": "x" * 200}))
         assert (await rig.show(token)).id == token
         assert "tokens.create" in [noted.what for noted in await rig.audit()]
         began = time.monotonic()
         ballast.unlink()
         await rig.perform(ROLE, auth.REVOKE, auth.TokenRequest(token))
         record_recovery(ROLE, "disk full", time.monotonic() - began, request.node.nodeid)
-        rig.act(ROLE, Audit("uid:1", "log.level", {}))
-        assert "audit.lost" in [noted.what for noted in await rig.audit()]
+        assert [noted.detail["number"] for noted in await rig.audit() if noted.what == "log.level"] == list(range(39, -1, -1))
         assert rig.roles[ROLE] == former
 
 
-def fill(path: Path) -> None:
-    with path.open("wb", buffering=0) as file:
-        try:
-            while True:
-                file.write(bytes(1_024))
-        except OSError:
-            return
+async def test_beyond_the_entries_that_wait_for_room_routine_ones_are_dropped_and_counted(tmp_path: Path) -> None:
+    with mounted(tmp_path / "disk", kib=2_048) as disk:
+        async with ConfigRig(tmp_path, disk) as rig:
+            await rig.ready(TOKENS)
+            fill(disk / "ballast")
+            for _ in range(REFUSED_ENTRIES + 9):
+                rig.act(ROLE, Audit("uid:1", "elections.join"))
+            rig.act(ROLE, Audit("uid:1", "log.level"))
+            assert not await rig.audit()
+            (disk / "ballast").unlink()
+            lost, kept, *_ = await rig.audit()
+            assert (lost.what, lost.detail, kept.what, kept.number) == (
+                "audit.lost",
+                {"entries": 10},
+                "log.level",
+                REFUSED_ENTRIES,
+            )

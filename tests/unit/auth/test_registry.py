@@ -75,7 +75,7 @@ def test_making_a_token_is_noted_without_its_secret() -> None:
     request = TokenCreateRequest(scopes=("publish:a",), note="n", single_use=True)
     applied = TokenRegistry().apply(Create(request, "uid:1"), NOW, randomness())
     assert isinstance(applied.answer, TokenCreateAnswer)
-    assert applied.audit_note == (
+    assert applied.audit_note == AuditNote(
         "uid:1",
         "tokens.create",
         {"token": applied.answer.token.id, "scopes": ["publish:a"], "clients": ["*"], "note": "n", "single_use": True},
@@ -152,7 +152,7 @@ def test_revoked_token_leaves_the_table_and_stays_in_the_list() -> None:
     applied = registry.apply(Revoke("tok-1", "uid:1"), NOW, randomness())
     assert isinstance(applied.answer, TokenLine)
     assert applied.answer.state == "revoked"
-    assert applied.audit_note == ("uid:1", "tokens.revoke", {"token": "tok-1"})
+    assert applied.audit_note == AuditNote("uid:1", "tokens.revoke", {"token": "tok-1"})
     assert registry.entries(NOW) == {}
     assert len(registry) == 1
 
@@ -338,7 +338,6 @@ CHANGED = AuditNote("uid:1", "tokens.create", {})
 def test_change_of_the_tokens_is_an_event() -> None:
     made = ChangeResult(TokenCreateAnswer(token=LINE, secret="mjl_x"), CHANGED)
     assert made.event() == ("token.created", {"token": "tok-a", "who": "uid:1"})
-    assert ChangeResult(LINE, CHANGED).event() == ("token.revoked", {"token": "tok-a", "who": "uid:1"})
 
 
 def test_what_changed_nothing_is_no_event() -> None:

@@ -1,0 +1,82 @@
+"""Writes of the configuration that no change waits for long. Part of the config actor.
+
+A thread that meets a stalled disk cannot be called back, and its change would keep all others waiting, `majula ssh` too. So each
+change first tries the disk.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryFile
+
+from majula.actors.io.late_write import LateWrite
+from majula.actorsystem.actor import MajulaActor
+from majula.config.live import LiveConfiguration
+from majula.errors import MajulaError
+
+# A disk that takes longer refuses changes. The rest of the 10 s of an operation is for the audit and the roles.
+STALLED_S = 4.0
+
+
+class ConfigDisk:
+    """The files of a `LiveConfiguration`.
+
+    Args:
+        folders: those of the revisions and of the operator's file.
+        changing: held during each change of the configuration.
+        on_stored: called when an active revision has reached the disk late.
+    """
+
+    def __init__(
+        self,
+        actor: MajulaActor,
+        live: LiveConfiguration,
+        *,
+        folders: Iterable[Path],
+        changing: asyncio.Lock,
+        on_stored: Callable[[], None],
+    ) -> None:
+        self._live, self._folders, self._changing, self._on_stored = live, tuple(folders), changing, on_stored
+        self._probe = LateWrite(actor, lambda: asyncio.to_thread(_try_writing, self._folders), name="config.probe")
+        self._revision = LateWrite(actor, self._store_revision, name="config.revision")
+        self._temporary = LateWrite(actor, lambda: asyncio.to_thread(live.store_temporary), name="config.temporary")
+        self._stored_temporary = live.temporary.stored()
+        if live.unstored is not None:
+            self._revision.begin()
+
+    async def stall(self) -> MajulaError | None:
+        """The error for a change if a disk does not answer now."""
+        return await self._probe.wait(STALLED_S)
+
+    async def changed(self) -> None:
+        """Store what a change has left in memory. Call it after each one."""
+        if self._live.unstored is not None:
+            self._revision.begin()
+        if (stored := self._live.temporary.stored()) != self._stored_temporary:
+            self._stored_temporary = stored
+            await self._temporary.wait()
+
+    def problem(self) -> str:
+        """Why a restart would undo the active configuration; empty: it would not."""
+        unstored = self._live.unstored
+        if unstored is None or unstored.text == unstored.file_text:
+            return ""
+        return f"a restart would undo revision {unstored.entry.revision}, which withdraws access: {unstored.reason}"
+
+    async def _store_revision(self) -> None:
+        if (stall := await self.stall()) is not None:
+            raise stall
+        async with self._changing:
+            await asyncio.to_thread(self._live.store_unstored)
+        self._on_stored()
+
+
+def _try_writing(folders: Iterable[Path]) -> None:
+    for folder in folders:
+        with suppress(OSError), TemporaryFile(dir=folder) as file:  # a refusal is an answer too
+            os.write(file.fileno(), b"\n")
+            os.fsync(file.fileno())

@@ -1,0 +1,63 @@
+"""Whether a change of the configuration only takes access away. Such a change holds also if it cannot be stored."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+
+from msgspec.structs import replace
+
+from majula.auth.remote_policy import DEFAULT, RemoteRule
+from majula.auth.scopes import parse_scopes
+from majula.config.children import remote_policy
+from majula.config.files_schema import SharedFolder
+from majula.config.schema import NodeConfig
+from majula.config.tunnel_schema import TunnelExpose
+
+
+def only_withdraws(before: NodeConfig, after: NodeConfig) -> bool:
+    """Whether `after` differs only by fewer exposed services, tunnels, shared folders or scopes of other nodes."""
+    tunnel = replace(after.tunnel, expose=before.tunnel.expose, rules=before.tunnel.rules)
+    mesh = replace(after.mesh, remote_policy=before.mesh.remote_policy)
+    return (
+        after != before
+        and replace(after, tunnel=tunnel, mesh=mesh, files=before.files) == before
+        and set(after.tunnel.rules) <= set(before.tunnel.rules)
+        and all(any(_exposes_less(old, new) for old in before.tunnel.expose) for new in after.tunnel.expose)
+        and all(any(_shares_less(old, new) for old in before.files) for new in after.files)
+        and _allows_less(remote_policy(before) or DEFAULT, remote_policy(after) or DEFAULT)
+    )
+
+
+def _exposes_less(old: TunnelExpose, new: TunnelExpose) -> bool:
+    return new.address == old.address and set(new.ports) <= set(old.ports) and _names_fewer(old.nodes, new.nodes)
+
+
+def _shares_less(old: SharedFolder, new: SharedFolder) -> bool:
+    return (
+        (new.path, new.limit_bytes) == (old.path, old.limit_bytes)
+        and new.write <= old.write
+        and new.outward_links <= old.outward_links
+        and new.hard_links <= old.hard_links
+        and _names_fewer(old.nodes, new.nodes)
+    )
+
+
+def _names_fewer(old: Sequence[str], new: Sequence[str]) -> bool:
+    return all(any(fnmatchcase(name, pattern) for pattern in old) for name in new)
+
+
+def _allows_less(old: Sequence[RemoteRule], new: Sequence[RemoteRule]) -> bool:
+    """Each pattern of nodes stands for the nodes that it matches."""
+    for name in {name for rule in (*old, *new) for name in rule.nodes}:
+        (was_allowed, was_denied), (allowed, denied) = _scopes(old, name), _scopes(new, name)
+        if not allowed <= was_allowed or (allowed and not was_denied <= denied):
+            return False
+    return True
+
+
+def _scopes(rules: Sequence[RemoteRule], node: str) -> tuple[set[str], set[str]]:
+    """What the first rule for this node allows, and what it denies."""
+    rule = next((rule for rule in rules if _names_fewer(rule.nodes, [node])), RemoteRule(()))
+    scopes = parse_scopes((*rule.allow, *(f"-{scope.removeprefix('-')}" for scope in rule.deny)))
+    return {str(scope) for scope in scopes if not scope.denies}, {str(scope) for scope in scopes if scope.denies}
