@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import os
 from functools import partial
 from pathlib import Path
 
@@ -10,7 +10,8 @@ from majula.auth.registry import decode_registry
 from majula.config.revisions import decode_revision
 from majula.datadir import Edited, find_damage
 from majula.proxy.entries import decode_entries
-from majula.storage import write_beside
+from majula.runner.exits import unusable
+from majula.storage import DISK_FAULTS, write_beside
 
 
 def damaged_files(data_dir: Path, node_id: str) -> tuple[str, ...]:
@@ -34,11 +35,20 @@ def _check(node_id: str, path: Path, content: bytes) -> None:
 
 
 def unfit_for_keys(data_dir: Path) -> str:
-    """Why the directory cannot hold a private key; empty: it can. On FAT and exFAT the mount decides the mode of all files."""
-    with suppress(OSError):  # whoever needs to write says why it cannot
-        probe = write_beside(data_dir / "identity.key", b"")
+    """Why the directory cannot hold a private key; empty: it can. On FAT and exFAT the mount decides the mode of all files.
+
+    Raises:
+        NodeExit: the node has no key yet, and the disk takes none (CANNOT_WRITE).
+    """
+    key = data_dir / "identity.key"
+    try:
+        probe = write_beside(key, b"\n")
         mode = probe.stat().st_mode
         probe.unlink()
-        if mode & 0o077:
-            return f"the disk of {data_dir} lets other users read the node's key: mount it with umask=077, or change data_dir"
+    except OSError as error:
+        if error.errno in DISK_FAULTS and not os.path.exists(key):
+            raise unusable(key, error) from error
+        return ""  # whoever needs to write says why it cannot
+    if mode & 0o077:
+        return f"the disk of {data_dir} lets other users read the node's key: mount it with umask=077, or change data_dir"
     return ""
