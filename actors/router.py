@@ -424,7 +424,7 @@ class RouterActor(MajulaActor):
 
     # --- operations
 
-    @serves(DISCONNECT)
+    @serves(DISCONNECT, ends_caller=lambda request, caller: request.client == caller.client_id)
     def disconnect(self, request: DisconnectRequest, caller: Caller) -> None:
         if not self._is_open:
             raise Unavailable("the router has just started and does not know everybody yet", retry_after_s=0.5)
@@ -432,7 +432,7 @@ class RouterActor(MajulaActor):
             raise NotFound(f"no client has the id {request.client[:128]!r}", client=request.client[:128])
         self._step_after_the_answer()
 
-    @serves(UNLINK)
+    @serves(UNLINK, ends_caller=lambda request, caller: caller.address.startswith("node:"))
     def unlink(self, request: UnlinkRequest, caller: Caller) -> None:
         peer = request.peer
         was_wanted, was_linked = peer in self._core.neighbours.requested, self._core.disconnect(peer)

@@ -68,7 +68,8 @@ class Nginx:
 
     def end_predecessor(self) -> None:
         """End what a former manager has left. It blocks."""
-        self.folder.mkdir(mode=0o700, exist_ok=True)
+        with contextlib.suppress(OSError):  # a full disk: `test` tries again, and says so
+            self.folder.mkdir(mode=0o700, exist_ok=True)
         written = (read_file(file).strip() for file in self.folder.glob(f"{PID_FILE}*"))
         groups = {int(text) for text in written if text.isdigit()}
         for pid in psutil.pids() if groups else ():
@@ -154,6 +155,7 @@ class Nginx:
         command = self._command(_TRIED)
         try:
             _check_version(command[0])
+            self.folder.mkdir(mode=0o700, exist_ok=True)
             (self.folder / _TRIED).write_text(text)
             began_at = time.monotonic()
             done = _run(*command, "-t", "-q")

@@ -5,7 +5,7 @@ sockets in a private directory. Between `send` and the receiver's `on_message` t
 messages use the same sockets. Modules in reading order:
 
 - `actor`: `MajulaActor`, the class of every actor; most readers need no more. `serving`: how an actor answers operations.
-- `mailbox`: the life of one actor: start, messages, tasks, stop, crash.
+- `mailbox`: the life of one actor: start, messages, tasks, stop, crash. `auditing`: its entries of the audit.
 - `frames`, `outbox`: the bytes on a socket, and the bounded queue to a peer; both pure. `connection`: one socket; `local`:
   messages within a process; `endpoint`: all connections of a process, the fast path.
 - `process`: fork, the end of a process, memory. `actorprocess`: the main function of an actor's process. `children`, `host`:

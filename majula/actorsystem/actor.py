@@ -20,7 +20,6 @@ from majula.auth.withdrawal import Withdrawals
 from majula.findings import Finding
 from majula.messages.auth import Audit
 from majula.messages.base import Address, Message, Role
-from majula.roles import CONFIG
 
 if TYPE_CHECKING:
 
@@ -185,13 +184,11 @@ class MajulaActor(Actor):
         self._mailbox.report(self.parent)
 
     def audit(self, who: str, what: str, detail: Mapping[str, object], *, id: str = "") -> None:
-        """Record a change in the audit. Never blocks. The supervisor keeps a copy until the entry is on disk.
+        """Record a change in the audit. Never blocks. The answer to the operation `what` waits until the entry is safe.
 
         Arguments: see `Audit`.
         """
-        entry = Audit(who, what, dict(detail), id or os.urandom(12).hex())
-        self.send_role(CONFIG, entry)  # so that a client finds the entry right after its answer
-        self.send(self.parent, entry)
+        self._mailbox.audit_trail.record(Audit(who, what, dict(detail), id or os.urandom(12).hex()))
 
     def roles(self) -> Mapping[Role, Address]:
         """The address of each running role, by the newest registry that this actor has."""

@@ -40,6 +40,9 @@ _STARTS_WITHIN: Final = timedelta(seconds=3)
 """Time limit for the start of the admin, and again for the root actor. Both take some 30 ms. Meanwhile the caller is blocked."""
 _ADMIN_ENDS_S: Final = 2.0
 
+_epochs: dict[str, int] = {}
+"""The last epoch of this process, by run directory."""
+
 
 class ActorSystemBase(systemBase):  # type: ignore[misc]  # Thespian has no types
     """The base for Thespian. Capabilities: `Run Directory` (required), `plain_messages`, `Admin Port` (see `transport`).
@@ -109,10 +112,12 @@ def _next_epoch(run_dir: str) -> int:
     """Count the starts in this directory, so that names are not reused. Only the main process of a node starts systems in it."""
     path = Path(run_dir) / "epoch"
     try:
-        epoch = int(path.read_text()) + 1
+        stored = int(path.read_text())
     except (FileNotFoundError, ValueError):
-        epoch = 1
-    path.write_text(f"{epoch}\n")
+        stored = 0
+    epoch = _epochs[run_dir] = max(stored, _epochs.get(run_dir, 0)) + 1
+    with suppress(OSError):  # a full disk; the processes of this node are gone before the next one starts
+        path.write_text(f"{epoch}\n")
     return epoch
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 
 _HOST_ANSWERS_S: Final = 1.0
 """A host that has not ended an actor within this time hangs, and is killed."""
+_KILLED_S: Final = 1.0
+"""A killed process that is not gone after this time waits for a stalled disk."""
 
 
 class Children:
@@ -146,15 +149,25 @@ class Children:
 
     def abandon(self) -> None:
         """Kill all children, after the end of a hosted actor. If a process ends, the kernel does this."""
-        for address, child in self._processes.items():
+        for child in self._processes.values():
             self._endpoint.loop.remove_reader(child.fileno())
             child.send_signal(signal.SIGKILL)
-            child.reap()
+        until = time.monotonic() + _KILLED_S
+        for address, child in self._processes.items():
+            child.join(max(0.0, until - time.monotonic()))
+            if child.is_alive():
+                self._endpoint.loop.add_reader(child.fileno(), self._reap_abandoned, child)
+            else:
+                child.reap()
             remove_sockets_of(self._endpoint.run_dir, address)
         self._processes.clear()
         self._hosts.clear()
         self._hosted.clear()
         self._culprits.clear()
+
+    def _reap_abandoned(self, child: ChildProcess) -> None:
+        self._endpoint.loop.remove_reader(child.fileno())
+        child.reap()
 
     def pid(self, address: Address) -> int:
         child = self._processes.get(self._hosted.get(address, address))

@@ -19,12 +19,13 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 import msgspec
 
 from majula import roles
+from majula.actorsystem.auditing import AuditTrail
 from majula.actorsystem.endpoint import Endpoint
 from majula.actorsystem.inspector import Inspector, Tap, size_of
 from majula.actorsystem.process import describe, set_title
 from majula.actorsystem.serving import OperationServer
 from majula.findings import Finding, of_role
-from majula.messages.auth import Withdraw
+from majula.messages.auth import Noted, Withdraw
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Settings, SettingsApplied
 from majula.messages.operations import OperationRequest
@@ -92,6 +93,7 @@ class ActorMailbox:
         self._open = False  # whether messages are delivered: from RUNNING to ENDED
         self.role_entries: dict[Role, RoleEntry] = {}
         self.role_addresses: dict[Role, Address] = {}
+        self.audit_trail = AuditTrail(self)
         self.immediate: dict[type[Message], Callable[[Any, Address], None]] = {
             Start: self._start,
             Roles: self._take_roles,
@@ -103,6 +105,7 @@ class ActorMailbox:
             SetLevel: self._set_level,
             OperationRequest: self._perform,
             Withdraw: self._withdraw,
+            Noted: self.audit_trail.noted,
         }
         """Messages that the mailbox handles itself: Settings, OperationRequest and Withdraw after the start of the actor, the
         others always."""

@@ -63,19 +63,26 @@ class Later(Generic[Answer]):
         send(answer)
 
 
+EndsCaller = Callable[[Any, Caller], bool]
+"""Whether a request may end the way back to its caller. Then the answer does not wait for the audit."""
+
+
 class Handler(NamedTuple):
     """The method that answers an operation. bound: only for methods that do not answer at once."""
 
     operation: Operation
     bound: Bound
     method: Callable[..., Any]
+    ends_caller: EndsCaller
 
 
-def serves(operation: Operation, *, bound: Bound = USUAL) -> Callable[[Method], Method]:
+def serves(
+    operation: Operation, *, bound: Bound = USUAL, ends_caller: EndsCaller = lambda request, caller: False
+) -> Callable[[Method], Method]:
     """Mark the method of an actor that answers `operation`. Its arguments are the typed request and the Caller."""
 
     def mark(method: Method) -> Method:
-        setattr(method, _MARK, Handler(operation, bound, method))
+        setattr(method, _MARK, Handler(operation, bound, method, ends_caller))
         return method
 
     return mark
@@ -122,9 +129,12 @@ class OperationServer:
                 return
             self._audit(handler.operation, request, message.caller)
             answer = answered(message, found)
+            if handler.ends_caller(request, message.caller):
+                self._send(sender, answer)
+                return
         except MajulaError as error:
             answer = refused(message, error)
-        self._send(sender, answer)
+        self._answer(message, sender, answer)
 
     def _answer_later(
         self,
@@ -137,7 +147,7 @@ class OperationServer:
         self._running[handler.bound] -= 1
         if not isinstance(answer, MajulaError):
             self._audit(handler.operation, request, message.caller)
-        self._send(sender, refused(message, answer) if isinstance(answer, MajulaError) else answered(message, answer))
+        self._answer(message, sender, refused(message, answer) if isinstance(answer, MajulaError) else answered(message, answer))
 
     async def _run(self, handler: Handler, request: msgspec.Struct, message: OperationRequest, sender: Address) -> None:
         # After the deadline nobody waits for the answer. Then cancel a request that only reads, but finish a change.
@@ -156,7 +166,7 @@ class OperationServer:
             answer = refused(message, DeadlineExceeded(f"{message.operation} was not answered in time"))
         finally:
             self._running[handler.bound] -= 1
-        self._send(sender, answer)
+        self._answer(message, sender, answer)
 
     async def _check_right(self, operation: Operation, request: msgspec.Struct, caller: Caller) -> None:
         """A right may be withdrawn after the gateway has checked it. Then end what has begun, and raise PermissionDenied."""
@@ -170,6 +180,10 @@ class OperationServer:
         if operation.audit_fields:
             detail = {field: getattr(request, field) for field in operation.audit_fields}
             self._mailbox.actor.audit(caller.who, operation.name, {**detail, "by": caller.client_id})
+
+    def _answer(self, message: OperationRequest, sender: Address, answer: OperationResponse) -> None:
+        if not self._mailbox.audit_trail.holds(message.operation, partial(self._send, sender, answer)):
+            self._send(sender, answer)
 
     def _send(self, target: Address, answer: OperationResponse | Withdrawn) -> None:
         self._mailbox.endpoint.send_message(target, self._mailbox.local_id, answer)

@@ -16,7 +16,7 @@ from majula.config.document import MAX_BYTES, quote
 from majula.datadir import load_file, store_new_file
 from majula.errors import ConfigError, Conflict, DiskFull
 from majula.identity.settings import NODE_CERTIFICATE
-from majula.storage import sync_directory
+from majula.storage import DISK_FAULTS, sync_directory
 
 MAX_SECRET_BYTES = 4_096
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,128}")
@@ -151,6 +151,7 @@ def stored_name(path: Path, *, makes: bool) -> str:
 
     Raises:
         ValueError: the file is damaged, or cannot be read or written.
+        DiskFull: a new name cannot be stored now. That is no fault of the configuration.
     """
     try:
         name = load_file(path, _decode_name, or_copy=False)
@@ -161,6 +162,8 @@ def stored_name(path: Path, *, makes: bool) -> str:
     except ConfigError as error:
         raise ValueError(f"{error.message}. Or set node_id") from None
     except OSError as error:
+        if error.errno in DISK_FAULTS:
+            raise DiskFull(f"the node's name cannot be stored in {shown(path)}: {error.strerror}") from None
         raise ValueError(
             f"the node's name cannot be read from {shown(path)}, or written: {error.strerror}; set node_id"
         ) from None

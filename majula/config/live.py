@@ -6,7 +6,9 @@ Each change (by the file, the API or a rollback) is one transaction:
 2. Write it to disk as the next revision. A change by API or rollback also replaces the operator's file.
 3. Activate it. `Outcome.settings` has the new settings of each role that they affect.
 
-If a step fails, nothing has changed. Methods that read or write files block: call them in a thread, one at a time.
+If a step fails, nothing has changed. But a disk that is full or stalls does not keep out an edited file, nor a change that only
+withdraws access: it is active, and `unstored`. Methods that read or write files block: call them in a thread,
+one at a time.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ from majula.config.editing import edited
 from majula.config.files import file_signature, replace_file, shown
 from majula.config.learners import learner_change
 from majula.config.load import LoadedConfig, Surroundings, read_file, read_node_config
+from majula.config.narrowing import only_withdraws
 from majula.config.operations import (
     AllowRequest,
     ChannelsAnswer,
@@ -78,6 +81,15 @@ Prepare = Callable[[tuple[Listening, ...]], str]
 """Binds these sockets and keeps those in use. Returns why one cannot be bound; empty: all are."""
 
 
+class UnstoredRevision(Struct, frozen=True):
+    """The active revision while it is not on disk. file_text: what the operator's file has meanwhile. reason: for people."""
+
+    entry: Entry
+    text: bytes
+    file_text: bytes
+    reason: str
+
+
 class LiveConfiguration:
     """The revisions and the active settings of one node. Call `begin` first.
 
@@ -111,6 +123,9 @@ class LiveConfiguration:
         self.temporary = TemporaryTunnels()
         self._initial = self._encoded(started.config)
         self._refused: tuple[str, ...] = ()
+        self.unstored: UnstoredRevision | None = None
+        self.stall: MajulaError | None = None
+        """Set it before a change if the disk does not answer. Then the change writes nothing."""
         self.voters: dict[str, Voters] = {}
         """The last report of the member of each Raft group."""
         self.closed_roles: tuple[Role, ...] = ()
@@ -146,17 +161,21 @@ class LiveConfiguration:
 
     # --- begin
 
-    def begin(self, *, is_first: bool, at: float, now: float = 0.0) -> MajulaError | None:
+    def begin(
+        self, *, is_first: bool, at: float, now: float = 0.0, unstored: UnstoredRevision | None = None
+    ) -> MajulaError | None:
         """Find the active revision. A node that starts uses its file, which becomes a new revision if it changed while the node
         was down. After a restart of the config actor alone, the newest revision stays active.
 
         Args:
             is_first: the node starts, not only this actor.
             at: seconds since 1970. now: monotonic seconds.
+            unstored: that of the former config actor.
         Returns:
             why the revision could not be stored. It is active nevertheless.
         """
-        newest = next(self._store.newest_first(), None)
+        self.unstored = unstored
+        newest = (unstored.entry, unstored.text) if unstored else next(self._store.newest_first(), None)
         is_kept = False
         if newest is not None:
             self._entry, text = newest
@@ -179,6 +198,7 @@ class LiveConfiguration:
         try:
             self._store.put(self._entry, self._started.text)
         except MajulaError as error:
+            self.unstored = UnstoredRevision(self._entry, self._started.text, self._started.text, error.message)
             return error
         return None
 
@@ -270,13 +290,24 @@ class LiveConfiguration:
             self.temporary = before
             self._prepare(held)
             raise Conflict(problem)
-        self._store_temporary(before)
         return self._activate()
 
-    def _store_temporary(self, before: TemporaryTunnels) -> None:
-        if self.temporary.stored() != before.stored():
-            with suppress(OSError):  # it only matters if this actor restarts, and most clients then repeat their requests
-                storage.write_file(self._temporary_file, self.temporary.stored())
+    def store_temporary(self) -> None:
+        """Keep the temporary tunnels for the next config actor. It may run beside other methods."""
+        with suppress(OSError):  # it only matters if this actor restarts, and most clients then repeat their requests
+            storage.write_file(self._temporary_file, self.temporary.stored())
+
+    def store_unstored(self) -> None:
+        """Write the active revision if it is not on disk.
+
+        Raises:
+            DiskFull, Conflict: it still cannot be written, or the file has an edit that is not read yet.
+        """
+        if (unstored := self.unstored) is not None:
+            replaces_file = unstored.text != unstored.file_text
+            if replaces_file:
+                self._check_file_newest()
+            self._write(unstored.entry, unstored.text, replaces_file=replaces_file)
 
     def rollback(self, revision: int, *, who: str, at: float, is_dry: bool) -> Outcome:
         """Carry out `config.rollback`: the old text becomes the newest revision.
@@ -295,13 +326,14 @@ class LiveConfiguration:
         file.
 
         Raises:
-            Conflict: the node runs the built-in configuration. ConfigError: the file has problems. DiskFull: the revision cannot
-                be stored.
+            Conflict: the node runs the built-in configuration. ConfigError: the file has problems.
         """
         if self._file is None:
             raise Conflict("this node was started without a configuration file, so it cannot read it again")
         try:
             text = self._read_file(self._file)
+            if self.unstored is not None and text == self.unstored.file_text:
+                text = self.unstored.text  # the file is behind, and must not undo a withdrawal
             outcome = self._apply(text, source="file", who=who, at=at, is_dry=is_dry)
         except ConfigError as error:
             if not is_dry:
@@ -392,11 +424,10 @@ class LiveConfiguration:
             raise ConfigError(problems=tuple(f"{loaded.source}:1:1: {line}" for line in lines))
         try:
             if is_new:
-                self._store_text(text, source=source, who=who, at=at)
+                self._store_revision(loaded, Entry(revision=self._last_number() + 1, at=at, who=who, source=source))
                 self._running = active_config(self.config, loaded.config)
                 self._newest = loaded
-                before, self.temporary = self.temporary, self.temporary.beside(self.tunnel)
-                self._store_temporary(before)
+                self.temporary = self.temporary.beside(self.tunnel)
         finally:
             if wanted != held and self._newest is not loaded:
                 self._prepare(held)
@@ -416,13 +447,27 @@ class LiveConfiguration:
         advice = "this change relies on a key that needs a restart, so write it to the file and restart the node"
         return tuple(f"{loaded.source}:1:1: {advice}. Until then: {message}" for _, message in refused.found)
 
-    def _store_text(self, text: bytes, *, source: Source, who: str, at: float) -> None:
-        """Write the revision first, then the file: so the file is always the newest revision, or edited since."""
-        if source != "file":
+    def _store_revision(self, loaded: LoadedConfig, entry: Entry) -> None:
+        is_read = entry.source == "file"
+        if not is_read:
             self._check_file_newest()
-        entry = Entry(revision=self._last_number() + 1, at=at, who=who, source=source)
+        is_behind = self.unstored is not None and loaded.text == self.unstored.text
+        file_text = loaded.text if is_read and not is_behind else self._file_text()
+        try:
+            if self.stall is not None:
+                raise self.stall.with_traceback(None)
+            self._write(entry, loaded.text, replaces_file=not is_read or file_text != loaded.text)
+        except MajulaError as error:
+            is_read_only_file = error.detail.get("path") == str(self._file)  # the operator has chosen that
+            if not is_read and (is_read_only_file or not only_withdraws(self._newest.config, loaded.config)):
+                raise
+            self.unstored = UnstoredRevision(entry, loaded.text, file_text, error.message.removesuffix(storage.UNCHANGED))
+        self._entry = entry
+
+    def _write(self, entry: Entry, text: bytes, *, replaces_file: bool) -> None:
+        """Write the revision first, then the file: so the file is always the newest revision, or edited since."""
         self._store.put(entry, text)
-        if source != "file" and self._file is not None:
+        if replaces_file and self._file is not None:
             try:
                 replace_file(self._file, text)
             except MajulaError:
@@ -430,7 +475,11 @@ class LiveConfiguration:
                 raise
             self._signature = self._latest_signature = file_signature(self._file)
             self._refused = ()
-        self._entry = entry
+        self.unstored = None
+
+    def _file_text(self) -> bytes:
+        """What the operator's file has unless somebody has edited it."""
+        return self._newest.text if self.unstored is None else self.unstored.file_text
 
     def _check_file_newest(self) -> None:
         if self._file is None:
@@ -451,7 +500,7 @@ class LiveConfiguration:
         if self._file is None:
             return True
         try:
-            return self._read_file(self._file) == self._newest.text
+            return self._read_file(self._file) == self._file_text()
         except ConfigError:
             return False
 

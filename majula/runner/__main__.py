@@ -28,10 +28,10 @@ from majula.actorsystem.linux import kernel_problem
 from majula.config import NodeConfig, load_node_config
 from majula.config.channels import has_links
 from majula.config.signaling_server import ServerNode
-from majula.errors import ConfigError, MajulaError
+from majula.errors import ConfigError, DiskFull, MajulaError
 from majula.identity.boot_epoch import count_boot
 from majula.identity.settings import NODE_CERTIFICATE
-from majula.runner.exits import BAD_CONFIG, USAGE, NodeExit
+from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, USAGE, NodeExit
 from majula.runner.node import Node
 from majula.runner.plan import make_plan
 from majula.runner.process import forget_variables
@@ -93,7 +93,7 @@ def main(arguments: list[str] | None = None) -> None:
         sys.exit(BAD_CONFIG)
     except MajulaError as error:
         print(f"majula: {error.message}", file=sys.stderr)
-        sys.exit(USAGE)
+        sys.exit(CANNOT_WRITE if isinstance(error, DiskFull) else USAGE)
     except NodeExit as error:
         print(f"majula: {error.reason}", file=sys.stderr)
         sys.exit(error.code)

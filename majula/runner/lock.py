@@ -40,17 +40,16 @@ class DirectoryLock:
             except OSError as error:
                 raise unusable(self.path, error) from error
             self._opened = opened.pop_all()
-        self._write(f"{os.getpid()}\n")
-
-    def release(self) -> None:
-        """Release the lock. The file stays, because another process may have opened it already to lock it."""
-        self._write("")
-        self._opened.close()
-
-    def _write(self, text: str) -> None:
         with suppress(OSError):  # `holder_of` asks the kernel then
             os.ftruncate(self._file, 0)
-            os.pwrite(self._file, text.encode(), 0)
+            os.pwrite(self._file, b"%d\n" % os.getpid(), 0)
+
+    def release(self) -> None:
+        """Release the lock. The file stays, because another process may have opened it already to lock it.
+
+        So does the pid in it: a write would wait for a disk that stalls.
+        """
+        self._opened.close()
 
 
 def _open(path: Path) -> int:

@@ -31,6 +31,7 @@ from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, CRASHED, OK, NodeExit
 from majula.runner.first_listeners import open_at_start
 from majula.runner.listeners import ConnectionRefuser, Listener, Listeners, closed_findings
 from majula.runner.lock import DirectoryLock
+from majula.runner.log_relay import LogRelay
 from majula.runner.machine_watch import MachineWatch
 from majula.runner.node_log import LogBridge, LogDescriptor, NodeLog
 from majula.runner.plan import Plan, listener_of
@@ -38,7 +39,6 @@ from majula.runner.process import (
     adopt_orphans,
     feed_watchdog,
     has_terminal,
-    limit_log,
     notify_systemd,
     process_age_s,
     raise_descriptor_limit,
@@ -77,6 +77,7 @@ class Node:
         self._run_dir = Path(self._config.run_dir)
         is_console = self._config.log.format == "console" or (self._config.log.format == "auto" and sys.stderr.isatty())
         self._log = NodeLog(node=self._config.node_id, format="console" if is_console else "json", level=self._config.log.level)
+        self._log_relay = LogRelay(self._log)
         self._budget = RestartBudget(BudgetLimits())
         self._loop = new_loop()
         self._loop.set_exception_handler(self._unhandled)
@@ -119,6 +120,7 @@ class Node:
         for number, call in signals.items():
             if signal.getsignal(number) != signal.SIG_IGN:  # nohup, or a job in the background
                 signal.signal(number, call)
+        self._log_relay.start()
         locks = self._lock()
         try:
             remove_unfinished(Path(self._config.data_dir))
@@ -205,7 +207,7 @@ class Node:
         control = ControlSocket(self._run_dir, status=self._status, stop=self._on_stop_asked)
         await control.start()
         feed_watchdog(self._loop)
-        limit_log(self._loop)
+        self._log_relay.watch(self._loop)
         return passing, control
 
     def _run_tree(self) -> None:

@@ -42,7 +42,6 @@ def fake_systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own_surroundin
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "my config"))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setattr(service, "SYSTEM_UNITS", tmp_path / "system")
 
 
