@@ -185,6 +185,8 @@ class Announcer:
             self._log.put(what, key, None)
         if self._log.is_pending:
             self._state_at = min(self._state_at, now + COALESCE_S)
+        else:  # the changes since the last part may have cancelled each other
+            self._acknowledgements.announced((self.epoch, self._log.sequence))
 
     def table_complete(self, complete: CompleteVersion, now: float) -> None:
         """The copy of a table `node.X` is complete at this version."""

@@ -13,6 +13,9 @@ An update is acknowledged. If both sides send the same update at the same time, 
 change takes at most two messages on a link. Acknowledgements are delayed by up to 100 ms, so that one message carries several. An
 update without an acknowledgement is sent again after a while, unless a newer one has replaced it.
 
+A side that drops a node *retracts* its streams: it offers them at the position NOWHERE. The other side then forgets its
+positions, so a session keeps nothing of nodes that have gone. A retraction is sent once.
+
 Messages are msgpack structs. A malformed message, or one of another session, is dropped and counted.
 """
 
@@ -193,6 +196,12 @@ class Session:
         pause_s = 0.0 if is_urgent else COALESCE_LOAD_S if key[1] == LOAD else COALESCE_S
         self._push_at = min(self._push_at, now + pause_s)
 
+    def retract(self, key: Key, now: float) -> None:
+        """This node does not hold the stream any more."""
+        if self.is_begun:
+            self.offering[key] = None
+            self._push_at = min(self._push_at, now + COALESCE_LOAD_S)
+
     def want(self, key: Key, now: float) -> None:
         """Request what the neighbour holds of a stream."""
         self.wanting[key] = None
@@ -280,11 +289,19 @@ class Session:
         if position > self.peer_has.get(key, NOWHERE) and (key in self.peer_has or len(self.peer_has) < HAS_MAX):
             self.peer_has[key] = position
 
+    def retracted(self, key: Key, now: float) -> None:
+        """The neighbour does not hold the stream any more."""
+        if self.peer_has.pop(key, None) is not None and self._origins.position(key) == NOWHERE:
+            self.retract(key, now)  # if this node has refused the stream, the neighbour still counts it as delivered
+
     def lacks(self, key: Key, position: Position, now: float) -> None:
         """The neighbour holds the stream only up to this position, and wants the rest."""
         if key not in self.peer_has and len(self.peer_has) >= HAS_MAX:
             return
-        self.peer_has[key] = position
+        if position == NOWHERE:
+            self.peer_has.pop(key, None)
+        else:
+            self.peer_has[key] = position
         self._in_flight_positions.pop(key, None)
         if position < self._origins.position(key):
             self.pushing[key] = None
@@ -353,7 +370,8 @@ class Session:
         self.resent += 1
         self._resend_s = min(2 * self._resend_s, RESEND_MAX_S)
         for key in flight.offers:
-            self.offering[key] = None
+            if self._origins.position(key) != NOWHERE:  # or retractions would pile up for a neighbour that never acknowledges
+                self.offering[key] = None
         for key in flight.wants:
             self.wanting[key] = None
         for key in flight.items:
@@ -399,6 +417,7 @@ class Session:
             at = max(self.peer_has.get(key, NOWHERE), self._in_flight_positions.get(key, NOWHERE))
             found, first = self._origins.after(key, at)
             if not found:
+                self._wants.discard(key)
                 continue
             is_complete = key[1] != STATE or (at[0] == found[0][0][0] and at[1] + 1 == found[0][0][1])
             if not is_complete and key not in self._wants and sum(len(blob) for _, blob in found) > PUSH_BYTES:

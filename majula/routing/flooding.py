@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from math import inf
 from typing import Final
 
-from majula.routing.announcements import NOWHERE, STATE, Key, Position
+from majula.routing.announcements import NOWHERE, STATE, STREAMS, Key, Position
 from majula.routing.anti_entropy import HAS_MAX, Batch, Greet, Session, decode
 from majula.routing.origins import Origins
 
@@ -82,6 +82,12 @@ class Flooding:
         for peer, session in self._sessions.items():
             if peer != of:
                 session.push(key, now, is_urgent=is_urgent)
+
+    def dropped(self, node: str, now: float) -> None:
+        """The announcements of a node are no longer in the database."""
+        for session in self._sessions.values():
+            for stream in range(STREAMS):
+                session.retract((node, stream), now)
 
     def received(self, peer: str, body: bytes, now: float) -> Batch | None:
         """Read a neighbour's message. If it returns a batch, process its `blobs`, then call `batch_processed`."""
@@ -199,6 +205,9 @@ class Flooding:
         session.greeted(greet, now)
 
     def _offered(self, peer: str, session: Session, key: Key, position: Position, now: float) -> None:
+        if position == NOWHERE:
+            session.retracted(key, now)
+            return
         session.knows(key, position)
         held = self._origins.position(key)
         if position <= held or key in self._asked or not session.may_have(key, held):

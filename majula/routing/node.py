@@ -537,6 +537,7 @@ class RouterCore:
         self._effects += self._tables.drop(node)
         self._forward_headers.pop(node, None)
         self.reach.drop(node, now)
+        self.flooding.dropped(node, now)
 
     # --- inside: once a second, and more often after the start
 

@@ -3,7 +3,8 @@
 *The log.* Each change of a held table becomes an entry of the stream STATE: (table, key, value), where None is a removal. A
 part of the log has at most 256 KiB. It is needed as long as it has the newest entry of some key. When the log is more than
 twice as long as its live entries, those of the oldest part are repeated in the next part, and the floor rises. So the
-length of the log is bounded by the tables, and a change causes no more than a few times its own bytes.
+length of the log is bounded by the tables, and a change causes no more than a few times its own bytes. A node without
+neighbours makes no parts; a key that comes and goes between two parts leaves no trace.
 
 *Replicas.* Entries are kept in the order of the log. The floor of a part says that everything older was repeated or is
 obsolete. So a node that was away and continues at the floor learns of all removals without further messages. In the same
@@ -88,6 +89,7 @@ class StateLog:
         self.is_complete = False
         """The log has all tables. Before that, the parts of earlier starts of the router are valid too."""
         self.too_large = 0
+        self._is_anew = False
         self._pending: dict[tuple[str, str], bytes | None] = {}
         self._where: dict[tuple[str, str], tuple[int, bytes]] = {}
         self._parts: OrderedDict[int, tuple[int, dict[tuple[str, str], None]]] = OrderedDict()
@@ -99,12 +101,14 @@ class StateLog:
             self.too_large += 1
             value = None
         at = (table, key)
-        if value is None and at not in self._where and at not in self._pending:
-            return
-        self._pending[at] = value
+        if value is None and at not in self._where:
+            self._pending.pop(at, None)  # it is in no part, so no other node has to learn of its removal
+        else:
+            self._pending[at] = value
 
     def begin_anew(self) -> None:
-        """Announce everything again, from sequence 1 of another epoch."""
+        """Announce everything again, from sequence 1 of another epoch. Its floor removes all other entries from the replicas."""
+        self._is_anew = True
         for at, (_, value) in self._where.items():
             self._pending.setdefault(at, value)
         self._where.clear()
@@ -113,12 +117,14 @@ class StateLog:
 
     @property
     def is_pending(self) -> bool:
-        return bool(self._pending)
+        """Whether a part is due."""
+        return bool(self._pending) or self._is_anew
 
     def take_parts(self, *, is_forced: bool) -> list[Part]:
         """The parts to announce now. is_forced: at least one, even without changes."""
         parts: list[Part] = []
-        while self._pending or (is_forced and not parts):
+        while self.is_pending or (is_forced and not parts):
+            self._is_anew = False
             self.sequence += 1
             entries: list[Entry] = []
             keys: dict[tuple[str, str], None] = {}

@@ -1,0 +1,96 @@
+"""The sizes of all tables that Majula's objects hold. It needs no list of them, so it covers a table from the day it is added.
+
+A size has the name `Class.attribute`, `module.NAME` or `coroutine().variable`. It is the sum over all instances, and includes the
+containers within the container. The name `Class` alone counts the instances.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import sys
+import threading
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator
+from functools import cache, lru_cache
+from types import AsyncGeneratorType, CoroutineType, FrameType, MemberDescriptorType, ModuleType
+
+_CONTAINERS = (dict, list, set, frozenset, deque, tuple)
+_CACHE = type(lru_cache(len))
+
+
+def sizes_of(*roots: object) -> Counter[str]:
+    """Of these objects, and of all that their attributes lead to."""
+    return _walk(("", root) for root in roots)
+
+
+def sizes_of_process() -> Counter[str]:
+    """Of all modules and objects, also those that only a timer or a task holds. Call it on the event loop."""
+    gc.collect()
+    modules = [module for name, module in list(sys.modules.items()) if _is_ours(name)]
+    objects = [one for one in gc.get_objects() if type(one) in (CoroutineType, AsyncGeneratorType) or _is_our_class(type(one))]
+    sizes = _walk(("", root) for root in (*modules, *objects))
+    sizes["tasks"] = len(asyncio.all_tasks())
+    sizes["threads"] = threading.active_count()
+    sizes["descriptors"] = len(os.listdir("/proc/self/fd"))
+    return sizes
+
+
+def grown(before: Counter[str], after: Counter[str], *, by: int) -> dict[str, tuple[int, int]]:
+    """The sizes that have grown by so much or more, each with both values."""
+    return {name: (before[name], size) for name, size in sorted(after.items()) if size - before[name] >= by}
+
+
+def _walk(roots: Iterable[tuple[str, object]]) -> Counter[str]:
+    sizes: Counter[str] = Counter()
+    seen: dict[int, object] = {}  # holds the objects, so that no id is used twice
+    waiting = list(roots)
+    while waiting:
+        name, one = waiting.pop()
+        kind = type(one)
+        if kind in (str, bytes, int, float) or id(one) in seen:
+            continue
+        seen[id(one)] = one
+        if isinstance(one, _CONTAINERS):
+            sizes[name] += len(one)
+            waiting += [(name, item) for item in list(one.values() if isinstance(one, dict) else one)]
+        elif kind is _CACHE and _is_ours(one.__module__):
+            sizes[name] += one.cache_info().currsize
+        elif isinstance(one, asyncio.Queue):
+            sizes[name] += one.qsize()
+        elif kind is ModuleType and _is_ours(one.__name__):
+            waiting += [(f"{one.__name__}.{key}", value) for key, value in list(vars(one).items()) if not key.startswith("__")]
+        elif kind in (CoroutineType, AsyncGeneratorType):
+            waiting += _variables(one.cr_frame if kind is CoroutineType else one.ag_frame)
+        elif _is_our_class(kind):
+            sizes[kind.__name__] += 1
+            waiting += [(f"{kind.__name__}.{key}", value) for key, value in _attributes(one)]
+    return sizes
+
+
+def _variables(frame: FrameType | None) -> list[tuple[str, object]]:
+    if frame is None or not _is_ours(frame.f_globals["__name__"]):
+        return []
+    return [(f"{frame.f_code.co_qualname}().{key}", value) for key, value in frame.f_locals.items()]
+
+
+def _attributes(one: object) -> Iterator[tuple[str, object]]:
+    yield from list(getattr(one, "__dict__", {}).items())
+    for slot in _slots(type(one)):
+        yield slot, getattr(one, slot, None)
+
+
+@cache
+def _slots(kind: type) -> list[str]:
+    """The fields of a struct are slots too."""
+    return [key for base in kind.__mro__ for key, value in vars(base).items() if isinstance(value, MemberDescriptorType)]
+
+
+@cache
+def _is_our_class(kind: type) -> bool:
+    return _is_ours(str(kind.__module__))
+
+
+def _is_ours(module: str) -> bool:
+    return module.partition(".")[0] == "majula"
