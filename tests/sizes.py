@@ -1,7 +1,7 @@
 """The sizes of all tables that Majula's objects hold. It needs no list of them, so it covers a table from the day it is added.
 
-A size has the name `Class.attribute`, `module.NAME` or `coroutine().variable`. It is the sum over all instances, and includes the
-containers within the container. The name `Class` alone counts the instances.
+A size has the name `module.Class.attribute`, `package.module.NAME` or `coroutine().variable`. It is the sum over all instances,
+and includes the containers within the container. The name `module.Class` counts the instances.
 """
 
 from __future__ import annotations
@@ -15,8 +15,12 @@ from collections import Counter, deque
 from collections.abc import Iterable, Iterator
 from functools import cache, lru_cache
 from types import AsyncGeneratorType, CoroutineType, FrameType, MemberDescriptorType, ModuleType
+from typing import TypeVar
+
+K = TypeVar("K", str, tuple[str, str])
 
 _CONTAINERS = (dict, list, set, frozenset, deque, tuple)
+_POOLS = ("asyncio_", "ThreadPoolExecutor")
 _CACHE = type(lru_cache(len))
 
 
@@ -32,27 +36,29 @@ def sizes_of_process() -> Counter[str]:
     objects = [one for one in gc.get_objects() if type(one) in (CoroutineType, AsyncGeneratorType) or _is_our_class(type(one))]
     sizes = _walk(("", root) for root in (*modules, *objects))
     sizes["tasks"] = len(asyncio.all_tasks())
-    sizes["threads"] = threading.active_count()
+    sizes["threads"] = sum(not thread.name.startswith(_POOLS) for thread in threading.enumerate())
     sizes["descriptors"] = len(os.listdir("/proc/self/fd"))
     return sizes
 
 
-def grown(before: Counter[str], after: Counter[str], *, by: int) -> dict[str, tuple[int, int]]:
+def grown(before: Counter[K], after: Counter[K], *, by: int) -> dict[K, tuple[int, int]]:
     """The sizes that have grown by so much or more, each with both values."""
     return {name: (before[name], size) for name, size in sorted(after.items()) if size - before[name] >= by}
 
 
 def _walk(roots: Iterable[tuple[str, object]]) -> Counter[str]:
     sizes: Counter[str] = Counter()
-    seen: dict[int, object] = {}  # holds the objects, so that no id is used twice
+    seen: dict[tuple[str, int], object] = {}  # holds the objects, so that no id is used twice
     waiting = list(roots)
     while waiting:
         name, one = waiting.pop()
         kind = type(one)
-        if kind in (str, bytes, int, float) or id(one) in seen:
+        is_container = isinstance(one, _CONTAINERS)
+        place = (name if is_container else "", id(one))  # a shared container counts under each of its names
+        if kind in (str, bytes, int, float) or place in seen:
             continue
-        seen[id(one)] = one
-        if isinstance(one, _CONTAINERS):
+        seen[place] = one
+        if is_container:
             sizes[name] += len(one)
             waiting += [(name, item) for item in list(one.values() if isinstance(one, dict) else one)]
         elif kind is _CACHE and _is_ours(one.__module__):
@@ -64,8 +70,9 @@ def _walk(roots: Iterable[tuple[str, object]]) -> Counter[str]:
         elif kind in (CoroutineType, AsyncGeneratorType):
             waiting += _variables(one.cr_frame if kind is CoroutineType else one.ag_frame)
         elif _is_our_class(kind):
-            sizes[kind.__name__] += 1
-            waiting += [(f"{kind.__name__}.{key}", value) for key, value in _attributes(one)]
+            owner = f"{kind.__module__.rpartition('.')[2]}.{kind.__name__}"
+            sizes[owner] += 1
+            waiting += [(f"{owner}.{key}", value) for key, value in _attributes(one)]
     return sizes
 
 

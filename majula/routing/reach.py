@@ -94,7 +94,8 @@ class Reach:
         before = self.topology.paths
         lost = self.topology.compute(now)
         for node in lost:
-            self._losses[node] = self._losses.get(node, 0) + 1
+            if self._origins.get(node) is not None:  # a node that was dropped while it was reachable loses its path only now
+                self._losses[node] = self._losses.get(node, 0) + 1
         reached = self.topology.paths
         moved = PathChanges([node for node in self.rows if node not in reached], [], [])
         for node, path in reached.items():

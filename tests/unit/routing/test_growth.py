@@ -112,7 +112,7 @@ def test_nodes_that_have_gone_leave_nothing_but_their_last_position(situation: s
     pass_nodes(range(2, 7))
     before = sizes_of(*routers)
     pass_nodes(range(7, 57))
-    bounded = {"Origins._expired", "Neighbours.ends", "Session._recent_numbers"}
+    bounded = {"origins.Origins._expired", "neighbours.Neighbours.ends", "anti_entropy.Session._recent_numbers"}
     assert grown(before, sizes_of(*routers), by=25).keys() <= bounded
 
 
@@ -124,3 +124,14 @@ def test_node_that_only_one_router_has_forgotten_is_learned_again() -> None:
     made.nodes["n0"].step()
     made.run(made.now + 5.0)
     assert set(made.nodes["n0"].tables["mesh.interest"]) == {mesh_key("n2", "stays")}
+
+
+def test_node_that_is_dropped_while_it_is_reachable_leaves_no_count_of_losses() -> None:
+    made = world((0, 1), (1, 2))
+    router = core(made.nodes["n0"])
+    made.nodes["n2"].stop()
+    for name in ("n0", "n1"):
+        core(made.nodes[name]).forget("n2", made.now)
+        made.nodes[name].step()
+    made.run(made.now + 5.0)
+    assert sizes_of(router)["reach.Reach._losses"] == 0
