@@ -99,18 +99,22 @@ class StatisticsHistory:
         self._seconds, self._limit_bytes = seconds, limit_bytes
         self._base: dict[Role, dict[str, int | float]] = {}
         self._last: dict[Role, dict[str, int | float]] = {}
+        self._listed_in: dict[Role, dict[str, int]] = {}  # of each figure, the number of the last sample at which it existed
+        self._added = 0
         self._samples: deque[tuple[float, bytes]] = deque()
         self._bytes = 0
 
     def add(self, roles: Iterable[RoleLine], at: float) -> None:
         """Add a sample. at: seconds since 1970."""
         changed: dict[str, dict[str, int | float]] = {}
+        self._added += 1
         for role in roles:
             figures = numbers({**role.statistics, "restarts": role.restarts, "pid": role.pid})
             before = self._last.get(role.role, {})
             if different := {name: value for name, value in figures.items() if before.get(name) != value}:
                 changed[role.role] = different
-                self._last[role.role] = figures
+            self._last[role.role] = figures
+            self._listed_in.setdefault(role.role, {}).update(dict.fromkeys(figures, self._added))
         sample = _pack(changed) if changed else b""
         self._samples.append((at, sample))
         self._bytes += len(sample)
@@ -120,6 +124,7 @@ class StatisticsHistory:
             if oldest:
                 for name, figures in _unpack(oldest).items():
                     self._base.setdefault(name, {}).update(figures)
+        self._forget_gone(self._added - max(len(self._samples), 1))
 
     def begins_at(self) -> float | None:
         """Time of the oldest sample."""
@@ -129,6 +134,14 @@ class StatisticsHistory:
         """`base`: statistics before the first sample. `samples`: the changes, by second."""
         samples = [{"at": wall_time(at), "changed": _unpack(sample)} for at, sample in self._samples if sample]
         return {"base": self._base, "samples": samples}
+
+    def _forget_gone(self, dropped: int) -> None:
+        """Forget the roles and figures, such as those of a proxy, that existed only up to this sample."""
+        for role, listed in list(self._listed_in.items()):
+            for name in [name for name, number in listed.items() if number <= dropped]:
+                del listed[name], self._base[role][name]
+            if not listed:
+                del self._listed_in[role], self._base[role], self._last[role]
 
 
 def numbers(figures: Mapping[str, Figure]) -> dict[str, int | float]:

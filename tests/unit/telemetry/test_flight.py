@@ -68,3 +68,16 @@ def test_recording_that_cannot_be_written_leaves_nothing(tmp_path: Path) -> None
     with pytest.raises(OSError):
         write_recording(target, "20260102T030405Z", b"{}")
     assert [path.name for path in tmp_path.iterdir()] == ["flight"]
+
+
+@given(st.lists(st.none() | st.dictionaries(st.sampled_from("abc"), st.integers(0, 1)), min_size=1, max_size=40))
+def test_roles_and_figures_that_have_gone_leave_with_their_last_sample(samples: list[dict[str, int] | None]) -> None:
+    history = StatisticsHistory(seconds=3)
+    for at, figures in enumerate(samples):
+        history.add([] if figures is None else [role(**figures)], float(at))
+    recent = [figures for figures in samples[-3:] if figures is not None]
+    base = history.to_builtins()["base"]
+    assert {name for figures in base.values() for name in figures if name in "abc"} <= {name for one in recent for name in one}
+    assert recent or not base
+    if samples[-1] is not None:
+        assert rebuilt(history).items() >= samples[-1].items()
