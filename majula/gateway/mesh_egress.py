@@ -268,7 +268,7 @@ class MeshEgress:
 
     def put_back(self, role: Role, packed: list[bytes]) -> None:
         """The link refused this batch; it goes first when the link is writable."""
-        self._links[role].held = packed
+        self._link(role).held = packed
 
     def take_slow(self) -> list[NeighbourQueue]:
         """Neighbours whose queue has dropped its first publication, each named once."""
@@ -372,6 +372,8 @@ class MeshEgress:
     def _link(self, role: Role) -> LinkQueue:
         found = self._links.get(role)
         if found is None:
+            used = {hop.link for hop in self.hops.values()} | {name for name, _ in self._queues}
+            self._links = {name: link for name, link in self._links.items() if link.has_waiting() or name in used}
             found = self._links[role] = LinkQueue(role)
         return found
 
@@ -464,6 +466,7 @@ class MeshEgress:
         left = [(queue, queue.waiting) for queue in queues]
         for queue in queues:
             queue.waiting, queue.bytes = [], 0
+            queue.link.queues.pop(queue, None)  # a link that has gone takes no batch, which would remove it
         for _, waiting in left:
             for route, frame in waiting:
                 for new in self.find_routes(route.destinations):

@@ -1,0 +1,22 @@
+"""A gateway keeps nothing of channels that have gone."""
+
+from __future__ import annotations
+
+from tests.sizes import sizes_of
+
+from .mesh_world import LINK, Mesh
+from .test_mesh import subscriber
+
+
+def test_channels_that_go_while_publications_wait_for_them_leave_no_queues() -> None:
+    mesh = Mesh(2)
+    reads, writes = subscriber(mesh["b"], "t"), mesh["a"].client("x")
+    for number in range(20):
+        mesh.connect("a", "b", link=f"link:passing{number}")
+        writes.publish("t", b"waits")
+    mesh.connect("a", "b", link=LINK)
+    writes.publish("t", b"last")
+    assert reads.messages() == [b"waits"] * 20 + [b"last"]
+    (switch,) = mesh["a"].switches
+    assert not switch.mesh.under_way()
+    assert sizes_of(switch)["mesh_egress.MeshEgress._links"] == 1
