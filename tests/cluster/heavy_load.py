@@ -65,12 +65,12 @@ class HeavyLoad:
         await near.set_proxy("site", "localhost", ProxyTarget(f"http://127.0.0.1:{self._web_port}", self.far))
 
     async def run(self):
-        """Until `end`. A use that has begun is finished."""
+        """Until `end`. A use that has begun is finished, and each stored message is fetched."""
         async with asyncio.TaskGroup() as uses:
             for feature in FEATURES:
                 uses.create_task(self._repeat(feature))
-        while await self._work():
-            pass
+        while any(item.startswith(f"{self.near}/") for item in self._ledger.missing("store")):
+            await self._work(wait_s=1)  # if a fetch got no answer, its messages come again when their lease ends
         assert self._out_of_order == []
 
     def end(self):
@@ -160,15 +160,13 @@ class HeavyLoad:
             self._ledger.add(Confirmed("store", item))
         await self._work()
 
-    async def _work(self):
-        """Take messages from the store. Returns whether it had any."""
+    async def _work(self, wait_s=0):
         store = self._other.store(self._store)
-        found = await store.fetch("workers", limit=5 * _BATCH, wait_s=0)
+        found = await store.fetch("workers", limit=5 * _BATCH, wait_s=wait_s)
         for message in found:
             self._ledger.add(Found("store", message.payload))
         if found:
             await store.settle("workers", found)
-        return bool(found)
 
     async def proxy(self, number):
         async with asyncio.timeout(_ATTEMPT_S):

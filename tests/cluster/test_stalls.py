@@ -85,11 +85,10 @@ async def busy_mesh(folder, layout, **options):
             )
         events = [event for node in mesh.nodes.values() for event in node.events]
         assert [event for event in events if "traceback" in event] == []  # also those that have ended only a connection
-        assert [problem for problem in ledger.violations() if not problem.startswith("store")] == []
-        deaths = [(event["node"], event["role"], event["reason"]) for event in events if event["event"] == "child.died"]
-        print(f"deaths: {deaths}")
-        if not deaths:  # a role that is killed as hung takes its connections, and leases outlast the end of this test
-            assert ledger.lost("store") == []
+        assert ledger.violations() == []
+        deaths = [(event["node"], event["role"], event["reason"]) for event in events if event["event"].endswith(".died")]
+        print(f"deaths: {deaths}", *{event["reason"] for event in events if event["event"] == "tunnel.failed"}, sep="\n")
+        if not deaths:  # a role or a tree that is killed as hung takes its connections with it
             assert [dict(load.errors[name]) for load in loads for name in ("tcp", "short_tcp", "files")] == [{}] * 6
             for stream in streams:
                 assert stream.received == list(range(stream.sent))
