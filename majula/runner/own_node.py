@@ -207,7 +207,8 @@ class OwnNode:
         service, is_wanted = self._service, restarts or store is not None
         if not is_wanted and not self._options.service:
             return False
-        former = _Way(self._text_in_force(), service.text, service.is_active)
+        status = background.status_of(self.config)
+        former = _Way(self._text_in_force(status), service.text, service.is_active)
         self._check_restart(pid, text, former)
         if self._options.service:
             service.install()
@@ -215,18 +216,21 @@ class OwnNode:
         new = _Way(text, service.text, former.by_unit or (service.is_usable and service.outlasts_login))
         if not is_wanted and (not new.by_unit or (former.by_unit and former.unit == new.unit)):
             return False
+        for one in _findings(status):
+            if one.code in (findings.AUDIT_NOT_STORED.name, findings.REMOVALS_NOT_STORED.name):
+                print(f"warning: {one.text}", file=sys.stderr)
         log = folders.log_file()
         print(f"restarting; this goes on if your connection ends, and {quote(str(log))} names a failure", file=sys.stderr)
         sys.stdout.flush()
         run_detached(partial(self._replace, store, former, new), log)
         return True
 
-    def _text_in_force(self) -> bytes:
+    def _text_in_force(self, status: dict[str, Any]) -> bytes:
         """The file before those edits by hand that wait for a restart.
 
         If an operation has changed it since, the file as it is: to go back must not return a right that was withdrawn.
         """
-        number = (background.status_of(self.config).get("configuration") or {}).get("in_force")
+        number = (status.get("configuration") or {}).get("in_force")
         for entry, text in RevisionStore(self.data_dir / "config").newest_first() if number else ():
             if entry.revision == number:
                 return text
@@ -317,7 +321,7 @@ class OwnNode:
             print(f"  console  {console_url(gateway)}   `majula console` opens it")
         print(f"  file     {quote(str(self.file))}")
         print(f"  log      {self._service.log_command if self._service.is_active else quote(str(folders.log_file()))}")
-        for sentence in findings.sentences(msgspec.convert(status.get("findings", ()), list[findings.Finding]), "problem"):
+        for sentence in findings.sentences(_findings(status), "problem"):
             print(f"  problem  {sentence}")
         sys.stdout.flush()
 
@@ -341,6 +345,10 @@ class OwnNode:
 def _gateway(status: dict[str, Any]) -> str:
     """The address of the first gateway that listens; empty: none does."""
     return next((line["address"] for line in status["addresses"] if line["address"].startswith("http")), "")
+
+
+def _findings(status: dict[str, Any]) -> list[findings.Finding]:
+    return msgspec.convert(status.get("findings", ()), list[findings.Finding])
 
 
 def _as_exit(error: Exception) -> NodeExit:
