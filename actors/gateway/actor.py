@@ -228,6 +228,7 @@ class GatewayActor(MajulaActor):
         if role.startswith(roles.LINKS):
             self._links = {known: its for known, its in self._links.items() if its != role}
             self.switch.mesh.link_gone(role)
+            self._readers.pop(role, None)
             if address is not None:
                 self._links[address] = role
                 self._readers[role] = FrameReader(limit_bytes=1 << 30)

@@ -283,6 +283,8 @@ class LinkedStreams:
         """The repeating part of the header of a FORWARD to a node."""
         role = self._actor.role
         header = ForwardHeader(self._actor.node_id, role, self._life, (node,), role)
+        if len(self._heads) > len(self._hops):  # some are of nodes that have gone
+            self._heads = {known: head for known, head in self._heads.items() if known in self._hops}
         found = self._heads[node] = encode_forward_header(header)
         return found
 

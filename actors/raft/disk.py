@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -11,6 +10,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from threading import Lock, Thread
 from typing import TypeVar
+from weakref import WeakValueDictionary
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import freeze
@@ -25,7 +25,7 @@ _LOOK_S = 1.0
 
 # All groups of a node share a process. When an actor has ended and starts again, its thread waits until the old one has closed
 # the file.
-_in_use: defaultdict[Path, Lock] = defaultdict(Lock)
+_in_use: WeakValueDictionary[Path, Lock] = WeakValueDictionary()
 
 
 class RaftDisk:
@@ -37,6 +37,7 @@ class RaftDisk:
         # A ThreadPoolExecutor would cost a quarter of a write: each of its futures has a lock and a condition.
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._store: Store | None = None
+        self._path_lock = _in_use.setdefault(self._path, Lock())
         self._lock: Lock | None = None
         """Held while the file is open."""
         self.file_bytes = 0
@@ -104,7 +105,7 @@ class RaftDisk:
 
     def _open(self) -> tuple[Store, State]:
         settings = self._settings
-        self._lock = _in_use[self._path]
+        self._lock = self._path_lock
         self._lock.acquire()
         try:
             store = self._store = Store(self._path, group=settings.group)

@@ -29,6 +29,7 @@ from tests.cluster.findings_rig import (
     scene,
     start_again,
 )
+from tests.crashes import provokes
 
 
 class Installation:
@@ -115,6 +116,7 @@ async def role_is_frozen(stage):
     Expected(findings.FILE_DAMAGED, "runner", "proxies.json is damaged"),
 )
 async def role_cannot_start_with_its_file(stage):
+    provokes("proxy_manager: ConfigError")
     node = await stage.start(stage.node(processes="separate", proxy={"http": f"127.0.0.1:{free_ports(1)[0]}"}))
     yield
     (node.data_dir / "proxies.json").write_text("{")
