@@ -35,9 +35,9 @@ from majula.config.decode import Places
 from majula.config.derive import gateway_role, settings_of
 from majula.config.document import Problems, by_key
 from majula.config.editing import edited
-from majula.config.files import file_signature, replace_file, shown
+from majula.config.files import file_signature, replace_file, shown, unusable
 from majula.config.learners import learner_change
-from majula.config.load import LoadedConfig, Surroundings, read_file, read_node_config
+from majula.config.load import LoadedConfig, Surroundings, client_files, read_file, read_node_config
 from majula.config.narrowing import only_withdraws
 from majula.config.operations import (
     AllowRequest,
@@ -403,8 +403,8 @@ class LiveConfiguration:
     def _apply(self, text: bytes, *, source: Source, who: str, at: float, is_dry: bool) -> Outcome:
         """The transaction that the module describes; with `is_dry` only its checks."""
         loaded = self._read(text)
-        unusable = unusable_certificates(loaded, self._certificate, self._awaited_certificates(loaded.config))
-        refusals = loaded.refusals or unusable or self._unsafe_until_restart(loaded)
+        certificates = unusable_certificates(loaded, self._certificate, self._awaited_certificates(loaded.config))
+        refusals = loaded.refusals or certificates or self._new_missing_files(loaded) or self._unsafe_until_restart(loaded)
         reasons = refused_peers(self.config.raft, self._active(loaded.config).raft, self._voters_of)
         refusals = (*refusals, *(f"{loaded.source}:1:1: {reason}" for reason in reasons))
         if refusals:
@@ -433,6 +433,12 @@ class LiveConfiguration:
                 self._prepare(held)
         answer = ConfigChangeAnswer(self.revision, items, warnings, reachable(loaded.config), dry_run=is_dry)
         return Outcome(answer, is_new, {} if is_dry else self._activate())
+
+    def _new_missing_files(self, loaded: LoadedConfig) -> tuple[str, ...]:
+        """A start does without such a file, but a change that names one is refused."""
+        new = set(client_files(loaded.config).values()) - set(client_files(self._newest.config).values())
+        reasons = (unusable(Path(path), is_secret=False) for path, _ in sorted(new))
+        return tuple(f"{loaded.source}:1:1: {reason}" for reason in reasons if reason)
 
     def _awaited_certificates(self, new: NodeConfig) -> set[Tls]:
         """The certificates of closed listeners, unless the change gives them to more listeners. They refuse no change."""

@@ -194,7 +194,7 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     _warn_of_folders(config, places, warned)
     warn_of_policy(config, places, warned)
     rules.refuse_start(config, places, refused)
-    _refuse_keys(config, places, refused)
+    _check_client_files(config, places, warned, refused)
     return LoadedConfig(
         config=config,
         warnings=warned.render(name),
@@ -323,15 +323,21 @@ def _unreadable_tls(config: NodeConfig, places: Places, source: str) -> dict[Tls
     return {tls: its.render(source) for tls, its in problems.items()}
 
 
-def _refuse_keys(config: NodeConfig, places: Places, refused: Problems) -> None:
-    """Refuse files for NATS and the signaling server that cannot be read, and private ones that other users can read."""
-    for name, is_secret in _NATS_FILES.items():
-        path = getattr(config.nats, name, "")
-        if path and (reason := files.unusable(Path(path), is_secret=is_secret)):
-            refused.add(places.mark("nats", name), reason)
-    server = config.signaling_server
-    if server.enabled and server.ca_file and (reason := files.unusable(Path(server.ca_file), is_secret=False)):
-        refused.add(places.mark("signaling_server", "ca_file"), reason)
+def _check_client_files(config: NodeConfig, places: Places, warned: Problems, refused: Problems) -> None:
+    """Refuse private files that other users can read. A missing one costs only its feature, whose role keeps trying."""
+    for place, (path, is_secret) in client_files(config).items():
+        if reason := files.unusable(Path(path), is_secret=False):
+            warned.add(places.mark(*place), reason)
+        elif reason := files.unusable(Path(path), is_secret=is_secret):
+            refused.add(places.mark(*place), reason)
+
+
+def client_files(config: NodeConfig) -> dict[tuple[str, str], tuple[str, bool]]:
+    """The files for connections to NATS and to the signaling server, by section and key: the path, and whether it is secret."""
+    found = {("nats", name): (getattr(config.nats, name, ""), is_secret) for name, is_secret in _NATS_FILES.items()}
+    if config.signaling_server.enabled:
+        found["signaling_server", "ca_file"] = (config.signaling_server.ca_file, False)
+    return {place: file for place, file in found.items() if file[0]}
 
 
 def _own_paths(config: NodeConfig, references: list[str], around: Surroundings) -> tuple[str, ...]:

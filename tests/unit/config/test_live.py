@@ -460,3 +460,13 @@ def test_gateway_that_waits_for_its_removal_keeps_earlier_changes(place: Place) 
 def test_change_warns_if_open_connections_keep_the_old_value(place: Place) -> None:
     (warning,) = place.change({"limits": {"header_s": 9}, "drain_s": 1}).answer.warnings
     assert warning.startswith("majula_servers[0].limits.header_s, limits.header_s: connections")
+
+
+def test_missing_file_for_nats_stops_no_start_and_no_other_change_but_is_not_added(tmp_path: Path) -> None:
+    text = TEXT + "nats: {site: a, servers: ['tls://127.0.0.1:1'], ca_file: gone.pem}\n"
+    place = Place(tmp_path, text)
+    assert not place.started.refusals and "gone.pem cannot be read" in place.started.warnings[-1]
+    assert place.live.change(ConfigChangeRequest(change={"drain_s": 1}), who="", at=2.0).is_new
+    with pytest.raises(ConfigError) as refused:
+        place.live.change(ConfigChangeRequest(change={"nats": {"ca_file": "other.pem"}}), who="", at=3.0)
+    assert "other.pem cannot be read" in refused.value.problems[0]
