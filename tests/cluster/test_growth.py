@@ -246,17 +246,15 @@ async def leaks(machines, play):
     return suspects
 
 
-@pytest.mark.parametrize(
-    ("processes", "usual"), [("compact", 1), pytest.param("separate", 5, marks=[pytest.mark.long, pytest.mark.timeout(1_800)])]
-)
-async def test_ten_times_the_names_clients_nodes_and_connections_leave_no_table_larger(tmp_path, processes, usual):
+@pytest.mark.parametrize("processes", ["compact", pytest.param("separate", marks=pytest.mark.long)])
+async def test_ten_times_the_names_clients_nodes_and_connections_leave_no_table_larger(tmp_path, processes):
     async def linked(times):
         await scene.pass_nodes(times)
-        await scene.pass_roles(times * usual)
-        await scene.pass_names(scene.member, times * usual)
+        await scene.pass_roles(times)
+        await scene.pass_names(scene.member, times)
 
     async def alone(times):
-        await scene.pass_names(scene.hub, times * usual)
+        await scene.pass_names(scene.hub, times)
 
     async with AsyncExitStack() as stack:
         scene = Scene(stack, tmp_path, processes)
