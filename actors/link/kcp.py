@@ -27,8 +27,8 @@ from majula.kcp.buffers import SocketBuffers
 from majula.kcp.conversation import Conversation
 from majula.kcp.cookies import COOKIE_BYTES, Cookies
 from majula.kcp.segments import ACCEPT, COOKIE, DATAGRAM_BYTES, HEADER, HELLO, PUSH, TELL_WINDOW, UNKNOWN, control
-from majula.link.admission import ConnectionAdmission
-from majula.link.handshake import HANDSHAKE_S, STRANGER_BYTES
+from majula.link.admission import STRANGER_BYTES, ConnectionAdmission
+from majula.link.handshake import HANDSHAKE_S
 
 Send = Callable[[list[bytes]], None]
 """Sends datagrams to one peer, or loses them."""

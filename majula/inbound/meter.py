@@ -17,8 +17,7 @@ from time import perf_counter
 from typing import Any, Final, cast
 
 from majula.inbound.layer import Layer
-from majula.link.admission import counted_as
-from majula.link.handshake import STRANGER_BYTES
+from majula.link.admission import STRANGER_BYTES, counted_as
 from majula.rates import Bucket
 
 REFILL_BYTES_PER_S: Final = 4_096

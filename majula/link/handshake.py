@@ -45,8 +45,6 @@ HANDSHAKE_S: Final = 5.0
 HELLO_BYTES: Final = 4_096
 PROOF_BYTES: Final = 16_384
 """A certificate has some 500 bytes; one of an authority with long names 2 KiB."""
-STRANGER_BYTES: Final = 65_536
-"""All input of a connection before its proof. TLS, an HTTP head, the longest HELLO and the longest PROOF need half of it."""
 NONCE_BYTES: Final = 32
 LINK_BYTES: Final = 16
 DIALER_BYTES: Final = 8

@@ -19,7 +19,7 @@ from majula.identity.files import init_authority
 from majula.identity.operations import JOIN
 from majula.kcp.cookies import COOKIE_BYTES
 from majula.kcp.segments import ACCEPT, ASK_WINDOW, COOKIE, HEADER, HELLO, UNKNOWN, control
-from majula.link.handshake import STRANGER_BYTES
+from majula.link.admission import STRANGER_BYTES
 from tests.cluster.node_rig import NodeRig, free_ports
 from tests.cluster.signaling_rig import SignalingRig
 from tests.local_gateway import client_frame, exchange, request, status_of

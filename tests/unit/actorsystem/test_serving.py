@@ -13,6 +13,7 @@ import pytest
 
 import majula.actors
 from majula.actorsystem.actor import MajulaActor
+from majula.actorsystem.auditing import AuditTrail
 from majula.actorsystem.serving import Bound, Later, OperationServer, handlers_of, serves
 from majula.auth.withdrawal import Withdrawals
 from majula.errors import Conflict
@@ -70,6 +71,7 @@ class FakeMailbox:
         self.actor, self.endpoint = FakeActor(), self
         self.sent: list[tuple[Address, OperationResponse]] = []
         self.tasks: list[asyncio.Task[Any]] = []
+        self.audit_trail = AuditTrail(self)
         self.server = OperationServer(self)  # type: ignore[arg-type]  # as far as it is used
 
     def send_message(self, target: Address, source: int, message: OperationResponse) -> bool:
@@ -225,7 +227,7 @@ def test_every_operation_of_a_role_has_its_method_in_that_actor_and_no_other() -
 def test_every_method_takes_and_gives_what_its_operation_declares() -> None:
     handlers = [handler for classes in ACTORS.values() for actor in classes for handler in handlers_of(actor).values()]
     assert handlers
-    for operation, _, method in handlers:
+    for operation, _, method, _ in handlers:
         hints = get_type_hints(method)
         answer = operation.answer or type(None)
         assert hints.pop("return") in (answer, Later[answer], answer | Later[answer]), operation.name

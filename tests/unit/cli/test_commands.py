@@ -72,7 +72,7 @@ def test_help_has_a_whole_summary_of_each_command_in_80_columns(words: str) -> N
 @pytest.mark.parametrize("words", [words for words, command in COMMANDS.items() if not isinstance(command, click.Group)])
 def test_every_command_that_answers_can_answer_in_json(words: str) -> None:
     silent = {"cluster init", "cluster up", "completion", "config template", "demo", "init", "raft restore"}
-    silent |= {"node join", "node run", "node stop", "node unit", "signaling run", "up", "down", "join"}
+    silent |= {"node join", "node run", "node stop", "node unit", "signaling run", "up", "restart", "down", "join"}
     options = {name for parameter in COMMANDS[words].params for name in parameter.opts}
     assert ("--json" in options) is (words not in silent)
 

@@ -69,7 +69,7 @@ def test_pid_that_a_crash_has_left_is_not_taken_for_the_holder(tmp_path: Path) -
 
 def test_holder_is_known_on_a_full_disk(tmp_path: Path) -> None:
     with small_disk.mounted(tmp_path / "disk", kib=64) as disk:
-        DirectoryLock(disk).release()
+        (disk / "node.lock").touch()
         small_disk.fill(disk / "filler")
         lock = DirectoryLock(disk)
         assert (lock.path.read_bytes(), holder_of(disk)) == (b"", os.getpid())
