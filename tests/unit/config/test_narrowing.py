@@ -87,3 +87,10 @@ def test_edited_file_applies_and_gets_its_revision_later(place):
     place.store.is_full = False
     place.live.store_unstored()
     assert place.store.read(2)[1] == place.file.read_bytes()
+
+
+def test_right_to_write_is_no_withdrawal(place):
+    change(place, ShareRequest("/usr", to=("a", "b")))
+    assert not any(folder.write for folder in place.live.config.files)
+    with pytest.raises(DiskFull):
+        change(place, ShareRequest("/usr", to=("a", "b"), write=True))

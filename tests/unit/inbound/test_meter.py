@@ -102,3 +102,14 @@ async def test_error_of_one_protocol_ends_its_connection_and_the_others_get_thei
     other.sendall(b"x")
     await bench.until(lambda: len(bench.reads) == 2)
     assert (meter.is_closing(), len(errors)) == (True, 1)
+
+
+async def test_proof_that_is_accepted_after_input_was_dropped_lets_nothing_behind_the_gap_pass(bench):
+    meter, far = await bench.connect("a", cost_s=0.0)
+    meter.set_budget(1, drop_bytes=1_000)
+    far.sendall(b"dropped")
+    await bench.until(lambda: bench.turns.over_budget)
+    meter.trust()
+    far.sendall(bytes(1_000))
+    await bench.until(lambda: meter.is_closing() or bench.reads)
+    assert bench.reads == []
