@@ -100,7 +100,7 @@ class SupervisorActor(MajulaActor):
         self._roles_by_address: dict[Address, tuple[Role, int]] = {}
         self._addresses: dict[Role, Address] = {}
         self._start_errors: dict[Role, str] = {}
-        self._unstored: dict[Role, bytes] = {}
+        self._unstored = dict(config.unstored)
         self._is_stopping = False
         self._new, self._new_from = Settings("", b"", 0), Address("")  # the newest settings, and their sender
         self._has_begun = False
@@ -153,7 +153,9 @@ class SupervisorActor(MajulaActor):
             case Escalate():
                 self._step(ChildEscalated(role=role, escalate=message))
             case Unstored():
-                self._unstored[role] = message.content
+                self._unstored[message.role or role] = message.content
+                if self._parent:
+                    self.send(self._parent, Unstored(message.content, message.role or role))
             case SettingsApplied():
                 self.send(self._new_from, message)
             case _:
@@ -274,7 +276,8 @@ class SupervisorActor(MajulaActor):
         own = {spec.role for spec in settings.children}
         # Children of a varying kind may return later, so keep the incarnations of absent ones too.
         known = {role: number for role, number in incarnations.items() if role in own or roles.kind_of(role) in settings.varying}
-        return msgspec.msgpack.encode(msgspec.structs.replace(settings, watcher=self._watcher, incarnations=known))
+        settings = msgspec.structs.replace(settings, watcher=self._watcher, incarnations=known, unstored=self._unstored)
+        return msgspec.msgpack.encode(settings)
 
     def _send_to(self, role: Role, message: Message) -> None:
         """Send a message to a child. If it is gone or does not read, the pings will detect that."""

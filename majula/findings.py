@@ -152,6 +152,8 @@ AUDIT_NOT_STORED: Final = _declare(
     "Audit entries or revocations cannot be written to disk. They wait in memory, and a restart loses them.",
     "Make room in the data directory, or repair its disk, before the node restarts.",
 )
+REVOCATIONS: Final = "revocations"
+"""The subject of that finding while more than entries of the audit wait."""
 LISTENER_CLOSED: Final = _declare(
     "listener_closed",
     "problem",

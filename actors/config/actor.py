@@ -183,7 +183,8 @@ class ConfigActor(MajulaActor):
         if condition.restart:
             yield findings.RESTART_NEEDED(f"waits for a restart: {', '.join(condition.restart)}")
         if problem := "; ".join(filter(None, (self._disk.problem(), self._tokens.problem()))):
-            yield findings.AUDIT_NOT_STORED(problem)
+            is_revocation = self._disk.problem() or self._tokens.unstored()
+            yield findings.AUDIT_NOT_STORED(problem, subject=findings.REVOCATIONS if is_revocation else "")
 
     def _hand_over_unstored(self) -> None:
         """A restart of this actor must not undo a revocation."""

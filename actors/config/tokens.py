@@ -410,7 +410,7 @@ class TokenWriter:
     def _carry_out(self, effects: list[Effect]) -> None:
         for news in self._tables.carry_out(effects, self._actor.send, self._actor.loop.time()):
             if isinstance(news, Acknowledged | Unacknowledged):
-                # Unacknowledged: a gateway hangs. The change is on disk, and the next gateway reads it at its start.
+                # Unacknowledged: a gateway hangs. The next gateway gets the new table at its start.
                 for answer, result in self._unacknowledged.pop(news.token):
                     self._answer(answer, result)
         self._arm()

@@ -467,21 +467,29 @@ class LiveConfiguration:
             is_read_only_file = error.detail.get("path") == str(self._file)  # the operator has chosen that
             if not is_read and (is_read_only_file or not only_withdraws(self._newest.config, loaded.config)):
                 raise
+            if self.stall is None and file_text != loaded.text:
+                with suppress(MajulaError):  # else a later edit of the file would undo the withdrawal
+                    self._replace_file(loaded.text)
+                    file_text = loaded.text
             self.unstored = UnstoredRevision(entry, loaded.text, file_text, error.message.removesuffix(storage.UNCHANGED))
         self._entry = entry
 
     def _write(self, entry: Entry, text: bytes, *, replaces_file: bool) -> None:
         """Write the revision first, then the file: so the file is always the newest revision, or edited since."""
         self._store.put(entry, text)
-        if replaces_file and self._file is not None:
+        if replaces_file:
             try:
-                replace_file(self._file, text)
+                self._replace_file(text)
             except MajulaError:
                 self._store.drop(entry.revision)
                 raise
+        self.unstored = None
+
+    def _replace_file(self, text: bytes) -> None:
+        if self._file is not None:
+            replace_file(self._file, text)
             self._signature = self._latest_signature = file_signature(self._file)
             self._refused = ()
-        self.unstored = None
 
     def _file_text(self) -> bytes:
         """What the operator's file has unless somebody has edited it."""

@@ -77,10 +77,11 @@ class Noted(Message, frozen=True, array_like=True, tag="auth.Noted"):
 
 
 class Unstored(Message, frozen=True, array_like=True, tag="auth.Unstored"):
-    """What a role enforces, but could not store. Its supervisor keeps the newest content, and starts each successor with it as
-    the field `unstored` of its settings."""
+    """What a role enforces, but could not store. All supervisors above it and the runner keep the newest content, and each
+    successor starts with it as the field `unstored` of its settings. role: set by its supervisor."""
 
     content: bytes
+    role: str = ""
 
 
 class Withdraw(Message, frozen=True, array_like=True, tag="auth.Withdraw"):

@@ -14,5 +14,5 @@
 - `commands`: what else `python -m majula.runner` does. `tokens`: creates a token while the node is stopped; `joining`:
   certificates of a cluster; `cluster` and `layout`: run all nodes of a folder on this machine.
 - `machine`: `majula up`, `join`, `restart` and `down`. `own_node`: how they change the node; `machine_file`: what they write;
-  `background` and `service`: how it runs; `detached`: the process that restarts it.
+  `background` and `service`: how it runs; `restart`: how a running one is replaced, in a process of `detached`.
 """

@@ -15,12 +15,15 @@ from pathlib import Path
 from shlex import quote
 from typing import Any, BinaryIO
 
+import msgspec
+
 import majula
 from majula.actorsystem import linux
 from majula.api.cli import control
 from majula.api.local_sockets import LOCK, find_sockets, holder_of, locks_of, run_roots
 from majula.config import NodeConfig
 from majula.errors import Unavailable
+from majula.findings import Finding
 from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
 from majula.runner.process import LOG_FILE
@@ -119,6 +122,15 @@ def status_of(config: NodeConfig) -> dict[str, Any]:
             with suppress(Unavailable):
                 return dict(control.ask(lock.parent / control.CONTROL, {"command": "status"})["status"])
     return {}
+
+
+def gateway_of(status: dict[str, Any]) -> str:
+    """The address of the first gateway that listens; empty: none does."""
+    return next((line["address"] for line in status["addresses"] if line["address"].startswith("http")), "")
+
+
+def findings_of(status: dict[str, Any]) -> list[Finding]:
+    return msgspec.convert(status.get("findings", ()), list[Finding])
 
 
 def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | None:

@@ -34,7 +34,8 @@ from majula.operations import rfc3339
 from majula.runner import background, machine_file
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, NodeExit, unusable
 from majula.runner.joining import JoinFailed, fetch_certificates, read_invite
-from majula.runner.own_node import Options, OwnNode, stop
+from majula.runner.own_node import Options, OwnNode
+from majula.runner.restart import stop
 from majula.runner.service import Service
 from majula.storage import DISK_FAULTS, read_file
 

@@ -23,6 +23,7 @@ from majula.api.local_sockets import mark_server
 from majula.config import LoadedConfig
 from majula.config.signaling_server import ServerNode, server_of
 from majula.datadir import remove_unfinished
+from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Condition, Listening, Prepare, Prepared, RunnerSettings, Settings
 from majula.messages.supervision import Report, RoleEntry
@@ -92,6 +93,7 @@ class Node:
         self._listeners: Listeners
         self._trees = 0
         self._incarnations: dict[Role, int] = {}
+        self._unstored: dict[Role, bytes] = {}
         self._readiness = Readiness(plan.roles)
         self._reloader = ConfigReloader(drain_s=self._config.drain_s, send=self._send)
         self._had_terminal = has_terminal()
@@ -260,7 +262,7 @@ class Node:
             return
 
     async def _serve(self, tree: Tree) -> None:
-        settings = msgspec.structs.replace(self._plan.root, incarnations=self._incarnations)
+        settings = msgspec.structs.replace(self._plan.root, incarnations=self._incarnations, unstored=self._unstored)
         serving = self._loop.create_task(tree.serve(settings))
         stopping = self._loop.create_task(self._wake.wait())
         try:
@@ -415,10 +417,12 @@ class Node:
                 self._log.set_level(known)
                 logging.getLogger().setLevel(known.upper())
 
-    def _on_config(self, message: Settings | Condition | Prepare, sender: Address) -> None:
+    def _on_config(self, message: Settings | Condition | Prepare | Unstored, sender: Address) -> None:
         match message:
             case Condition():
                 self._reloader.on_condition(message)
+            case Unstored():
+                self._unstored[message.role] = message.content
             case Prepare():
                 self._send(sender, Prepared(message.number, self._prepare(message.listening)))
             case Settings(role=role) if role == roles.RUNNER:

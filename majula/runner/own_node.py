@@ -1,12 +1,7 @@
-"""The node of `majula up` and `majula join`: its files, and how a change of them comes into force.
-
-Its owner may be logged in through this node, and that login ends when the node stops. So a detached process replaces a node that
-runs, and starts it as it was if the new one does not come up.
-"""
+"""The node of `majula up` and `majula join`: its files, and how a change of them comes into force."""
 
 from __future__ import annotations
 
-import importlib
 import os
 import sys
 import time
@@ -20,33 +15,27 @@ from typing import Any
 import msgspec
 
 from majula import findings, roles
-from majula.actorsystem.process import describe
 from majula.api import folders
 from majula.api.cli.start import held_interrupts
 from majula.api.console_address import console_url
 from majula.config import NodeConfig
 from majula.config.channels import has_links
+from majula.config.compare import active_config
 from majula.config.files import host_name, replace_file, shown
 from majula.config.load import Surroundings, read_node_config
 from majula.config.revisions import RevisionStore
-from majula.errors import ConfigError, DiskFull, MajulaError
+from majula.errors import ConfigError
 from majula.identity.certificate import read_certificate
 from majula.identity.files import load_authority, load_certificates, unfinished_authority
 from majula.identity.operations import NodeId
 from majula.runner import background, machine_file
-from majula.runner.detached import run_detached
-from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
+from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, USAGE, NodeExit
 from majula.runner.layout import not_free
 from majula.runner.lock import DirectoryLock
 from majula.runner.plan import make_plan
+from majula.runner.restart import Restart, Way, check_restart, start, stop
 from majula.runner.service import Service
-from majula.runner.stored_files import damaged_files
 from majula.storage import read_file
-
-RELINK_S = 30.0
-"""A change is taken back if a member that was linked is not linked again by then."""
-_HUNG_S = 30.0
-"""A restart kills a node that has not stopped this long after `drain_s`."""
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -60,21 +49,6 @@ class Options(msgspec.Struct, frozen=True):
     service: bool = False
     foreground: bool = False
     disable: bool = False
-
-
-class _Way(msgspec.Struct, frozen=True):
-    """How a node is started. text: of its file. unit: the text of the installed one; empty: there is none."""
-
-    text: bytes
-    unit: str
-    by_unit: bool
-
-
-def stop(service: Service, data_dir: Path, *, kill_after_s: float | None = None) -> None:
-    """Stop the node, however it was started."""
-    background.stop(data_dir, kill_after_s=kill_after_s)
-    if service.is_usable:
-        service.stop()  # systemd may be about to restart a node that has failed
 
 
 class OwnNode:
@@ -173,7 +147,7 @@ class OwnNode:
                 return
             if self._options.service:
                 service.install()
-            self._start(self._read(text), by_unit=service.is_usable)
+            start(self.file, self._read(text), service, by_unit=service.is_usable)
             words = "is up"
         elif self._options.foreground:
             raise NodeExit(ALREADY_RUNNING, f"{self.config.node_id} runs already (pid {pid}): `majula down` stops it")
@@ -194,134 +168,48 @@ class OwnNode:
             finally:
                 lock.release()
 
-    def _start(self, config: NodeConfig, *, by_unit: bool) -> dict[str, Any]:
-        """Returns the status of the node, once it is ready."""
-        if by_unit:
-            self._service.start()
-        else:
-            background.start(self.file, config, folders.log_file())
-        return background.until_ready(config)
-
     def _change(self, pid: int, text: bytes, store: Callable[[], None] | None, *, restarts: bool) -> bool:
         """Restart the running node if that is needed. Returns whether it was."""
         service, is_wanted = self._service, restarts or store is not None
         if not is_wanted and not self._options.service:
             return False
-        status = background.status_of(self.config)
-        former = _Way(self._text_in_force(status), service.text, service.is_active)
-        self._check_restart(pid, text, former)
+        config, status = self._read(text), background.status_of(self.config)
+        in_force = self._text_in_force(status)
+        edits = b"" if in_force == self.stored else self.stored
+        if store is not None and has_links(config) and not self.is_in_mesh:  # its new certificate allows no other name
+            in_force = machine_file.with_name(in_force, config.node_id)
+        former = Way(in_force, self._read(in_force), service.text, service.is_active)
+        check_restart(pid, self.file, status, former, config)
         if self._options.service:
             service.install()
         # The restart may end the user's last login, and with it a unit that does not outlast logins.
-        new = _Way(text, service.text, former.by_unit or (service.is_usable and service.outlasts_login))
+        new = Way(text, config, service.text, former.by_unit or (service.is_usable and service.outlasts_login))
         if not is_wanted and (not new.by_unit or (former.by_unit and former.unit == new.unit)):
             return False
-        for one in _findings(status):
-            if one.code in (findings.AUDIT_NOT_STORED.name, findings.REMOVALS_NOT_STORED.name):
-                print(f"warning: {one.text}", file=sys.stderr)
-        log = folders.log_file()
-        print(f"restarting; this goes on if your connection ends, and {quote(str(log))} names a failure", file=sys.stderr)
-        sys.stdout.flush()
-        run_detached(partial(self._replace, store, former, new), log)
+        Restart(self.file, service, former, new, keeps_edits=bool(edits)).run(store)
         return True
 
     def _text_in_force(self, status: dict[str, Any]) -> bytes:
-        """The file before those edits by hand that wait for a restart.
+        """The file before the edits that wait for a restart.
 
-        If an operation has changed it since, the file as it is: to go back must not return a right that was withdrawn.
+        If anything else has changed with them or since, the file as it is: to go back must not return a right that was withdrawn.
         """
         number = (status.get("configuration") or {}).get("in_force")
-        for entry, text in RevisionStore(self.data_dir / "config").newest_first() if number else ():
-            if entry.revision == number:
-                return text
-            if entry.source != "file":
-                break
+        with suppress(ConfigError, NodeExit):  # it is damaged, or names a secret that is gone
+            if number and (found := RevisionStore(self.data_dir / "config").read(number)):
+                running = self._read(found[1])
+                if active_config(running, self.config) == running != self.config:
+                    return found[1]
         return self.stored
-
-    def _check_restart(self, pid: int, text: bytes, former: _Way) -> None:
-        """Refuse if it is known already that the node would not come back."""
-        name = self.config.node_id
-        if not former.by_unit and background.is_of_process_one(pid):
-            raise NodeExit(USAGE, f"{name} is the command of a container or another service (pid {pid}): restart it there")
-        problems = list(damaged_files(self.data_dir, name))
-        try:
-            for module in make_plan(self._read(text)).modules:
-                importlib.import_module(module)
-        except ImportError as error:
-            problems.append(f"the installation is incomplete: {error}")
-        if problems:
-            raise NodeExit(BAD_CONFIG, "\n".join([f"{name} keeps running, as it would not start again:", *problems]))
-
-    def _replace(self, store: Callable[[], None] | None, former: _Way, new: _Way) -> None:
-        """The work of the detached process."""
-        if new.by_unit:
-            self._service.leave_login()
-        must_link = new != former and self._is_linked(self.config, 0)
-        try:
-            self._stop()
-            if store is not None:
-                store()
-            config = self._read(new.text)
-            status = self._start(config, by_unit=new.by_unit)
-            port = config.majula_servers[0].port
-            if port != self.config.majula_servers[0].port and f":{port}/" not in _gateway(status):
-                raise NodeExit(CANNOT_BIND, f"the gateway has not got the port {port}")
-            if must_link and not self._is_linked(config, RELINK_S):
-                raise NodeExit(NOT_READY, "the node has not linked again")
-        except Exception as error:
-            if new == former and background.pid_of(self.data_dir) is not None:
-                raise  # it runs, and there is nothing to take back
-            failure = _as_exit(error)
-            raise NodeExit(failure.code, "\n".join([failure.reason, *self._go_back(former)])) from error
-
-    def _go_back(self, former: _Way) -> list[str]:
-        """Start the node as it was, else in any way. No failure ends this. Returns the outcome in words."""
-        lines: list[str] = []
-
-        def attempt(step: Callable[[], object]) -> bool:
-            try:
-                step()
-            except Exception as error:
-                lines.append(_as_exit(error).reason)
-                return False
-            return True
-
-        def restore_file() -> None:
-            if former.text != self.stored:
-                edited = self.file.with_name(f"{self.file.name}.failed")
-                replace_file(edited, self.stored, mode=0o600)
-                lines.append(f"your edits are kept in {quote(str(edited))}")
-            if read_file(self.file) != former.text:
-                replace_file(self.file, former.text)
-
-        attempt(self._stop)
-        attempt(restore_file)
-        if self._service.text != former.unit:
-            attempt(partial(self._service.write, former.unit))
-        name = self.config.node_id
-        for by_unit in (True, False) if former.by_unit else (False,):
-            if attempt(partial(self._start, self.config, by_unit=by_unit)) or background.pid_of(self.data_dir) is not None:
-                return [*lines, f"{name} runs {'as before' if by_unit == former.by_unit else 'again, but outside its unit'}"]
-            attempt(self._stop)
-        return [*lines, f"{name} does not start as before either, and is down"]
-
-    def _stop(self) -> None:
-        stop(self._service, self.data_dir, kill_after_s=self.config.drain_s + _HUNG_S)
-
-    def _is_linked(self, config: NodeConfig, patience_s: float) -> bool:
-        with suppress(MajulaError):  # a node that does not answer
-            link = background.link_of(config, machine_file.CHANNEL, patience_s)
-            return link is not None and link.state == "up"
-        return False
 
     def _say(self, words: str, status: dict[str, Any]) -> None:
         print(status["node_id"], words)
-        if gateway := _gateway(status):
+        if gateway := background.gateway_of(status):
             print(f"  gateway  {gateway}")
             print(f"  console  {console_url(gateway)}   `majula console` opens it")
         print(f"  file     {quote(str(self.file))}")
         print(f"  log      {self._service.log_command if self._service.is_active else quote(str(folders.log_file()))}")
-        for sentence in findings.sentences(_findings(status), "problem"):
+        for sentence in findings.sentences(background.findings_of(status), "problem"):
             print(f"  problem  {sentence}")
         sys.stdout.flush()
 
@@ -340,20 +228,3 @@ class OwnNode:
         if not loaded.given.get("data_dir"):  # the default follows the name, and `down` must find it in any case
             raise NodeExit(BAD_CONFIG, f"{self.file} must name its data directory: add `data_dir: {loaded.config.data_dir}`")
         return loaded.config
-
-
-def _gateway(status: dict[str, Any]) -> str:
-    """The address of the first gateway that listens; empty: none does."""
-    return next((line["address"] for line in status["addresses"] if line["address"].startswith("http")), "")
-
-
-def _findings(status: dict[str, Any]) -> list[findings.Finding]:
-    return msgspec.convert(status.get("findings", ()), list[findings.Finding])
-
-
-def _as_exit(error: Exception) -> NodeExit:
-    if isinstance(error, NodeExit):
-        return error
-    if isinstance(error, MajulaError):
-        return NodeExit(CANNOT_WRITE if isinstance(error, DiskFull) else NOT_READY, error.message)
-    return NodeExit(NOT_READY, describe(error))

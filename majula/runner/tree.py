@@ -25,6 +25,7 @@ from majula.actorsystem.client import ActorClient
 from majula.actorsystem.process import describe
 from majula.actorsystem.rundir import remove_actor_sockets
 from majula.errors import DeadlineExceeded, MajulaError, Unavailable
+from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Condition, Prepare, Settings
 from majula.messages.supervision import (
@@ -69,7 +70,7 @@ class Tree:
         has_logger: see `System`.
         on_roles: called with each version of the registry.
         on_report: called with each start and end of an actor.
-        on_config: called with each message of the config actor, and its address.
+        on_config: called with each message of the config actor and each `Unstored`, and its sender.
         on_level: called with the new log level of the main process.
     Raises:
         TreeEnded: it did not start.
@@ -85,7 +86,7 @@ class Tree:
         on_roles: Callable[[dict[Role, RoleEntry]], None],
         on_report: Callable[[Report], None],
         on_level: Callable[[str], None],
-        on_config: Callable[[Settings | Condition | Prepare, Address], None],
+        on_config: Callable[[Settings | Condition | Prepare | Unstored, Address], None],
     ) -> None:
         self._node_id, self._incarnation = node_id, incarnation
         self._on_roles, self._on_report, self._on_level, self._on_config = on_roles, on_report, on_level, on_config
@@ -278,7 +279,7 @@ class Tree:
                 self._root_started(message.pid)
             case StartFailed():
                 self._ended(f"the root supervisor could not start: {message.reason}")
-            case Settings() | Condition() | Prepare():
+            case Settings() | Condition() | Prepare() | Unstored():
                 self._on_config(message, sender)
             case SetLevel():
                 self._on_level(message.level)

@@ -58,6 +58,7 @@ class SupervisorSettings(msgspec.Struct, frozen=True):
         incarnations: the highest known one of each role below, from earlier starts of this supervisor.
         varying: kinds of children that depend on the configuration, and so start and stop while it runs; see `kind_of`.
             They drain after all others, the last kind first.
+        unstored: see `Unstored`; by role, from earlier starts of this supervisor.
     """
 
     children: tuple[ChildSpec, ...]
@@ -68,6 +69,7 @@ class SupervisorSettings(msgspec.Struct, frozen=True):
     varying: tuple[str, ...] = ()
     pings: PingSettings = PingSettings()
     budget: BudgetLimits = BudgetLimits()
+    unstored: dict[Role, bytes] = msgspec.field(default_factory=dict)
 
 
 def with_settings(children: tuple[ChildSpec, ...], role: Role, config: bytes) -> tuple[ChildSpec, ...]:

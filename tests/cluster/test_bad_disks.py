@@ -180,9 +180,12 @@ async def test_revocations_on_a_full_disk_outlast_their_roles_and_are_stored_whe
         assert "not on disk" in (await vps.client.expose(str(service), remove=True)).warnings[-1]
         with pytest.raises(DiskFull, match="laptop is removed, but that is not on disk"):
             await vps.client.remove_node("laptop")
-        for role in ("config", "identity"):
+        for role in ("config", "identity", "supervisor:control"):
             await vps.kill(role)
             await vps.wait_ready()
+        os.kill(await vps.pid("supervisor:root"), signal.SIGKILL)
+        await vps.until(lambda: vps.said("tree.died"))
+        await vps.wait_ready()
         await are_revoked()
         await eventually(has_findings, vps, "disk_full", "audit_not_stored", "removals_not_stored")
 

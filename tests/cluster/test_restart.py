@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from majula.config.editing import edited
-from majula.runner import machine, own_node
+from majula.runner import machine, own_node, restart
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
@@ -80,10 +80,10 @@ def test_port_that_is_taken_during_the_restart_takes_the_change_back(home: Home,
 
 def test_edit_after_which_the_node_does_not_link_is_put_aside(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     before = home.file.read_bytes()
-    edit = edited(before, {"mesh": {"auth": "token"}, "token": "0123456789abcdef" * 4, "signaling_server": None})
+    edit = edited(before, {"mesh": {"auth": "token"}, "token": "0123456789abcdef" * 4})
     home.file.write_bytes(edit)
     home.await_status("waits for a restart")
-    monkeypatch.setattr(own_node, "RELINK_S", 1)
+    monkeypatch.setattr(restart, "RELINK_S", 1)
     failed = failure(home, "restart")
     assert failed.code == NOT_READY and "has not linked again" in failed.reason
     assert (home.file.read_bytes(), Path(f"{home.file}.failed").read_bytes()) == (before, edit)
@@ -107,7 +107,7 @@ def test_restart_cures_a_deleted_run_directory_and_a_node_that_hangs(home: Home,
     assert "run `majula restart`" in home.run("majula up", code=NOT_READY)
     os.kill(pid, signal.SIGSTOP)
     home.file.write_bytes(edited(home.file.read_bytes(), {"drain_s": 0}))
-    monkeypatch.setattr(own_node, "_HUNG_S", 0)
+    monkeypatch.setattr(restart, "_HUNG_S", 0)
     for name, value in home.variables.items():
         monkeypatch.setenv(name, value)
     machine.run(["restart", "{}"])
@@ -128,12 +128,26 @@ def test_commands_work_on_a_full_disk_and_each_start_has_a_new_epoch(tmp_path: P
         epochs.append(epoch())
         assert "is full" in full.run("majula status")
         small_disk.fill(disk / "more")
-        said = full.run(f"majula up --port {free_ports(1)[0]}", code=CANNOT_WRITE)
-        assert "the disk is full" in said and "full runs as before" in said
+        pid = full.pid
+        assert "the disk is full" in full.run(f"majula up --port {free_ports(1)[0]}", code=CANNOT_WRITE)
+        assert full.pid == pid
+        assert "is linked to vps" in full.run("majula restart")
         epochs.append(epoch())
         assert len(set(epochs)) == 3
         assert "is down" in full.run("majula down")
         assert full.pid is None
+
+
+def test_single_node_whose_founding_fails_runs_again_under_its_certified_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(own_node, "not_free", lambda listener: "")
+    with closing(Home(tmp_path)) as lone, socket.create_server(("127.0.0.1", 0)) as other:
+        lone.run("majula up --compact --port $PORT")
+        failed = failure(lone, "up", name="other", public=public_address(), port=other.getsockname()[1])
+        assert failed.reason.endswith("other runs as before")
+        assert lone.run("majula status").startswith("node other: serving")
+        assert [path.name for path in lone.file.parent.iterdir()] == ["majula.yaml"]
 
 
 def test_down_finds_a_node_whose_directories_are_both_deleted(tmp_path: Path) -> None:

@@ -42,7 +42,7 @@ def change(place, request):
     ids=str,
 )
 def test_withdrawal_holds_through_a_reload_and_is_stored_when_there_is_room(place, wanted):
-    before = place.live.config
+    before, place.live.stall = place.live.config, Unavailable("it stalls")
     change(place, wanted)
     withdrawn = place.live.config
     place.live.reload(who="signal", at=3.0)
@@ -70,6 +70,14 @@ def test_change_that_may_grant_something_is_refused(place, wanted):
     with pytest.raises(DiskFull):
         change(place, wanted)
     assert (place.live.revision, place.live.unstored) == (1, None)
+
+
+def test_file_on_another_disk_gets_the_withdrawal_so_that_an_edit_keeps_it(place):
+    change(place, ExposeRequest("81", remove=True))
+    withdrawn = place.live.config
+    place.file.write_text(place.file.read_text() + "# mine\n")
+    place.live.reload(who="file", at=3.0)
+    assert place.live.config == withdrawn != place.started.config
 
 
 def test_stalled_disk_is_not_touched(place):

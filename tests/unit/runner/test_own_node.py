@@ -1,10 +1,12 @@
 """What a restart of the node of `majula up` decides before it stops anything."""
 
+import msgspec
 import pytest
 
+from majula import findings
 from majula.api import folders
 from majula.config.revisions import Entry, RevisionStore
-from majula.runner import background, machine_file, own_node
+from majula.runner import background, machine_file, restart
 from majula.runner.exits import USAGE, NodeExit
 from majula.runner.own_node import Options, OwnNode
 
@@ -17,7 +19,7 @@ def first_text(tmp_path, monkeypatch):
     monkeypatch.setattr("majula.runner.service.SYSTEM_UNITS", tmp_path)
     monkeypatch.setattr(background, "pid_of", lambda data_dir: 2)
     monkeypatch.setattr(background, "status_of", lambda config: {"configuration": {"in_force": 1}})
-    monkeypatch.setattr(own_node, "run_detached", lambda work, log: pytest.fail("the node would be stopped"))
+    monkeypatch.setattr(restart, "run_detached", lambda work, log: pytest.fail("the node would be stopped"))
     text = machine_file.first_text("home", folders.data_dir())
     for folder in (folders.node_file().parent, folders.data_dir()):
         folder.mkdir(parents=True)
@@ -25,15 +27,35 @@ def first_text(tmp_path, monkeypatch):
     return text
 
 
-@pytest.mark.parametrize(("source", "kept"), [("file", 0), ("api", 2)])
-def test_way_back_undoes_edits_by_hand_but_no_operation(first_text, source, kept):
-    texts = [first_text + b"# edit\n" * count for count in range(3)]
+@pytest.mark.parametrize(
+    ("later", "kept"), [(b"# a comment\n", 0), (b"tunnel: {expose: [{address: 127.0.0.1, ports: [22]}]}\n", 2)]
+)
+def test_way_back_undoes_only_edits_that_wait_for_the_restart(first_text, later, kept):
+    texts = [first_text, first_text + b"processes: compact\n", first_text + b"processes: compact\n" + later]
     store = RevisionStore(folders.data_dir() / "config")
-    for number, (text, its_source) in enumerate(zip(texts, ("file", "file", source), strict=True), 1):
-        store.put(Entry(revision=number, at=1.0, who="", source=its_source), text)
+    for number, text in enumerate(texts, 1):
+        store.put(Entry(revision=number, at=1.0, who="", source="file"), text)
     folders.node_file().write_bytes(texts[-1])
     node = OwnNode(Options())
     assert node._text_in_force(background.status_of(node.config)) == texts[kept]
+
+
+@pytest.mark.parametrize(
+    "finding",
+    [findings.AUDIT_NOT_STORED("it waits", subject=findings.REVOCATIONS), findings.REMOVALS_NOT_STORED("it waits")],
+    ids=["revocation", "removal"],
+)
+def test_node_with_a_revocation_in_memory_is_not_stopped(first_text, monkeypatch, finding):
+    monkeypatch.setattr(background, "status_of", lambda config: {"findings": msgspec.to_builtins([finding])})
+    with pytest.raises(NodeExit, match="keeps running, as it waits"):
+        OwnNode(Options()).apply(first_text, restarts=True)
+
+
+def test_node_is_not_stopped_while_its_disk_stalls(first_text, monkeypatch):
+    monkeypatch.setattr(restart, "_TRY_WRITING", "import signal; signal.pause()")
+    monkeypatch.setattr(restart, "_STALLED_S", 0)
+    with pytest.raises(NodeExit, match="does not answer"):
+        OwnNode(Options()).apply(first_text, restarts=True)
 
 
 def test_node_that_is_the_command_of_a_container_is_not_stopped(first_text, monkeypatch):
