@@ -43,7 +43,7 @@ def run_roots(environment: Mapping[str, str], uid: int, *, temporary: Path = Pat
 
 
 def spare_root(uid: int) -> Path:
-    """Holds the run directories of nodes that have started while the disk of the usual root was full."""
+    """Holds the run directories of nodes that have started while the usual root was full, or another user's."""
     return Path(f"/dev/shm/majula-{uid}")  # noqa: S108  # as for /tmp
 
 

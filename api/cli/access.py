@@ -101,7 +101,7 @@ def _known_nodes(options: NodeOptions, named: Sequence[str]) -> list[str]:
     known = [line.node for line in answer.nodes]
     for name in named:
         if not any(fnmatchcase(node, name) for node in known):
-            similar = [node for node in known if get_close_matches(name.lower(), [node.lower()])]
+            similar = [node for node in known if get_close_matches(name.lower(), [node.lower()], cutoff=0.75)]
             hint = f"did you mean {similar[0]}?" if similar else "a node that joins under this name gets access"
             print_warnings((f"no node {name} is known here; {hint}",))
     return known

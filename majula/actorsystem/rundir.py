@@ -11,7 +11,7 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES
+from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES, run_root
 
 _ROOM_BYTES, _ROOM_FILES = 1 << 20, 128
 
@@ -50,8 +50,20 @@ def prepare(path: Path) -> Path:
     return path
 
 
-def has_room(path: Path) -> bool:
-    """Whether the disk on which this directory is, or would be made, takes a run directory. Some disks report no size."""
+def needs_spare_root() -> bool:
+    """Whether the default root of run directories belongs to another user, or its disk is full. That disk often has /tmp too,
+    which a boot empties."""
+    if "MAJULA_RUN_ROOT" in os.environ:
+        return False
+    root = Path(run_root(os.environ, os.getuid()))
+    with suppress(OSError):  # it is made at the start
+        if os.lstat(root).st_uid != os.geteuid():
+            return True
+    return not _has_room(root)
+
+
+def _has_room(path: Path) -> bool:
+    """Of the disk on which this directory is, or would be made. Some disks report no size."""
     for folder in (path, *path.parents):
         with suppress(OSError):
             disk = os.statvfs(folder)

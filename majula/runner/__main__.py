@@ -11,10 +11,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from majula.actorsystem.rundir import has_room
+from majula.actorsystem.rundir import needs_spare_root
 from majula.api.cli.start import begin, output_errors, raise_interrupts
 from majula.api.local_sockets import spare_root
-from majula.config.rundir import run_root
 from majula.runner.exits import WRONG_SYSTEM
 
 if __name__ == "__main__":
@@ -77,7 +76,8 @@ def main(arguments: list[str] | None = None) -> None:
                 sys.exit(COMMANDS[given[0]](given[1:]))
         if problem := kernel_problem():
             raise NodeExit(WRONG_SYSTEM, problem)
-        _avoid_full_run_root()
+        if needs_spare_root() and os.access(spare_root(os.getuid()).parent, os.W_OK):
+            os.environ["MAJULA_RUN_ROOT"] = str(spare_root(os.getuid()))
         loaded = load_node_config(Path(given[0]) if given else None, is_server=is_server or None)
         if loaded.refusals:
             raise ConfigError(problems=loaded.refusals)
@@ -100,13 +100,6 @@ def main(arguments: list[str] | None = None) -> None:
     except KeyboardInterrupt:
         sys.exit(128 + signal.SIGINT)
     sys.exit(code)
-
-
-def _avoid_full_run_root() -> None:
-    """The disk that is full often has /tmp too, which a boot empties. Then the default run directory goes into memory."""
-    spare = spare_root(os.getuid())
-    if "MAJULA_RUN_ROOT" not in os.environ and not has_room(Path(run_root(os.environ, os.getuid()))) and has_room(spare):
-        os.environ["MAJULA_RUN_ROOT"] = str(spare)
 
 
 @contextmanager

@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from shlex import quote
@@ -27,7 +27,6 @@ from majula.findings import Finding
 from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
 from majula.runner.process import LOG_FILE
-from majula.storage import DISK_FAULTS, read_file
 from majula.telemetry.operations import COMMAND_AGENT
 
 READY_S = 120.0
@@ -65,7 +64,9 @@ def start(file: Path, config: NodeConfig, log: Path) -> None:
     def check_alive() -> None:
         if (code := process.poll()) is None:
             return
-        lines = read_file(log)[offset:].decode(errors="replace").splitlines()
+        lines = []
+        with suppress(OSError):
+            lines = log.read_bytes()[offset:].decode(errors="replace").splitlines()
         reasons = [line.removeprefix("majula: ") for line in lines if not line.startswith("{")]
         unknown = ["the log has no reason, as on a full disk: `majula up --foreground` prints it"]
         message = "\n".join([f"the node did not start; its log is {quote(str(log))}", *(reasons[-10:] or unknown)])
@@ -80,13 +81,12 @@ def start(file: Path, config: NodeConfig, log: Path) -> None:
 
 
 def _opened(log: Path) -> BinaryIO:
-    """The log for appending; a node without one, if the disk has no room for a new file."""
+    """The log for appending; a node without one, if it cannot be opened."""
     try:
         log.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         return open(os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "ab")
     except OSError as error:
-        if error.errno not in DISK_FAULTS:
-            raise
+        print(f"warning: the node runs without its log {quote(str(log))}: {error.strerror}", file=sys.stderr)
         return open(os.devnull, "ab")
 
 
@@ -157,12 +157,18 @@ def pid_of(data_dir: Path) -> int | None:
     """The running node of this data directory, also if the directory was moved together with its lock."""
     if (pid := holder_of(data_dir)) is not None or (data_dir / LOCK).exists():
         return pid
+    return next((int(status["pid"]) for status in _statuses() if Path(status["data_dir"]) == data_dir), None)
+
+
+def data_dir_in_use(file: Path) -> Path | None:
+    """That of the node which runs with this file. The file may name another one by now."""
+    return next((Path(status["data_dir"]) for status in _statuses() if status.get("file") == os.path.realpath(file)), None)
+
+
+def _statuses() -> Iterator[dict[str, Any]]:
     for path in find_sockets(run_roots(os.environ, os.getuid()), os.getuid(), control.CONTROL):
         with suppress(Unavailable):
-            status = control.ask(path, {"command": "status"})["status"]
-            if Path(status["data_dir"]) == data_dir:
-                return int(status["pid"])
-    return None
+            yield control.ask(path, {"command": "status"})["status"]
 
 
 def is_of_process_one(pid: int) -> bool:

@@ -210,18 +210,29 @@ def down(options: Options) -> None:
     except ValueError as error:
         raise NodeExit(BAD_CONFIG, f"{file}: data_dir: {error}") from None
     service = Service(file, os.getuid())
-    was_running = background.pid_of(data_dir) is not None
+    pid = background.pid_of(data_dir)
+    if pid is None and (in_use := background.data_dir_in_use(file)) is not None:
+        data_dir, pid = in_use, background.pid_of(in_use)
+    if options.disable:
+        _disable(service, is_running=pid is not None)  # first: the node may end this login
     stop(service, data_dir)
-    if was_running:
-        boot = ", and so does the next boot" if service.is_installed and not options.disable else ""
-        print(f"{given.get('node_id', 'the node')} is down; `majula up` starts it{boot}")
-    else:
+    if pid is None:
         print("the node of `majula up` is not running; `majula node stop` stops other nodes")
-    if options.disable and service.is_installed:
+        return
+    boot = ", and so does the next boot" if service.is_installed and service.outlasts_login else ""
+    print(f"{given.get('node_id', 'the node')} is down; `majula up` starts it{boot}")
+
+
+def _disable(service: Service, *, is_running: bool) -> None:
+    if service.is_installed:
+        if not is_running:
+            service.stop()  # it may be failing again and again
         service.write("")
-        print(f"{quote(str(service.path))} is removed: the node does not start at boot any more")
-    elif options.disable:
-        print("it has no unit, so it does not start at boot")
+        print(f"{quote(str(service.path))} is removed: the node does not start at boot any more", flush=True)
+    elif os.path.lexists(service.path):
+        raise NodeExit(USAGE, f"{service.path} starts another file than {folders.node_file()}: set XDG_CONFIG_HOME as for `up`")
+    else:
+        print("the node has no unit, so it does not start at boot")
 
 
 @contextmanager

@@ -74,6 +74,7 @@ class Node:
     def __init__(self, loaded: LoadedConfig, plan: Plan) -> None:
         self._config, self._source, self._plan = loaded.config, loaded.source, plan
         self._loaded = loaded
+        self._file = "" if loaded.path is None else os.path.realpath(loaded.path)
         self._started_at = time.monotonic() - process_age_s()
         self._run_dir = Path(self._config.run_dir)
         is_console = self._config.log.format == "console" or (self._config.log.format == "auto" and sys.stderr.isatty())
@@ -479,4 +480,4 @@ class Node:
 
     async def _status(self) -> dict[str, object]:
         found = await self._board.read(state=self._state, tree=self._tree, trees=self._trees, closed=self._listeners.closed)
-        return {**found, "configuration": self._reloader.status()}
+        return {**found, "file": self._file, "configuration": self._reloader.status()}

@@ -67,8 +67,12 @@ class OwnNode:
         if options.service:
             self._service.check()
         elif not options.foreground:
-            self._service.check_interpreter()
+            self._service.check_installed()
         self.stored = read_file(self.file)
+        revisions = folders.data_dir() / "config"
+        if not self.stored and self.file.exists() and RevisionStore(revisions).numbers():
+            advice = f"the newest file in {quote(str(revisions))} has its last text, after a first line"
+            raise NodeExit(BAD_CONFIG, f"{self.file} is empty; {advice}. To begin anew, delete it")
         self._text = self.stored or machine_file.first_text(host_name(), folders.data_dir())
         self.config = self._read(self._text)
         self.data_dir = Path(self.config.data_dir)
@@ -138,6 +142,9 @@ class OwnNode:
         if store is not None and read_file(self.file) != self.stored:
             raise NodeExit(USAGE, f"{self.file} was changed meanwhile: run the command again")
         pid = background.pid_of(self.data_dir)
+        if pid is None and (in_use := background.data_dir_in_use(self.file)) is not None:
+            advice = "take that edit back, or at the machine itself: `majula down`, move the directory, `majula up`"
+            raise NodeExit(BAD_CONFIG, f"the node runs with data_dir {quote(str(in_use))}, and its file names another; {advice}")
         if pid is None:
             if store is not None:
                 stop(service, self.data_dir)

@@ -11,7 +11,7 @@ import os
 import stat
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -22,10 +22,14 @@ import msgspec
 
 from majula import findings
 from majula.actorsystem.process import describe
+from majula.actorsystem.rundir import RunDirError, needs_spare_root, prepare
 from majula.api import folders
+from majula.api.local_sockets import LOCK
 from majula.config import NodeConfig
-from majula.config.files import replace_file
+from majula.config.channels import has_links
+from majula.config.files import replace_file, unusable
 from majula.errors import DiskFull, MajulaError
+from majula.identity.settings import NODE_CERTIFICATE
 from majula.runner import background, machine_file
 from majula.runner.detached import run_detached
 from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
@@ -85,7 +89,7 @@ def check_restart(pid: int, file: Path, status: dict[str, Any], former: Way, con
             raise NodeExit(CANNOT_WRITE, f"{name} keeps running, as {one.text}. Make room first")
     if _is_stalled(data_dir, file.parent, folders.log_file().parent, Path(status.get("run_dir", config.run_dir))):
         raise NodeExit(CANNOT_WRITE, f"{name} keeps running, as it would not start again: a disk with its files does not answer")
-    problems = list(damaged_files(data_dir, name))
+    problems = [*damaged_files(data_dir, name), *_unusable_paths(former)]
     try:
         for module in make_plan(config).modules:
             importlib.import_module(module)
@@ -93,6 +97,23 @@ def check_restart(pid: int, file: Path, status: dict[str, Any], former: Way, con
         problems.append(f"the installation is incomplete: {error}")
     if problems:
         raise NodeExit(BAD_CONFIG, "\n".join([f"{name} keeps running, as it would not start again:", *problems]))
+
+
+def _unusable_paths(former: Way) -> Iterator[str]:
+    """The running node has opened its files long ago. A start needs them anew."""
+    config, data_dir = former.config, Path(former.config.data_dir)
+    if has_links(config):
+        certificates = [NODE_CERTIFICATE] if config.mesh.auth == "authority" else []
+        keys = ["identity.key", *(["authority/authority.key"] if (data_dir / "authority/authority.key").exists() else [])]
+        yield from filter(None, (unusable(data_dir / name, is_secret=name in keys) for name in (*keys, *certificates)))
+    with suppress(FileNotFoundError):
+        if (owner := (data_dir / LOCK).stat().st_uid) != os.geteuid():
+            yield f"{data_dir / LOCK} belongs to user {owner}"
+    if not former.by_unit and not needs_spare_root():  # a unit has its own environment
+        try:
+            prepare(Path(config.run_dir))
+        except RunDirError as error:
+            yield f"run_dir: {error}"
 
 
 def _is_stalled(*directories: Path) -> bool:

@@ -81,8 +81,8 @@ class Service:
         if problem := self._problem("systemctl", *self._scope, "show-environment"):
             raise NodeExit(USAGE, f"systemd does not answer ({problem}): log in as this user, or leave out --service")
 
-    def check_interpreter(self) -> None:
-        """Refuse if the unit is installed, and cannot start the node. Warn if it starts another installation."""
+    def check_installed(self) -> None:
+        """Refuse if the installed unit cannot start the node. Warn if it starts another installation, or ends at logout."""
         python = interpreter_of(self.text)
         if python is not None and not python.exists():
             raise NodeExit(BAD_CONFIG, f"{self.path} starts {python}, which is gone: `majula up --service` corrects the unit")
@@ -90,6 +90,13 @@ class Service:
             print(
                 f"warning: the unit starts {python}, not this installation: `majula up --service` changes that", file=sys.stderr
             )
+
+        if self.is_installed and not self.outlasts_login:
+            print(f"warning: the unit runs only while you are logged in: {self._lingering_advice}", file=sys.stderr)
+
+    @property
+    def _lingering_advice(self) -> str:
+        return f"run `sudo loginctl enable-linger {self._uid}`, then `majula up --service`"
 
     def install(self) -> None:
         """Write the unit, or give it this interpreter, and let it start at boot."""
@@ -107,8 +114,9 @@ class Service:
         if not self.outlasts_login and (
             problem := self._problem("loginctl", "--no-ask-password", "enable-linger", str(self._uid))
         ):
-            advice = f"run `sudo loginctl enable-linger {self._uid}`, then `majula up --service`"
-            print(f"warning: the service runs only while you are logged in ({problem}): {advice}", file=sys.stderr)
+            print(
+                f"warning: the service runs only while you are logged in ({problem}): {self._lingering_advice}", file=sys.stderr
+            )
 
     def write(self, text: str) -> None:
         """Give the unit this text; empty: remove it."""

@@ -97,6 +97,15 @@ def test_node_that_would_not_start_again_is_not_stopped(home: Home) -> None:
         file.write_bytes(b"{ 1" + good)
         assert file.name in home.run("majula restart", code=BAD_CONFIG)
         file.write_bytes(good)
+    key = home.data_dir / "identity.key"
+    key.chmod(0o644)
+    assert "chmod 600" in home.run("majula restart", code=BAD_CONFIG)
+    key.chmod(0o600)
+    assert "run_dir" in home.run(f"MAJULA_RUN_ROOT={key} majula restart", code=BAD_CONFIG)
+    good = home.file.read_bytes()
+    home.file.write_bytes(b"")
+    assert "is empty" in failure(home, "up").reason
+    home.file.write_bytes(good)
     assert "runs already" in home.run("majula up --foreground --port $PORT", code=ALREADY_RUNNING)
     assert home.pid == pid
 
@@ -148,6 +157,16 @@ def test_single_node_whose_founding_fails_runs_again_under_its_certified_name(
         assert failed.reason.endswith("other runs as before")
         assert lone.run("majula status").startswith("node other: serving")
         assert [path.name for path in lone.file.parent.iterdir()] == ["majula.yaml"]
+
+
+def test_down_finds_a_node_without_a_log_whose_file_names_another_data_directory(tmp_path: Path) -> None:
+    with closing(Home(tmp_path)) as lone:
+        (tmp_path / "state/majula/node.log").mkdir(parents=True)
+        assert "runs without its log" in lone.run("majula up --compact --port $PORT")
+        lone.file.write_bytes(edited(lone.file.read_bytes(), {"data_dir": str(tmp_path / "new")}))
+        assert "its file names another" in failure(lone, "restart").reason
+        assert "is down" in lone.run("majula down")
+        assert lone.pid is None
 
 
 def test_down_finds_a_node_whose_directories_are_both_deleted(tmp_path: Path) -> None:

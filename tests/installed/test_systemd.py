@@ -124,8 +124,18 @@ def test_both_nodes_link_after_a_reboot_with_a_full_disk(machine: Machine) -> No
         assert "home is linked to vps" in machine.run(f"{AT_HOME} up", user=USER)
 
 
-def test_down_disable_removes_the_units(machine: Machine) -> None:
-    for command, user, systemctl in ((AT_HOME, USER, SYSTEMCTL), (MAJULA, "root", "systemctl")):
-        assert "is removed" in machine.run(f"{command} down --disable", user=user)
+def test_down_disable_removes_the_units_also_over_majula_ssh(machine: Machine) -> None:
+    assert "starts another file" in machine.run("majula down --disable", user=USER, code=64)
+    await_login(machine)
+    assert "is removed" in machine.run(f"{SSH} {AT_HOME} down --disable", code=255)
+    assert "is removed" in machine.run("majula down --disable")
+    for user, systemctl in ((USER, SYSTEMCTL), ("root", "systemctl")):
         assert machine.run(f"{systemctl} show majula -P LoadState", user=user).strip() == "not-found"
     assert not [path for folder in ("etc", "home") for path in (machine.root / folder).rglob("majula.service")]
+
+
+def test_node_starts_if_its_folder_in_tmp_belongs_to_another_user(machine: Machine) -> None:
+    until(lambda: machine.succeeds(f"{AT_HOME} down", user=USER))
+    machine.run(f"rm -rf /tmp/majula-{UID} && mkdir -m 700 /tmp/majula-{UID}")
+    machine.run(f"{AT_HOME} up", user=USER)
+    assert status(machine)["run_dir"].startswith("/dev/shm/")
