@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -38,8 +37,7 @@ def run_roots(environment: Mapping[str, str], uid: int, *, temporary: Path = Pat
     if root.startswith("/"):
         return [Path(root)]
     usual = [Path(runtime) / "majula"] if runtime.startswith("/") else []
-    spare = [spare_root(uid)] if os.path.isdir(spare_root(uid)) else []
-    return [*usual, temporary / f"majula-{uid}", *spare, *_service_roots()]
+    return [*usual, temporary / f"majula-{uid}", spare_root(uid), *_service_roots()]
 
 
 def spare_root(uid: int) -> Path:

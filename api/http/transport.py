@@ -258,6 +258,7 @@ class HttpTransport:
         is_last = connection is not None and connection.count_response()
         if self.is_draining or is_last:
             response.force_close()
+            response.headers["Connection"] = "close"  # aiohttp has made its headers already
 
 
 def _error_answer(error: MajulaError) -> web.Response:

@@ -60,7 +60,7 @@ async def test_node_without_its_run_directory_is_named_with_a_step_that_brings_i
         monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
         assert "no node of this user runs" in await said(MAJULA_RUN_ROOT=tmp_path / "elsewhere")
         folders.data_dir().symlink_to(node.data_dir)
-        assert f"{cause}run `majula down`, then `majula up`" in await said(MAJULA_RUN_ROOT=tmp_path / "elsewhere")
+        assert f"{cause}run `majula restart`" in await said(MAJULA_RUN_ROOT=tmp_path / "elsewhere")
         os.kill(pid, signal.SIGTERM)
         await node.ended()
         await node.start()

@@ -76,8 +76,7 @@ class Machine:
             "etc/pam.d",
         ):
             (root / folder).mkdir(parents=True)
-        for folder in _BORROWED:
-            (root / folder.lstrip("/")).mkdir(parents=True, exist_ok=True)
+        self._make_mount_points()
         for folder in (root, *root.rglob("*")):
             folder.chmod(0o755)
         (root / "tmp").chmod(0o1777)
@@ -90,6 +89,9 @@ class Machine:
             (root / name).chmod(0o644)
         for unit in _MASKED:
             (root / "etc/systemd/system" / unit).symlink_to("/dev/null")
+
+    def _make_mount_points(self) -> None:
+        subprocess.run(["mkdir", "-p", *(f"{self.root}{folder}" for folder in _BORROWED)], umask=0o022, check=True)
 
     def boot(self) -> None:
         self._group.mkdir()
@@ -143,6 +145,7 @@ class Machine:
         """The halted machine has neither a block nor an inode left, also after its boot has emptied /tmp."""
         for old in (self.root / "tmp").iterdir():
             shutil.rmtree(old) if old.is_dir() else old.unlink()
+        self._make_mount_points()  # the checkout may lie in /tmp
         (filler := self.root / "filler").mkdir()
         small_disk.fill(filler / "blocks")
         with suppress(OSError):

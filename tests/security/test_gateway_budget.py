@@ -11,6 +11,7 @@ import pytest
 
 from majula.api.http.pages import PAGE_FILES
 from majula.api.websocket.connection import TURN_FRAMES
+from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import encode_frame
 from majula.wire.headers import PROTOCOL_VERSION, Hello, Ping
 from tests.local_gateway import RawWebSocket, Served, request, status_of
@@ -43,7 +44,8 @@ async def test_small_chunks_without_a_token_end_the_connection(guarded: Guarded,
 
 @pytest.mark.usefixtures("short_farewell")
 async def test_key_updates_of_tls_count_against_the_budget(tmp_path: Path, operator: Operator) -> None:
-    async with serve_guarded(tmp_path, cert_file=operator.cert_file, key_file=operator.key_file) as guarded:
+    limits = GatewayLimits(header_s=600)  # the records are made while the deadline for the proof runs
+    async with serve_guarded(tmp_path, limits=limits, cert_file=operator.cert_file, key_file=operator.key_file) as guarded:
         for port in (guarded.port, guarded.native_port):
             streams = await asyncio.open_connection("127.0.0.1", port)
             await until_closed(*streams, await key_updates(*streams, tmp_path))

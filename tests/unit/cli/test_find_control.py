@@ -191,12 +191,13 @@ def test_runtime_directory_of_the_session_is_looked_in_first() -> None:
     assert run_roots({"XDG_RUNTIME_DIR": "/run/user/7"}, 7) == [
         Path("/run/user/7/majula"),
         Path("/tmp/majula-7"),
+        Path("/dev/shm/majula-7"),
         SERVICE_ROOT,
     ]
 
 
 def test_relative_runtime_directory_is_ignored() -> None:
-    assert run_roots({"XDG_RUNTIME_DIR": "here"}, 7) == [Path("/tmp/majula-7"), SERVICE_ROOT]
+    assert run_roots({"XDG_RUNTIME_DIR": "here"}, 7) == [Path("/tmp/majula-7"), Path("/dev/shm/majula-7"), SERVICE_ROOT]
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory away")
