@@ -54,6 +54,9 @@ BOUNDED = (
     "log.ChangeLog._versions",
     "neighbours.Neighbours.ends",  # `CHANNELS`, which also limits the channels
     "pending.PendingCalls._heap",  # twice the open calls, as of the last timer
+    "replicas.StateLog._parts",  # twice the bytes of its live entries; `tests/unit/routing/test_growth.py` shows that
+    "origins.Origin.log",  # the same parts, as each router holds them
+    "supervision.ChildStatus.queues",  # copies of the endpoints' tables, as of the last status
     "withdrawal.Withdrawals._tokens",  # the revoked ones in `TokenRegistry._records`, as of the last change
     "settings.OwnPort",  # three roles hold `TunnelSettings`, and share them at times
     "settings.TunnelSettings.own_ports",
@@ -242,6 +245,7 @@ async def leaks(machines, play):
                 return {}
             if time.monotonic() > deadline:
                 break
+        print(f"grown: {found}")
         before, suspects = after, found
     return suspects
 
