@@ -19,7 +19,8 @@ and go to:
 - `flows`, which numbers, acknowledges and orders private messages by `majula.flow`; `inbox` keeps them for the program.
 
 `callbacks` has the rules for the program's own code: what happens when it raises, and how its tasks end. `blocking` names a
-function that blocks the event loop. `forks` keeps a forked child process away from its parent's connections.
+function that blocks the event loop. `contexts` keeps the context variables of calls and messages apart.
+`forks` keeps a forked child process away from its parent's connections.
 
 `session_core` is the pure state machine below `session`: greeting, restoring subscriptions and functions, heartbeats,
 reconnecting. `events` has its inputs and outputs, `state` what the program is told: changes, counters, log lines.

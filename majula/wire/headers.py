@@ -197,6 +197,10 @@ class Call(Header, frozen=True, array_like=True, tag=8):
     source_node: str = ""
 
 
+NOT_BEGUN = "not_begun"
+"""`type` of the fault with which a provider refuses a call before its handler has begun, so that another may take it."""
+
+
 class Fault(msgspec.Struct, array_like=True, frozen=True):
     """The failure of a call: stable code (`remote_error`: the handler raised), type and message of the exception."""
 
