@@ -1,6 +1,7 @@
 """The edges: what the outside touches (native port, HTTP, WebSocket, SDK, CLI).
 
-`generate` writes those parts that follow from the declarations of operations. This folder is the package `majula.api`; a second
+`generate` writes those parts that follow from the declarations of operations. `streams` reads a streamed result, for the Python
+client and for HTTP. This folder is the package `majula.api`; a second
 import name would make second classes of every message.
 """
 

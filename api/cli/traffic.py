@@ -11,10 +11,12 @@ from time import perf_counter
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable
 from majula.api.cli.requests import Ending, NodeOptions, complete_node, connect, node_options
 from majula.api.cli.values import Duration, read_arguments, read_lines, read_pairs, read_value
+from majula.api.streams import LONGEST_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, Overloaded, PermissionDenied
 
 HEADER = click.option(
@@ -139,24 +141,23 @@ def _print_message(options: NodeOptions, message: Any) -> None:
 @HEADER
 @node_options
 def call(options: NodeOptions, *, function: str, arguments: tuple[str, ...], headers: tuple[str, ...], **more: Any) -> None:
-    """Call FUNCTION and print its result. ARGUMENTS are name=value pairs or one JSON value."""
-    asyncio.run(_call(options, function, read_arguments(arguments), more=more | {"headers": read_pairs(headers)}))
+    """Call FUNCTION and print its result, or each item that it streams. ARGUMENTS are name=value pairs or one JSON value.
+
+    A stream may last an hour after its first item, unless --timeout is given.
+    """
+    is_default = click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT
+    more |= {"headers": read_pairs(headers), "timeout_s": LONGEST_S if is_default else options.timeout_s}
+    asyncio.run(_call(options, function, read_arguments(arguments), more=more))
 
 
 async def _call(options: NodeOptions, function: str, arguments: object, *, more: dict[str, Any]) -> None:
     async with connect(options) as client:
         began = perf_counter()
-        result = await client.call(
-            function,
-            arguments,
-            timeout_s=options.timeout_s,
-            **more,
-        )
-        took_s = perf_counter() - began
-    if options.as_json:
-        print_json({"result": payload_as_json(result), "took_ms": round(took_s * 1e3, 3)}, is_line=True)
-    else:
-        click.echo(printable(payload_as_text(result)))
+        async for result in client.stream(function, arguments, first_timeout_s=options.timeout_s, **more):
+            if options.as_json:
+                print_json({"result": payload_as_json(result), "took_ms": round((perf_counter() - began) * 1e3, 3)}, is_line=True)
+            else:
+                click.echo(printable(payload_as_text(result)))
 
 
 @click.command()

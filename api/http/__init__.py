@@ -5,7 +5,8 @@ Read in the order of a request:
 - `majula.wire.http_head`: where a request begins and ends. `rules`: hosts, origins and tokens. `connection`: deadlines, limits,
 upgrade. `mapped_request`: a request that goes on to a service instead.
 - `parameters`: path, query and body become an operation's typed request. `routes`: the paths of all operations.
-- `messages`, `rpc`, `calls` (results that are fetched later), `sessions` (a whole client over HTTP): the handlers.
+- `messages`, `rpc`, `calls` (results that are fetched later), `streams` (streamed results), `sessions` (a whole client over
+HTTP): the handlers.
 - `request_session`: a short session of the gateway for one request. `events`: event streams. `responses`: values and errors as
 HTTP.
 - `transport`: connects these parts.

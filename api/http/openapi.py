@@ -77,6 +77,9 @@ _ANY: tuple[type[MajulaError], ...] = (
 )
 """Errors that any request may get."""
 
+_STREAMED_RESULT = (
+    " With `Accept: text/event-stream`: an event for each item of a streamed result, then the event `end` or `error`."
+)
 _STREAMED = {
     "topics.subscribe": 'Each event is `data: {"method": "PUBLISH", "topic": ..., "args": ...}`.',
     "messages.receive": 'Each event is `data: {"method": "PRIVATE_MESSAGE", "args": ...}`.',
@@ -208,6 +211,9 @@ class _Document:
             found[str(operation.success)] = self._answer(answer, made=bool(operation.made))
             if links := self._links(operation.made):
                 found[str(operation.success)]["links"] = links
+        if operation.name == "rpc.call":
+            found["200"]["content"] |= _stream("")["content"]
+            found["200"]["description"] += _STREAMED_RESULT
         if operation.begun is not None:
             found["202"] = self._answer(operation.begun, made=True) | {"links": self._links("/calls/{call}")}
         errors = [*_ANY, *operation.errors]

@@ -54,6 +54,10 @@ async def read_parameters(request: web.BaseRequest, limits: GatewayLimits) -> di
     return values | dict(texts)
 
 
+GIVEN: web.RequestKey[set[str]] = web.RequestKey("given", set)
+"""The names of the parameters that a request has itself, and not by default."""
+
+
 async def read_parts(request: web.BaseRequest, limits: GatewayLimits) -> Parts:
     """The parameters of a request by their origin.
 

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from majula.errors import Unavailable, from_code
 from majula.gateway.accounts import Identity
-from majula.gateway.exchange import Exchange
+from majula.gateway.exchange import Exchange, OnAnswer
 from majula.gateway.permissions import check_operation, is_left_to_role
 from majula.gateway.session import Connection, ConnectRequest, Session
 from majula.gateway.transport import GatewayContext
@@ -94,6 +94,12 @@ class RequestSession:
         """The label, or an id that the gateway made."""
         return self._exchange.session.client_id
 
+    def start(self, header: Publish | Call | Request, body: bytes, on_answer: OnAnswer) -> None:
+        """Send a request without waiting."""
+        self._http[CALL_SUBMITTED] = isinstance(header, Call)
+        self._exchange.ask(header, body, self._context.loop.time(), on_answer)
+        self._context.wake()
+
     async def ask(self, header: Publish | Call | Request, body: bytes, *, wait_s: float = 0.0) -> tuple[AnyHeader, bytes]:
         """Send a request, and return its answer: ACK, REPLY or RESULT. A call has its own deadline. Other requests have
         `ANSWER_S` seconds, and `wait_s` more if they wait themselves.
@@ -109,9 +115,7 @@ class RequestSession:
                 answer.set_result((header, body))
 
         answer_s = ANSWER_S + wait_s
-        self._http[CALL_SUBMITTED] = isinstance(header, Call)
-        self._exchange.ask(header, body, self._context.loop.time(), on_answer)
-        self._context.wake()
+        self.start(header, body, on_answer)
         try:
             async with asyncio.timeout(None if isinstance(header, Call) else answer_s):
                 answered, content = await answer

@@ -17,7 +17,7 @@ from aiohttp import web
 from majula.api.http import calls, election, mappings, messages, openapi, paths, raft, rpc, sessions, signaling, transfer
 from majula.api.http.frp import frp
 from majula.api.http.pages import ENTRANCES, HTML_PATHS, PAGE_FILES, POLICY
-from majula.api.http.parameters import path_texts, read_parameters, read_parts, typed_request, without_node
+from majula.api.http.parameters import GIVEN, path_texts, read_parameters, read_parts, typed_request, without_node
 from majula.api.http.request_session import attached, identity_of, permit
 from majula.api.http.responses import JSON_TYPE, json_answer
 from majula.gateway.group_requests import FUNCTIONS as RAFT_FUNCTIONS
@@ -183,6 +183,7 @@ def _rest_route(context: GatewayContext, operation: Operation, handler: RestHand
         if takes_node:
             request[_NODE], parts = without_node(parts)
         typed = typed_request(operation, parts, path, nesting=context.settings.limits.nesting)
+        request[GIVEN] = {*parts.values, *(name for name, _ in parts.texts)}
         permit(request, operation, typed)
         return await handler(context, request, typed)
 

@@ -8,9 +8,11 @@ import msgspec
 from aiohttp import web
 
 from majula.api.http.calls import STARTED_CALLS, fault_error
-from majula.api.http.parameters import as_text
+from majula.api.http.parameters import GIVEN, as_text
 from majula.api.http.request_session import RequestSession, attached, label_of, permit
 from majula.api.http.responses import json_answer
+from majula.api.http.streams import stream_result, wants_events
+from majula.api.streams import LONGEST_S
 from majula.errors import InvalidRequest
 from majula.gateway.transport import GatewayContext
 from majula.rpc.operations import CALL, CallRequest, ServicesAnswer, ServicesRequest
@@ -25,12 +27,16 @@ _NAMING = frozenset({"fun", "target_node", "provider", "args"})
 
 
 async def call(context: GatewayContext, http: web.Request, request: CallRequest) -> web.StreamResponse:
-    """`POST /majula/v1/calls`: the result, or an error with the status of its code; with `wait: false` its name at once."""
+    """`POST /majula/v1/calls`: the result, or an error with the status of its code; with `wait: false` its name at once.
+    With `Accept: text/event-stream` the items of a streamed result."""
     check_name(request.function, may_be_empty=True)
     head = Call(
         0, request.function, JSON, request.timeout_ms, request.provider, request.node, request.idempotent, "", request.headers
     )
     arguments = {} if request.arguments is None else request.arguments
+    if request.wait and wants_events(http):
+        timeout_s = request.timeout_ms / 1e3 if "timeout_ms" in http.get(GIVEN, ()) else LONGEST_S
+        return await stream_result(context, http, head, _encode(arguments), timeout_s=timeout_s)
     if not request.wait:
         started = http.app[STARTED_CALLS].start(http, head, _encode(arguments))
         return json_answer(started.line, 202, location=f"/majula/v1/calls/{started.name}")

@@ -25,6 +25,12 @@ def is_async(callback: Callable[..., object]) -> bool:
     return inspect.iscoroutinefunction(callback) or inspect.iscoroutinefunction(getattr(callback, "__call__", None))  # noqa: B004  # the method is inspected, not tested for
 
 
+def is_generator(function: Callable[..., object]) -> bool:
+    """Whether a function is written with `yield`, plain or async, also if it is the `__call__` of an object."""
+    kinds = (inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+    return any(kind(one) for kind in kinds for one in (function, type(function).__call__))
+
+
 def is_left(result: object) -> TypeGuard[Awaitable[object]]:
     """Whether a plain callback has left the client something to await, as `lambda message: client.publish("b")` does.
 

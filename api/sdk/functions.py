@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from contextvars import Context, copy_context
 from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import msgspec
@@ -25,6 +26,7 @@ class Function(msgspec.Struct, frozen=True):
     converters: type of each parameter that is converted.
     whole: name of the parameter that gets the whole payload if that is no map of parameters; empty: none does.
     required: parameters without a default.
+    context: of the code that offered it. Each call runs in a copy.
     """
 
     name: str
@@ -40,6 +42,7 @@ class Function(msgspec.Struct, frozen=True):
     takes_any: bool
     converters: dict[str, Any]
     takes_encoded: bool
+    context: Context = msgspec.field(default_factory=copy_context)
 
     def bind(self, payload: Any) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """Positional and keyword arguments for `payload`.

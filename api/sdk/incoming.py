@@ -7,6 +7,7 @@ from contextvars import ContextVar
 
 import msgspec
 
+from majula.api import streams
 from majula.errors import InvalidRequest
 from majula.wire.headers import Call
 
@@ -51,4 +52,6 @@ def current_call() -> IncomingCall:
         raise InvalidRequest("current_call() works only in a function that is answering a call")
     header, arrived_at, node = found
     deadline = arrived_at + header.timeout_ms / 1e3
-    return IncomingCall(header.function, dict(header.headers or ()), header.source, header.source_node or node, deadline)
+    headers = dict(header.headers or ())
+    headers.pop(streams.HEADER, None)  # a handler may pass its headers on
+    return IncomingCall(header.function, headers, header.source, header.source_node or node, deadline)

@@ -1,7 +1,8 @@
 """Runs the functions that this client offers.
 
 Plain functions run at once. `async def` functions run in long-lived worker tasks, because a new task costs more than the rest of
-a call. A burst of calls wakes one worker. Others are woken only when its handler waits while calls are left.
+a call. A burst of calls wakes one worker. Others are woken only when its handler waits while calls are left. Each call has a
+context of its own all the same. A function that returns an iterator goes on in `streams`.
 """
 
 from __future__ import annotations
@@ -9,18 +10,22 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextvars import Context
 from time import monotonic
 from types import CoroutineType
 from typing import Any
 
-from majula.api.sdk.callbacks import callers, ends_task
+from majula.api.sdk.callbacks import callers, ends_task, is_generator
+from majula.api.sdk.contexts import within
 from majula.api.sdk.functions import Function
-from majula.api.sdk.incoming import Arrival, arrival
+from majula.api.sdk.incoming import arrival
 from majula.api.sdk.payloads import Encode, decode_payload, unwrap_bytes
+from majula.api.sdk.streams import Streams, is_opening
+from majula.api.streams import HEADER as STREAM
 from majula.errors import InvalidRequest, MajulaError, NoProvider, NotNow, Overloaded, RemoteError, TooLarge
 from majula.wire.frames import encode_frame, result_frame
-from majula.wire.headers import Call, Fault, Result
+from majula.wire.headers import NOT_BEGUN, Call, Encoding, Fault, Result
 from majula.wire.reserved import registered_name
 from majula.wire.values import Encoded
 
@@ -31,7 +36,7 @@ IDLE_WORKERS = 64
 
 RETRY_AFTER_S = 0.1
 
-_Job = tuple[int, Function, Coroutine[Any, Any, Any] | None, tuple[Any, ...], dict[str, Any], Arrival]
+_Job = tuple[int, Function, Coroutine[Any, Any, Any] | None, tuple[Any, ...], dict[str, Any], Context]
 
 
 class Refusal(Exception):  # an answer, as StopIteration is
@@ -53,7 +58,8 @@ class Provider:
         send: sends a frame of the current session.
         spawn: starts a task that the client ends when it closes.
         encode: encodes the results.
-        concurrency: limit for calls of async functions at one time; further callers get `overloaded`.
+        concurrency: limit for calls of async functions and streams at one time; further callers get `overloaded`.
+        on_end: called when a call or stream has ended without a last frame.
     """
 
     def __init__(
@@ -63,15 +69,18 @@ class Provider:
         spawn: Callable[..., asyncio.Task[None]],
         encode: Encode,
         concurrency: int,
+        on_end: Callable[[], None] = lambda: None,
     ) -> None:
         self.functions: dict[str, Function] = {}
         self.message_bytes = 1 << 20
-        self.node_id = ""
+        self.client_id = self.node_id = ""
         self.served = self.failed = 0
         self._send = send
         self._spawn = spawn
         self._encode = encode
         self._concurrency = concurrency
+        self._on_end = on_end
+        self._streams = Streams(self, spawn)
         self._queue: deque[_Job] = deque()
         self._open: dict[int, tuple[Function, asyncio.Task[None] | None]] = {}  # without a task: waits in the queue
         self._call_ended: asyncio.Future[None] | None = None  # `finish` waits for it
@@ -82,16 +91,86 @@ class Provider:
 
     @property
     def running(self) -> int:
-        """Number of calls without a result yet."""
-        return len(self._open)
+        """Number of calls without a result yet, and of streams."""
+        return len(self._open) + len(self._streams.tasks)
 
     def receive(self, header: Call, body: bytes) -> None:
         """A CALL came. An invalid one is answered with an error, and never raises here."""
-        function = self.functions.get(header.function) or self.functions.get(registered_name(header.function))
-        number = header.call
-        if function is None:
-            self._refuse(number, NoProvider.code, f"this client does not offer {header.function}")
+        if header.headers is not None and STREAM in header.headers and not is_opening(header):
+            self._streams.follow(header)
             return
+        function = self.functions.get(header.function) or self.functions.get(registered_name(header.function))
+        if function is None:
+            self.send_fault(header.call, Fault(NoProvider.code, f"this client does not offer {header.function}", NOT_BEGUN))
+        elif len(self._open) + len(self._streams.tasks) >= self._concurrency and self._lasts(function):
+            self._refuse_for_load(header.call, NOT_BEGUN)
+        else:
+            context = function.context.copy()
+            context.run(self._begin, function, header, body, context)
+
+    def cancel(self, number: int) -> None:
+        """The caller cancelled: its handler gets CancelledError, or never starts."""
+        _, task = self._open.pop(number, (None, None))
+        if task is not None:
+            task.cancel()
+        self._streams.cancel(number)
+        self.report_end()
+
+    def end_session(self) -> None:
+        """The session is over, and its callers cannot be answered: cancel their handlers, except one that ends the session."""
+        self._streams.end_session()
+        own = callers() if self._open else set()
+        for number, (_, task) in list(self._open.items()):
+            if task is not None and task in own:
+                del self._open[number]
+            else:
+                self.cancel(number)
+
+    def is_needed(self, name: str) -> bool:
+        """Whether a function has to stay registered for its streams: their readers go on calling it."""
+        return any(function.name == name for function in self._streams.tasks.values())
+
+    async def finish(self, function: Function | None = None) -> None:
+        """Return when no call or stream of this function runs, except one that is waiting here. None: of any function."""
+        own = callers()
+        while any((function is None or function is running) and task not in own for running, task in self._work_in_hand()):
+            await self.next_end()
+
+    async def next_end(self) -> None:
+        """Return when a call or stream has ended."""
+        self._call_ended = self._call_ended or asyncio.get_running_loop().create_future()
+        await asyncio.shield(self._call_ended)
+
+    def report_end(self) -> None:
+        """A call or stream has ended."""
+        if self._call_ended is not None:
+            self._call_ended.set_result(None)
+            self._call_ended = None
+        self._on_end()
+
+    def close(self) -> None:
+        """Drop all calls. The client cancels the workers."""
+        self._is_closed = True
+        self._open.clear()
+        self._streams.end_session()
+        self.report_end()
+        for _, _, coroutine, *_ in self._queue:
+            if coroutine is not None:
+                coroutine.close()
+        self._queue.clear()
+
+    def _work_in_hand(self) -> Iterator[tuple[Function, asyncio.Task[None] | None]]:
+        yield from self._open.values()
+        yield from ((function, task) for task, function in self._streams.tasks.items())
+
+    def _lasts(self, function: Function) -> bool:
+        """Whether a call counts against `concurrency`. Of a plain callable around an async one, only its earlier calls tell."""
+        return function.is_async or is_generator(function.call) or any(one is function for one, _ in self._work_in_hand())
+
+    def _begin(self, function: Function, header: Call, body: bytes, context: Context) -> None:
+        """Runs in `context`, the call's own."""
+        number = header.call
+        arrival.set((header, monotonic(), self.node_id))
         arguments: tuple[Any, ...]
         keywords: dict[str, Any]
         try:
@@ -100,73 +179,28 @@ class Provider:
             else:
                 arguments, keywords = function.bind(decode_payload(header.encoding, body))
         except InvalidRequest as error:
-            self._refuse(number, error.code, error.message)
+            self.send_fault(number, Fault(error.code, error.message))
             return
         except BaseException as error:  # of the code of an annotated type
             self._raised(number, function, error)
             return
-        arrived = (header, monotonic(), self.node_id)
-        if not function.is_async:
-            before = arrival.set(arrived)
-            try:
-                value = function.call(*arguments, **keywords)
-            except BaseException as error:
-                self._raised(number, function, error)
-                return
-            finally:
-                arrival.reset(before)
-            if type(value) is not CoroutineType:
-                self._answer(number, function, value)
-                return
-            self._accept((number, function, value, (), {}, arrived))  # a plain callable around an async one
+        if function.is_async:
+            self._accept((number, function, None, arguments, keywords, context))
             return
-        self._accept((number, function, None, arguments, keywords, arrived))
-
-    def cancel(self, number: int) -> None:
-        """The caller cancelled: its handler gets CancelledError, or never starts."""
-        _, task = self._open.pop(number, (None, None))
-        if task is not None:
-            task.cancel()
-        self._report_end()
-
-    def end_session(self) -> None:
-        """The session is over, and its callers cannot be answered: cancel their handlers, except one that ends the session."""
-        own = callers() if self._open else set()
-        for number, (_, task) in list(self._open.items()):
-            if task is not None and task in own:
-                del self._open[number]
-            else:
-                self.cancel(number)
-
-    async def finish(self, function: Function) -> None:
-        """Return when no call of this function runs, except one that is waiting here."""
-        own = callers()
-        while any(running is function and task not in own for running, task in self._open.values()):
-            self._call_ended = self._call_ended or asyncio.get_running_loop().create_future()
-            await asyncio.shield(self._call_ended)
-
-    def _report_end(self) -> None:
-        if self._call_ended is not None:
-            self._call_ended.set_result(None)
-            self._call_ended = None
-
-    def close(self) -> None:
-        """Drop all calls. The client cancels the workers."""
-        self._is_closed = True
-        self._open.clear()
-        self._report_end()
-        for _, _, coroutine, *_ in self._queue:
-            if coroutine is not None:
-                coroutine.close()
-        self._queue.clear()
+        try:
+            value = function.call(*arguments, **keywords)
+        except BaseException as error:
+            self._raised(number, function, error)
+            return
+        if type(value) is not CoroutineType:
+            self._answer(number, function, value)
+        elif self.running < self._concurrency:
+            self._accept((number, function, value, (), {}, context))  # a plain callable around an async one
+        else:
+            value.close()
+            self._refuse_for_load(number, "")
 
     def _accept(self, job: _Job) -> None:
-        if len(self._open) >= self._concurrency:
-            if job[2] is not None:
-                job[2].close()
-            text = f"the provider is running {self._concurrency} calls already"
-            self._send(encode_frame(Result(job[0], fault=Fault(Overloaded.code, text, retry_after_s=RETRY_AFTER_S))))
-            return
         self._open[job[0]] = (job[1], None)
         self._queue.append(job)
         if not self._is_spreading:
@@ -200,7 +234,7 @@ class Provider:
         try:
             while not self._is_closed:
                 while self._queue:
-                    await self._run(self._queue.popleft(), task)
+                    await within(self._queue[0][-1], self._run(self._queue.popleft(), task))
                 if len(self._idle) >= IDLE_WORKERS:
                     return
                 waiter: asyncio.Future[None] = loop.create_future()
@@ -210,13 +244,12 @@ class Provider:
             self._workers -= 1
 
     async def _run(self, job: _Job, task: asyncio.Task[None]) -> None:
-        number, function, coroutine, arguments, keywords, arrived = job
+        number, function, coroutine, arguments, keywords, _ = job
         if number not in self._open:
             if coroutine is not None:
                 coroutine.close()
             return
         self._open[number] = (function, task)
-        arrival.set(arrived)
         try:
             value = await (function.call(*arguments, **keywords) if coroutine is None else coroutine)
         except BaseException as error:
@@ -232,7 +265,7 @@ class Provider:
         if number in self._open:
             del self._open[number]
             if self._call_ended is not None:
-                self._report_end()
+                self.report_end()
             return True
         task.uncancel()  # the caller cancelled; the worker goes on
         return False
@@ -241,29 +274,55 @@ class Provider:
         try:
             encoding, body = self._encode(value)
         except BaseException as error:  # InvalidRequest, or what the value's own code raises
-            self._raised(number, function, error)
+            if isinstance(value, Iterator | AsyncIterator):
+                self._stream(function, value)
+            else:
+                self._raised(number, function, error)
             return
         if len(body) > self.message_bytes:
             large = TooLarge(f"the result has {len(body)} bytes, {self.message_bytes} are allowed")
             self._raised(number, function, large)
             return
         self.served += 1
+        self.send_result(number, encoding, body)
+
+    def _stream(self, function: Function, items: Iterator[Any] | AsyncIterator[Any]) -> None:
+        arrived = arrival.get()
+        assert arrived is not None
+        header = arrived[0]
+        if not is_opening(header):
+            text = f"{function.name} streams its result: use client.stream(), by HTTP the header `Accept: text/event-stream`"
+            self.send_fault(header.call, Fault(InvalidRequest.code, text))
+        elif self.running >= self._concurrency:
+            self._refuse_for_load(header.call, "")
+        else:
+            self._streams.open(function, items, arrived)
+
+    def send_result(self, number: int, encoding: Encoding, body: bytes) -> None:
+        """Answer a call."""
         self._send(result_frame(number, encoding, body))
+
+    def send_fault(self, number: int, fault: Fault) -> None:
+        """Answer a call that has failed."""
+        self._send(encode_frame(Result(number, fault=fault.cut())))
+
+    def fault_of(self, function: Function, error: BaseException) -> Fault:
+        """Count and log what a function has raised. Returns what its caller is told."""
+        self.failed += 1
+        if isinstance(error, Refusal):
+            return error.fault
+        _log.info("handler.failed function=%s error=%s", function.name, type(error).__name__, exc_info=error)
+        return Fault(RemoteError.code, _text(error), type(error).__name__)
 
     def _raised(self, number: int, function: Function, error: BaseException) -> None:
         """Answer a call whose function raised. Raises SystemExit and KeyboardInterrupt again."""
-        self.failed += 1
-        if isinstance(error, Refusal):
-            self._send(encode_frame(Result(number, fault=error.fault.cut())))
-            return
-        _log.info("handler.failed function=%s error=%s", function.name, type(error).__name__, exc_info=error)
-        fault = Fault(RemoteError.code, _text(error), type(error).__name__)
-        self._send(encode_frame(Result(number, fault=fault)))
+        self.send_fault(number, self.fault_of(function, error))
         if isinstance(error, SystemExit | KeyboardInterrupt):
             raise error
 
-    def _refuse(self, number: int, code: str, message: str) -> None:
-        self._send(encode_frame(Result(number, fault=Fault(code, message))))
+    def _refuse_for_load(self, number: int, kind: str) -> None:
+        text = f"the provider is running {self._concurrency} calls already"
+        self.send_fault(number, Fault(Overloaded.code, text, kind, RETRY_AFTER_S))
 
 
 def _text(error: BaseException) -> str:

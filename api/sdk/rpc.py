@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing, suppress
 from math import inf
 from typing import Any, TypeVar, overload
 
 from majula.api.sdk import events
+from majula.api.sdk.callbacks import is_generator
 from majula.api.sdk.calls import REQUEST_S, Call, EncodedResult, Retry, check_timeout
 from majula.api.sdk.functions import Function, describe
-from majula.api.sdk.payloads import PayloadType
+from majula.api.sdk.payloads import PayloadType, decode_payload
 from majula.api.sdk.session import Session
 from majula.api.sdk.session_core import Phase, desired_key
 from majula.api.sdk.subscription import DRAIN_S
+from majula.api.streams import HEADER as STREAM
+from majula.api.streams import LONGEST_S, Batch, read_parts
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, RemoteError
 from majula.wire import headers as wire
 from majula.wire.values import Encoded
@@ -117,6 +120,44 @@ class Rpc(Session):
         )
         return call
 
+    async def stream(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = LONGEST_S,
+        first_timeout_s: float | None = None,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: Any = None,
+    ) -> AsyncGenerator[Any, None]:
+        """Call a generator function, and yield its items. Leaving the loop closes the generator. The result of an ordinary
+        function is the only item.
+
+        The loop ends only if the generator has ended. Otherwise it raises, after the items that have come.
+
+        Args:
+            function: its registered name.
+            arguments: a map becomes keyword arguments, any other value the only argument.
+            timeout_s: seconds for the whole stream, at most 3,600.
+            first_timeout_s: seconds for its first item; None: `timeout_s`.
+            provider: client id of the provider; empty: the gateway chooses.
+            node: node of the provider; empty: any.
+            idempotent: another provider is tried when one is lost before the first item.
+            headers: strings for the application; the handler reads them from `majula.current_call()`.
+            type: convert each item to this type. None: no conversion.
+        Raises:
+            MajulaError: as `call`.
+        Promise: docs/promises.md, P77. Wire: docs/protocol.md, "Streamed results".
+        """
+        batches = self._stream_batches(function, arguments, timeout_s, first_timeout_s, provider, node, idempotent, headers, type)
+        async with aclosing(batches):
+            async for batch in batches:
+                for item in batch:
+                    yield item
+
     @overload
     def rpc(self, function: F, /) -> F: ...
 
@@ -171,9 +212,14 @@ class Rpc(Session):
             raise
 
     async def unregister(self, name: str, *, timeout_s: float = REQUEST_S) -> None:
-        """Stop offering a function. Running calls go on. An unknown name is ignored."""
+        """Stop offering a function. Running calls and streams go on. An unknown name is ignored."""
         loop = self._running_loop()
         offered = self._provider.functions.get(name)
+        if offered is not None and (is_generator(offered.call) or self._provider.is_needed(name)):
+            del self._provider.functions[name]  # at once, so that no stream begins which could not be read to its end
+            if self._provider.is_needed(name):
+                self.spawn(self._unregister_after_streams(name), name="majula unregister")
+                return
         if offered is not None:
             deadline = loop.time() + check_timeout(timeout_s)
             try:
@@ -200,6 +246,64 @@ class Rpc(Session):
                     await self._provider.finish(offered)
             except TimeoutError:
                 raise DeadlineExceeded(f"calls of {name} still run after {timeout_s:g} s") from None
+
+    async def _unregister_after_streams(self, name: str) -> None:
+        while self._provider.is_needed(name):
+            await self._provider.next_end()
+        if name not in self._provider.functions:
+            self._step(events.RemoveDesired(("function", name)))
+
+    async def _stream_batches(  # noqa: PLR0917
+        self,
+        function: str,
+        arguments: object,
+        timeout_s: float,
+        first_timeout_s: float | None,
+        provider: str,
+        node: str,
+        idempotent: bool,
+        headers: dict[str, str] | None,
+        type: Any,
+    ) -> AsyncGenerator[list[Any], None]:
+        """The items of `stream`, as they come together. The synchronous client changes threads once for each list."""
+        loop = self._running_loop()
+        payload_type = None if type is None else PayloadType(type)
+
+        def start(word: str, left_s: float, first: Batch | None) -> asyncio.Future[Encoded]:
+            self._check_not_closed()
+            if first is not None and not self._is_open:
+                raise ConnectionLost("the connection to the node ended before the stream")
+            future = EncodedResult(loop=loop)
+            number = self._caller.start(
+                future,
+                function,
+                arguments if first is None else None,
+                loop.time(),
+                timeout_s=left_s,
+                provider=provider if first is None else first.provider,
+                node=node if first is None else first.node,
+                idempotent=idempotent and first is None,
+                headers={**(headers or {}), STREAM: word} if first is None else {STREAM: word},
+            )
+            future.add_done_callback(lambda _: self._give_up(future, number) if future.cancelled() else None)
+            self._flush()  # the reader may now compute, or die
+            return future
+
+        first_s = check_timeout(timeout_s if first_timeout_s is None else first_timeout_s)
+        async with aclosing(read_parts(start, timeout_s=check_timeout(timeout_s), first_timeout_s=first_s)) as parts:
+            async for payload, is_array in parts:
+                value = decode_payload(payload.encoding, payload.data)
+                if is_array and not isinstance(value, list):
+                    raise RemoteError(f"{function}: the items of a batch are no array", type="ValidationError")
+                items = value if is_array else [value]
+                if payload_type is not None:
+                    for at, item in enumerate(items):
+                        try:
+                            items[at] = payload_type.convert(item)
+                        except InvalidRequest as error:
+                            yield items[:at]
+                            raise RemoteError(f"{function}: {error}", type="ValidationError") from None
+                yield items
 
     async def _call_again(
         self, function: str, arguments: object, *, timeout_s: float, type: Any, retry: Retry, options: dict[str, Any]

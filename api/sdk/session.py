@@ -82,7 +82,9 @@ class Session:
         self._unconnected = weakref.finalize(self, report_lost, self._outbox, was_connected=False)
         self._caller = Caller(outbox=self._outbox, send=self._send, set_timer=self._set_timer, encode=self._encode)
         self._interests: Interests[Subscription] = Interests()
-        self._provider = Provider(send=self._answer, spawn=self.spawn, concurrency=concurrency, encode=self._encode)
+        self._provider = Provider(
+            send=self._answer, spawn=self.spawn, concurrency=concurrency, encode=self._encode, on_end=self._end_if_drained
+        )
         self._flows = Flows(random=self._random, spawn=self.spawn, schedule_flush=self._schedule_flush, flush=self._flush)
         self._tunnels: set[tuple[str, str]] = set()  # name and port of each open one, with the node that listens
         self._consumers: set[Consumer] = set()  # the running workers of stores
@@ -324,7 +326,7 @@ class Session:
     def _resume(self, welcome: wire.Welcome) -> None:
         limits, now = welcome.limits, self._running_loop().time()
         self._outbox.message_bytes = self._provider.message_bytes = limits.get("message_bytes", 1 << 20)
-        self._provider.node_id = welcome.node_id
+        self._provider.client_id, self._provider.node_id = welcome.client_id, welcome.node_id
         self._flows.resume(welcome.client_id, welcome.node_id, run_bytes=self._outbox.message_bytes, now=now)
         self._is_open = True
         if self._ready is not None and not self._ready.done():

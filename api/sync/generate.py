@@ -16,7 +16,18 @@ MODULES = (*CLIENT, "operations", "raft_group", "store")
 HERE = Path(__file__).parent
 SOURCES = HERE.parent / "sdk"
 
-BY_HAND = {"rpc", "drain", "tunnel", "election", "upload", "download", "watch_transfer", "end_subscription", "stop_messages"}
+BY_HAND = {
+    "rpc",
+    "stream",
+    "drain",
+    "tunnel",
+    "election",
+    "upload",
+    "download",
+    "watch_transfer",
+    "end_subscription",
+    "stop_messages",
+}
 """Methods that are not generated: only `Subscription` calls the last two, and `Session` has the others."""
 
 PHRASES = {

@@ -120,7 +120,7 @@ class Rpc(Session):
         )
 
     def unregister(self, name: str, *, timeout_s: float = REQUEST_S) -> None:
-        """Stop offering a function. Running calls go on. An unknown name is ignored."""
+        """Stop offering a function. Running calls and streams go on. An unknown name is ignored."""
         self._thread.wait(self._async.unregister(name, timeout_s=timeout_s))
 
     def drain_function(self, name: str, *, timeout_s: float = DRAIN_S) -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from majula.api.sdk.client import Client as AsyncClient
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.transfer import Transfer
+from majula.api.streams import LONGEST_S
 from majula.api.sync.election import Duty, on_duty
 from majula.api.sync.subscription import Subscription
 from majula.api.sync.thread import LoopThread
@@ -240,6 +241,46 @@ class Session(Wrapper[AsyncClient]):
         election = self._async.election(group, candidate=candidate, base_overtime_ms=base_overtime_ms, backed_by=backed_by)
         with on_duty(election, self._thread) as duty:
             yield duty
+
+    def stream(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = LONGEST_S,
+        first_timeout_s: float | None = None,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: Any = None,
+    ) -> Generator[Any, None, None]:
+        """Call a generator function, and yield its items. Leaving the loop closes the generator. The result of an ordinary
+        function is the only item.
+
+        The loop ends only if the generator has ended. Otherwise it raises, after the items that have come.
+
+        Args:
+            function: its registered name.
+            arguments: a map becomes keyword arguments, any other value the only argument.
+            timeout_s: seconds for the whole stream, at most 3,600.
+            first_timeout_s: seconds for its first item; None: `timeout_s`.
+            provider: client id of the provider; empty: the gateway chooses.
+            node: node of the provider; empty: any.
+            idempotent: another provider is tried when one is lost before the first item.
+            headers: strings for the application; the handler reads them from `majula.current_call()`.
+            type: convert each item to this type. None: no conversion.
+        Raises:
+            MajulaError: as `call`.
+        Promise: docs/promises.md, P77. Wire: docs/protocol.md, "Streamed results".
+        """
+        # Dropped, the asyncio generator is closed by its event loop. Waiting for that here could happen in any thread.
+        for batch in self._iterated(
+            self._async._stream_batches(
+                function, arguments, timeout_s, first_timeout_s, provider, node, idempotent, headers, type
+            )
+        ):
+            yield from batch
 
     @overload
     def rpc(self, function: F, /) -> F: ...

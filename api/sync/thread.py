@@ -13,14 +13,15 @@ import os
 import sys
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any, ParamSpec, TypeVar
 
 from majula.api.sdk import blocking
-from majula.api.sdk.callbacks import callback_task, is_async, is_left
+from majula.api.sdk.callbacks import callback_task, is_async, is_generator, is_left
 from majula.api.sdk.incoming import Arrival, arrival
 from majula.api.sdk.message import Message
 from majula.api.sdk.subscription import RunCallback
+from majula.api.sync.streams import generator_in_thread, items_from_thread
 from majula.errors import ConnectionLost, InvalidRequest
 
 R = TypeVar("R")
@@ -84,13 +85,15 @@ class LoopThread:
         inner = self.call(function, *arguments, **keywords)
         return self._submit(_await(inner))
 
-    def in_thread(self, callback: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, Any]]:
-        """An async function that runs a plain callback in one of the callback threads.
+    def in_thread(self, callback: Callable[..., Any]) -> Callable[..., Any]:
+        """An async function that runs a plain callback in one of the callback threads, a generator in a thread of its own.
 
         Raises:
             InvalidRequest: the callback is async, or not callable.
         """
         _check_plain(callback)
+        if is_generator(callback):
+            return generator_in_thread(callback)
 
         @functools.wraps(callback)
         async def run(*arguments: Any, **keywords: Any) -> Any:
@@ -98,7 +101,7 @@ class LoopThread:
             value, error = await self._loop.run_in_executor(self._workers, work)
             if error is not None:
                 raise error
-            return value
+            return items_from_thread(lambda: value) if isinstance(value, Iterator) else value
 
         return run
 
@@ -260,7 +263,7 @@ def _check_result(result: R) -> R:
 def _check_plain(callback: Callable[..., Any]) -> None:
     if not callable(callback):
         raise InvalidRequest("the callback is not callable")
-    if is_async(callback):
+    if is_async(callback) or inspect.isasyncgenfunction(callback):
         raise InvalidRequest(_PLAIN)
 
 
