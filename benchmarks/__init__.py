@@ -2,7 +2,7 @@
 
     python -m benchmarks peers|mesh|failover|kcp|actors|path|start|idle|idlemesh|memory|slow|slownode|tunnel|tunnelpath|
                          tunnelbusy|transfer|raft|raftfailover|raftload|election|signaling|console|compact|before|all|table|
-                         store|jetstream|nats
+                         store|jetstream|nats|calls
 
 Read in this order:
 
@@ -17,6 +17,7 @@ Read in this order:
 - `link`        two links without gateways and clients around them; a command of its own, `python -m benchmarks.link`.
 - `kcp`         such links by KCP and by TCP, over a wire that delays and loses packets.
 - `failover`    how soon traffic takes another way; through a `relay` that falls silent.
+- `calls`       bursts of results, and streamed results beside a topic.
 - `slow`        whether one slow subscriber slows the others; `slownode` whether a linked node does.
 - `tunnel`      a tunnel beside `ssh -L`; `tunnelbusy` under load.
 - `tunnelpath`  calls and Raft beside `bulk` on slow paths, tunnels and copies on a long one; between `far_nodes`.

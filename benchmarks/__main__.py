@@ -12,6 +12,7 @@ import msgspec
 import benchmarks
 from benchmarks import (
     before,
+    calls,
     compact,
     console,
     election,
@@ -57,6 +58,7 @@ _QUESTIONS = {
     "compact": compact,
     "path": path,
     "memory": memory,
+    "calls": calls,
     "slow": slow,
     "slownode": slownode,
     "tunnel": tunnel,
@@ -127,6 +129,8 @@ def render(file: Path) -> str:
             return path.render(msgspec.json.decode(text, type=path.PathRun))
         case "memory":
             return memory.render(msgspec.json.decode(text, type=memory.MemoryRun))
+        case "calls":
+            return calls.render(msgspec.json.decode(text, type=calls.CallsRun))
         case "slow":
             return slow.render(msgspec.json.decode(text, type=slow.SlowRun))
         case "slownode":

@@ -154,6 +154,11 @@ TUNNEL: tuple[RatioTarget, ...] = (
     _beside_ssh("tunnel, compact", "mb_per_s", "throughput of one stream", must=0.8, goal=1.2),
 )
 
+CALLS_UNANSWERED = Target(title="bursts: calls without their result", must=0.0, is_ceiling=True)
+CALLS_RECONNECTS = Target(title="bursts: lost connections", must=0.0, is_ceiling=True)
+STREAM_GROWTH = Target(title="stream to a slow reader: growth of any process", must=50.0, is_ceiling=True, unit=" MB")
+STREAM_RATE = Target(title="small items: stream / topic", must=0.5)
+
 PATH_CALL = Target(title="beside bulk, p50: a call / an echo on its own connection", must=2.0, goal=1.2, is_ceiling=True)
 PATH_RAFT = Target(title="beside bulk: elections and refusals", must=0.0, is_ceiling=True)
 PATH_TUNNEL = Target(title="at 100 ms: one connection of a tunnel / ssh -L", must=1.2, goal=2.0)

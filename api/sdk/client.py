@@ -80,6 +80,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
                     *(consumer.drain(timeout_s=timeout_s) for consumer in list(self._consumers)),
                     self._flows.finish(),
                 )
+                await self._provider.finish()  # of functions that were withdrawn before
                 while self._outbox.waiting_messages:
                     await self._wait_for_room()
                 await self._flows.settle()

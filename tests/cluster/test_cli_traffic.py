@@ -96,6 +96,20 @@ def test_error_of_a_handler_reaches_the_terminal_harmless(shell: Terminal) -> No
     assert "red \\x1b[31m" in error
 
 
+def test_call_prints_each_item_of_a_stream_and_fails_after_them_if_it_breaks(shell: Terminal) -> None:
+    def words(fail: bool = False) -> Iterator[object]:
+        yield from ("a", {"left_s": round(majula.current_call().remaining_s, -3)})
+        if fail:
+            raise ValueError("no more")
+
+    with majula.sync.connect(shell.address) as client:
+        client.register("words", words)
+        assert shell.run("call", "words") == (0, 'a\n{"left_s": 4000.0}\n', "")
+        code, out, error = shell.run("call", "words", "fail=true", "--json", "--timeout", "60")
+    assert [json.loads(line)["result"] for line in out.splitlines()] == ["a", {"left_s": 0}]
+    assert (code, "no more" in error) == (8, True)
+
+
 def test_command_answers_calls(shell: Terminal) -> None:
     script = 'read given; test "$given" != bad || { echo \'that is bad\' >&2; exit 1; }; echo "[$given]"'
     provider = subprocess.Popen(

@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import AsyncIterator
 
 import pytest
 import pytest_asyncio
 
 import majula
+from majula.errors import ProviderLost
 from tests.cluster.mesh_load import CLEAR, Stream, ends
 from tests.cluster.mesh_rig import LINE, MeshRig
 from tests.cluster.node_clients import Load
@@ -61,6 +63,30 @@ async def test_a_broadcast_reaches_the_clients_of_all_nodes(line: MeshRig) -> No
         found = await ann.broadcast("all")
         assert (found.delivered, found.of, found.nodes, found.unreachable) == (2, 2, 3, ())
         assert [(await got.get()).payload for _ in range(4)] == ["one", "one", "all", "all"]
+
+
+async def test_a_stream_crosses_nodes_and_a_caller_that_leaves_closes_its_generator(line: MeshRig) -> None:
+    closed = asyncio.Event()
+
+    async def endless() -> AsyncIterator[int]:
+        try:
+            for number in itertools.count():
+                yield number
+        finally:
+            closed.set()
+
+    async with (
+        majula.connect(line.nodes["c"].address(1), client_id="twin") as provider,
+        majula.connect(line.nodes["a"].address(1), client_id="twin") as caller,
+    ):
+        await provider.register("endless", endless, sync=True)
+        stream = caller.stream("endless")
+        assert [await anext(stream) for _ in range(5_000)] == list(range(5_000))
+        await caller.call("endless", headers={"majula-stream": "open x"})
+        with pytest.raises(ProviderLost):  # the caller's name at another node
+            await provider.call("endless", headers={"majula-stream": "pull x"})
+        await caller.close()
+        await closed.wait()
 
 
 async def test_any_question_can_be_asked_at_another_node(line: MeshRig) -> None:

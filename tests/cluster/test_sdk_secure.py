@@ -64,6 +64,13 @@ async def guarded(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Gua
 
 
 @pytest.mark.parametrize("way", WAYS)
+async def test_the_right_to_call_a_function_is_enough_to_read_its_stream(guarded: Guarded, way: str) -> None:
+    await guarded.admin.register("numbers", lambda: iter(range(100)))
+    async with guarded.connect(way, token=await guarded.token("call:numbers")) as client:
+        assert [number async for number in client.stream("numbers")] == list(range(100))
+
+
+@pytest.mark.parametrize("way", WAYS)
 async def test_a_client_with_a_token_does_what_its_scopes_allow(guarded: Guarded, way: str) -> None:
     token = await guarded.token("publish:>", "subscribe:>", "call:*", "observe:>")
     async with guarded.connect(way, token=token) as client:
