@@ -46,6 +46,7 @@ RUN_BY = {
     "docs/guides/security.md": ("documents/test_guides.py", "console yaml"),
     "docs/guides/signaling.md": ("documents/test_configurations.py", "yaml"),
     "docs/guides/stores.md": ("documents/test_guides.py", "console python text"),
+    "docs/guides/streams.md": ("documents/test_guides.py", "console python text"),
     "docs/guides/sync.md": ("documents/test_guides.py", "python text"),
     "docs/guides/testing.md": ("documents/test_testing.py", "python text"),
     "docs/guides/topics.md": ("documents/test_guides.py", "python text"),
