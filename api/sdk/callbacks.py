@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import Awaitable, Callable, Collection, Coroutine
-from contextvars import ContextVar, copy_context
-from types import CoroutineType
-from typing import Any, TypeGuard
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator, Iterable
+from contextvars import Context, ContextVar, copy_context
+from types import CoroutineType, coroutine
+from typing import Any, Final, TypeGuard
 
 from majula.api.sdk.incoming import arrival
 from majula.errors import InvalidRequest
@@ -61,6 +61,60 @@ async def finish(result: Awaitable[object], on_error: Callable[[BaseException], 
         on_error(error)
 
 
+_HANDLED: Final = object()
+
+
+class AsyncCallback:
+    """Awaits a callback in the present task for one message after the other, each in a fresh copy of `context`.
+
+    One generator awaits them all, and is resumed in the context of the present message. `contexts.within` would make a generator
+    and a StopIteration for each message, which costs a fifth of its way from the publisher.
+    """
+
+    def __init__(
+        self, callback: Callable[[Any], Awaitable[object]], context: Context, on_error: Callable[[Any, BaseException], None]
+    ) -> None:
+        self._context = context
+        self._steps: Any = _each_sent(callback, on_error, asyncio.current_task())
+        self._steps.send(None)
+
+    @coroutine
+    def handle(self, messages: Iterable[object]) -> Generator[Any, Any, None]:
+        """Await this. It takes the next message when the one before is handled."""
+        send, fresh_context = self._steps.send, self._context.copy
+        for message in messages:
+            context = fresh_context()
+            waited_for = context.run(send, message)
+            while waited_for is not _HANDLED:
+                try:
+                    step, sent = send, (yield waited_for)
+                except BaseException as error:  # the task is cancelled, or its coroutine closed
+                    step, sent = self._steps.throw, error
+                waited_for = context.run(step, sent)
+
+
+@coroutine
+def _each_sent(
+    callback: Callable[[Any], Any], on_error: Callable[[Any, BaseException], None], task: asyncio.Task[Any] | None
+) -> Generator[Any, Any, None]:
+    while True:
+        message = yield _HANDLED
+        try:
+            result: Any = callback(message)
+            if type(result) is not CoroutineType:
+                result = awaited(result)
+            yield from result
+        except BaseException as error:
+            if ends_task(error, task):
+                raise
+            on_error(message, error)
+
+
+async def awaited(awaitable: Awaitable[object]) -> object:
+    """A coroutine out of any awaitable."""
+    return await awaitable
+
+
 def ends_task(error: BaseException, task: asyncio.Task[Any] | None) -> bool:
     """Whether an error of awaited code ends `task`, which awaited it: it ends the program, or the task was cancelled.
 
@@ -105,6 +159,14 @@ callback_task: ContextVar[asyncio.Task[Any] | None] = ContextVar("callback_task"
 def callers() -> set[asyncio.Task[Any] | None]:
     """The tasks that wait for the present code, so that it cannot wait for them."""
     return {asyncio.current_task(), callback_task.get()}
+
+
+def lasting_context() -> Context:
+    """A copy of the present context for code that runs later. It is no part of the handler or callback that runs now."""
+    context = copy_context()
+    context.run(arrival.set, None)
+    context.run(callback_task.set, None)
+    return context
 
 
 class Tasks:

@@ -6,10 +6,20 @@ import asyncio
 import contextlib
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextvars import Context
 from typing import Any
 
-from majula.api.sdk.callbacks import awaiting, ends_task, finish, is_async, is_left, wait_for_tasks
+from majula.api.sdk.callbacks import (
+    AsyncCallback,
+    awaiting,
+    finish,
+    is_async,
+    is_left,
+    lasting_context,
+    wait_for_tasks,
+)
+from majula.api.sdk.contexts import within
 from majula.api.sdk.message import PrivateMessage
 from majula.errors import InvalidRequest
 from majula.flow import headers_size
@@ -50,6 +60,7 @@ class Inbox:
         self._queue: deque[PrivateMessage] = deque()
         self._queued_bytes = 0
         self._callback: Callable[[PrivateMessage], Any] | None = None
+        self._context = Context()  # in which the callback was set; each message gets a copy
         self._is_direct = False  # a plain callback: called as messages are read
         self._consumer: asyncio.Task[None] | None = None
         self._readers: deque[asyncio.Future[None]] = deque()
@@ -86,7 +97,7 @@ class Inbox:
         if self._consumer is not None:
             self._consumer = None  # it finishes its present message
             self._wake(len(self._readers))
-        self._callback = callback
+        self._callback, self._context = callback, lasting_context()
         self._is_direct = callback is not None and not is_async(callback)
         if self._is_direct:
             while self._queue and self._is_direct:
@@ -139,41 +150,42 @@ class Inbox:
         return message
 
     def _call(self, message: PrivateMessage) -> None:
-        callback = self._callback
+        callback, context = self._callback, self._context.copy()
         assert callback is not None
         try:
-            if (result := callback(message)) is not None and is_left(result):
-                task = self._spawn(self._go_on(callback, result), name="majula messages")
+            if (result := context.run(callback, message)) is not None and is_left(result):
+                task = self._spawn(self._go_on(callback, result, context), name="majula messages")
                 if self._callback is callback:  # it has not replaced itself
                     self._is_direct, self._consumer = False, task
         except (SystemExit, KeyboardInterrupt):
             raise
         except BaseException as error:
-            self._failed(error)
+            context.run(self.failed, error)
 
-    async def _go_on(self, callback: Callable[[PrivateMessage], Any], result: Awaitable[object]) -> None:
+    async def _go_on(self, callback: Callable[[PrivateMessage], Any], result: Awaitable[object], context: Context) -> None:
         """A plain callback has returned an awaitable. From now on it is treated as an async one."""
-        await finish(result, self._failed)
+        await within(context, finish(result, self.failed))
         await self._consume(awaiting(callback))
 
     async def _consume(self, callback: Callable[[PrivateMessage], Any]) -> None:
         task = asyncio.current_task()
-        turn = 0
+        awaited = AsyncCallback(callback, self._context, lambda _, error: self.failed(error))
         while not self._is_closed and self._consumer is task:
-            if not self._queue:
-                if self._is_complete:
-                    return
+            if self._queue:
+                await awaited.handle(self._turn(task))
+                if self._queue:
+                    await asyncio.sleep(0)
+            elif self._is_complete:
+                return
+            else:
                 await self._arrival()
-                continue
-            turn += 1
-            if turn % _TURN == 0:
-                await asyncio.sleep(0)
-            try:
-                await callback(self._pop())
-            except BaseException as error:
-                if ends_task(error, task):
-                    raise
-                self._failed(error)
+
+    def _turn(self, task: asyncio.Task[Any] | None) -> Iterator[PrivateMessage]:
+        """The waiting messages, as they are asked for, while they are for this task."""
+        for _ in range(_TURN):
+            if self._is_closed or self._consumer is not task or not self._queue:
+                return
+            yield self._pop()
 
     async def _arrival(self) -> None:
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -196,6 +208,7 @@ class Inbox:
                 waiter.set_result(None)
                 number -= 1
 
-    def _failed(self, error: BaseException) -> None:
+    def failed(self, error: BaseException) -> None:
+        """Count and log what the program's code has raised for a message."""
         self.failures += 1
         _log.error("callback.failed messages", exc_info=error)

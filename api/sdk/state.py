@@ -7,12 +7,14 @@ import logging
 import warnings
 from collections import deque
 from collections.abc import Awaitable, Callable
+from contextvars import Context, copy_context
 from types import CoroutineType
 from typing import Literal
 
 from msgspec import Struct
 
 from majula.api.sdk.callbacks import Tasks, end_program, finish, is_left
+from majula.api.sdk.contexts import within
 from majula.api.sdk.outbox import Outbox
 from majula.errors import MajulaError
 
@@ -113,7 +115,7 @@ class Reports:
     def __init__(self, on_state: StateCallback | None, tasks: Tasks) -> None:
         self.slow_notices = self.dropped = self.refused = 0
         self._on_state, self._tasks = on_state, tasks
-        self._left: deque[Awaitable[object]] = deque()
+        self._left: deque[tuple[Awaitable[object], Context]] = deque()
         self._finishing: asyncio.Task[None] | None = None
         self._unlogged = 0
         self._refusals_from = 0.0  # loop time before which no further refusal is logged
@@ -137,13 +139,14 @@ class Reports:
             if isinstance(result, CoroutineType):
                 result.close()
             return
-        self._left.append(result)
+        self._left.append((result, copy_context()))
         if self._finishing is None or self._finishing.done():
             self._finishing = self._tasks.start(self._finish(), name="majula reports", may_finish=True)
 
     async def _finish(self) -> None:
         while self._left:
-            await finish(self._left.popleft(), lambda error: _log.error("callback.failed reports", exc_info=error))
+            result, context = self._left.popleft()
+            await within(context, finish(result, lambda error: _log.error("callback.failed reports", exc_info=error)))
 
     def slow(self, topic: str, dropped: int) -> None:
         """Report dropped messages. topic: the subscription whose queue was full; empty: the gateway dropped them."""

@@ -6,17 +6,31 @@ import asyncio
 import logging
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextvars import Context
 from functools import partial
+from itertools import repeat
 from types import TracebackType
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
-from majula.api.sdk.callbacks import awaiting, callers, ends_task, finish, is_async, is_left, wait_for_tasks
+from majula.api.sdk.callbacks import (
+    AsyncCallback,
+    awaiting,
+    callers,
+    finish,
+    is_async,
+    is_left,
+    lasting_context,
+    wait_for_tasks,
+)
+from majula.api.sdk.contexts import within
 from majula.api.sdk.message import Message, typed
 from majula.api.sdk.payloads import PayloadType
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError
 
 _log = logging.getLogger("majula.sdk")
+
+T = TypeVar("T")
 
 Callback = Callable[[Message], object] | Callable[[Message], Awaitable[object]]
 ErrorCallback = Callable[[Message, Any], object]
@@ -32,7 +46,14 @@ class RunCallback(ABC):
 
     @abstractmethod
     async def take_run(self, messages: deque[Message], is_over: Callable[[], bool]) -> list[tuple[Message, BaseException]]:
-        """Take and handle the messages in order, until `is_over`. Return those that failed, with their errors."""
+        """Take and handle the messages in order, each in a copy of the present context, until `is_over`.
+
+        Returns those that failed, with their errors.
+        """
+
+    @abstractmethod
+    def wrapped(self, wrap: Callable[[Callable[[Message], object]], Callable[[Message], object]]) -> RunCallback:
+        """The same with `wrap` applied to the plain function that gets each message."""
 
 
 MAX_QUEUED = 65_536
@@ -42,6 +63,10 @@ DRAIN_S = 30.0
 
 _TURN = 256
 """An async callback that never waits yields to the event loop after this many messages, so that reading goes on."""
+
+
+def _admitted(message: Message, admit: Callable[[Message], Message]) -> Message:
+    return admit(message)
 
 
 class Owner(Protocol):
@@ -62,7 +87,7 @@ class Subscription:
     A plain callback is called as messages are read, so it must not block. An `async def` callback, or one that returns an
     awaitable, is awaited for one message after the other. Without a callback, iterate: `async for message in subscription`. In
     the last two cases up to `max_queued` messages wait. Further ones are dropped, counted in `dropped`, and reported to
-    `on_state` as `slow`.
+    `on_state` as `slow`. Each message is handled in a fresh copy of the `contextvars` context in which the program subscribed.
 
     Attributes:
         topic, pattern, queue: as subscribed.
@@ -86,6 +111,7 @@ class Subscription:
         on_error: ErrorCallback | None = None,
         loop: asyncio.AbstractEventLoop | Callable[[], asyncio.AbstractEventLoop],
         follow: Callable[[object], None] | None = None,  # gets what `on_error` returns
+        admit: Callable[[Message], Message] | None = None,  # the middleware, if there is no callback that it could wrap
     ) -> None:
         if callback is not None and not callable(callback):
             raise InvalidRequest("the callback is not callable")
@@ -96,10 +122,12 @@ class Subscription:
         self.received = self.dropped = self.failures = 0
         self._owner = owner
         self._payload_type = payload_type or shape
+        self._admit = admit
         self._on_error = on_error
         self._loop: Callable[[], asyncio.AbstractEventLoop]
         self._loop = (lambda: loop) if isinstance(loop, asyncio.AbstractEventLoop) else loop
         self._follow = follow
+        self._context = lasting_context()
         self._max_queued = max_queued
         self._queue: deque[Message] = deque()
         self._queued_bytes = 0
@@ -215,23 +243,26 @@ class Subscription:
         """Take received messages: call the callback, or queue them."""
         self.received += len(messages)
         if self._payload_type is not None:
-            messages = self._convert(messages, self._payload_type)
+            messages = self._convert(messages, typed, self._payload_type)
+        if self._admit is not None:
+            messages = self._convert(messages, _admitted, self._admit)
         if self._is_direct:
-            callback = self._callback
+            callback, fresh_context = self._callback, self._context.copy
             assert callback is not None
             for message in messages:
                 if self._ended:
                     return
+                context = fresh_context()
                 try:
-                    if (result := callback(message)) is not None and is_left(result):
+                    if (result := context.run(callback, message)) is not None and is_left(result):
                         self._is_direct = False
-                        self._start(self._go_on(callback, message, result))
+                        self._start(self._go_on(callback, message, result, context))
                         messages = messages[[one is message for one in messages].index(True) + 1 :]  # these wait
                         break
                 except (SystemExit, KeyboardInterrupt):
                     raise
                 except BaseException as error:
-                    self._failed(message, error)
+                    context.run(self._failed, message, error)
             else:
                 return
         room = self._max_queued - len(self._queue)
@@ -255,30 +286,37 @@ class Subscription:
     def _start(self, consuming: Coroutine[Any, Any, None]) -> None:
         self._consumer = self._owner.spawn(consuming, name=f"majula subscription {self.topic}")
 
-    async def _go_on(self, callback: Callable[[Message], Any], message: Message, result: Awaitable[object]) -> None:
+    async def _go_on(
+        self, callback: Callable[[Message], Any], message: Message, result: Awaitable[object], context: Context
+    ) -> None:
         """A plain callback has returned an awaitable for `message`. From now on it is treated as an async one."""
-        await finish(result, partial(self._failed, message))
+        await within(context, finish(result, partial(self._failed, message)))
         await self._consume(awaiting(callback))
 
     async def _consume(self, callback: Callable[[Message], Any]) -> None:
-        task = asyncio.current_task()
-        turn = 0
+        awaited = AsyncCallback(callback, self._context, self._failed)
         while not self._ended:
-            if not self._queue:
-                if self._is_complete:
-                    return
+            if self._queue:
+                await awaited.handle(self._turn())
+                if self._queue:
+                    await asyncio.sleep(0)
+            elif self._is_complete:
+                return
+            else:
                 await self._arrival()
-                continue
-            turn += 1
-            if turn % _TURN == 0:
-                await asyncio.sleep(0)
-            message = self._pop()
-            try:
-                await callback(message)
-            except BaseException as error:
-                if ends_task(error, task):
-                    raise
-                self._failed(message, error)
+
+    def _turn(self) -> Iterator[Message]:
+        """The waiting messages, as they are asked for. This is `_pop` without the cost of a call."""
+        queue = self._queue
+        for _ in repeat(None, _TURN):
+            if self._ended or not queue:
+                return
+            if self._is_slow:
+                yield self._pop()
+            else:
+                message = queue.popleft()
+                self._queued_bytes -= len(message.data)
+                yield message
 
     async def _consume_runs(self, callback: RunCallback) -> None:
         while not self._ended:
@@ -289,7 +327,7 @@ class Subscription:
                 continue
             run = deque(self._pop() for _ in range(min(len(self._queue), _TURN)))
             for message, error in await callback.take_run(run, lambda: self._ended):
-                self._failed(message, error)
+                self._context.copy().run(self._failed, message, error)
             self._queue.extendleft(reversed(run))
 
     def _pop(self) -> Message:
@@ -328,15 +366,17 @@ class Subscription:
         count, self._unreported = self._unreported, 0
         self._owner.report_slow(self.topic, count)
 
-    def _convert(self, messages: list[Message], payload_type: PayloadType) -> list[Message]:
+    def _convert(self, messages: list[Message], convert: Callable[[Message, T], Message], by: T) -> list[Message]:
         converted: list[Message] = []
+        fresh_context = self._context.copy
         for message in messages:
+            context = fresh_context()
             try:
-                converted.append(typed(message, payload_type))
+                converted.append(context.run(convert, message, by))
             except (SystemExit, KeyboardInterrupt):
                 raise
-            except BaseException as error:  # InvalidRequest, or what the type's own code raises
-                self._failed(message, error)
+            except BaseException as error:  # InvalidRequest, or what the type's own code or a middleware raises
+                context.run(self._failed, message, error)
         return converted
 
     def _failed(self, message: Message, error: BaseException) -> None:
