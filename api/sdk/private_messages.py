@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator
+from functools import partial
 
 from majula.api.sdk.flows import UNKNOWN, Elsewhere
 from majula.api.sdk.inbox import Callback
 from majula.api.sdk.message import PrivateMessage
+from majula.api.sdk.middleware import OpenStep, Passed, Step
 from majula.api.sdk.payloads import check_headers
 from majula.api.sdk.requests import ASK_S, Requests
-from majula.errors import ConnectionLost, Expired, NoRoute, NoSuchNode, Overloaded, TooLarge, from_code
+from majula.errors import ConnectionLost, Expired, MajulaError, NoRoute, NoSuchNode, Overloaded, TooLarge, from_code
 from majula.flow import DEFAULT_TTL_S
 from majula.flow.operations import BROADCAST, BroadcastAnswer, BroadcastRequest
 from majula.wire.headers import RAW, Encoding, check_name
+
+_log = logging.getLogger("majula.sdk")
 
 _MAX_HEADERS_CHARACTERS = 8_192
 """For all headers of a message together. In UTF-8 they fill at most half of a frame's header."""
@@ -63,6 +68,9 @@ class PrivateMessages(Requests):
         Promise: docs/promises.md, P6 and P7. Wire: docs/protocol.md, frames SEND, RECEIPT.
         """
         loop = self._running_loop()
+        if self._middleware and not isinstance(headers, Passed):
+            with self._middleware.begin("send", "", headers, client, node) as passed:
+                return await self.send(client, payload, node=node, ttl_s=ttl_s, wait_s=wait_s, headers=passed)
         encoding, data = self._checked(client, payload, headers)
         future: asyncio.Future[str] = loop.create_future()
         await self._flows.wait_and_send(
@@ -75,22 +83,7 @@ class PrivateMessages(Requests):
         else:
             await asyncio.wait({future}, timeout=wait_s)
             state = future.result() if future.done() else "pending"
-        match state:
-            case "delivered" | "written" | "pending":
-                return state
-            case Elsewhere(nodes=nodes):
-                several = f"there is no client {client!r} at this node, but at {', '.join(nodes)}: choose one as node"
-                raise NoRoute(several, client=client, nodes=[*nodes])
-            case "no_route":
-                raise NoRoute(f"there is no client {client!r}" + (f" at {node!r}" if node else ""), client=client)
-            case "no_such_node":
-                raise NoSuchNode(f"no node {node!r} can be reached from here", node=node)
-            case "expired":
-                raise Expired(f"{client!r} has not acknowledged the message in {ttl_s:g} s", client=client)
-            case str() if state == UNKNOWN:
-                raise ConnectionLost("the client was closed before the message was acknowledged")
-            case _:
-                raise from_code(state, f"the message to {client!r} was refused: {state}", {"client": client})
+        return _outcome(state, client, node, ttl_s)
 
     def send_nowait(
         self,
@@ -110,6 +103,12 @@ class PrivateMessages(Requests):
             Overloaded: 1,024 messages or 4 MiB to that client, or 64 MiB to all, wait for their receipts; nothing was queued.
             InvalidRequest, TooLarge, ConnectionLost: as `send`.
         """
+        if self._middleware and not isinstance(headers, Passed):
+            opened = self._middleware.begin("send", "", headers, client, node)
+            with opened.starting() as passed:
+                sent = self.send_nowait(client, payload, node=node, ttl_s=ttl_s, headers=passed)
+            sent.add_done_callback(partial(_end_sending, opened, client, node, ttl_s))
+            return sent
         loop = self._loop
         flows = self._flows
         data: bytes
@@ -176,6 +175,9 @@ class PrivateMessages(Requests):
             ConnectionLost: there is no connection, or it broke; some clients may have the message.
             PermissionDenied, InvalidRequest, Overloaded: the gateway's refusal.
         """
+        if self._middleware and not isinstance(headers, Passed):
+            with self._middleware.begin("send", "", headers, "", node) as passed:
+                return await self.broadcast(payload, node=node, ttl_s=ttl_s, wait_s=wait_s, headers=passed)
         if headers is not None:
             _check_headers(headers)
         request = BroadcastRequest(payload, node, ttl_s, wait_s, headers or None)
@@ -186,10 +188,12 @@ class PrivateMessages(Requests):
         """Set the callback for private messages: a plain function, called as messages are read, which must not block, or an
         `async def`, awaited for one after the other. It gets the waiting messages first. None removes it.
 
+        Each message is handled in a fresh copy of the present `contextvars` context.
+
         Without a callback up to 4,096 messages or 16 MiB wait here. Further ones are not acknowledged and wait at their senders.
         """
         self._running_loop()
-        self._flows.inbox.set_callback(callback)
+        self._flows.inbox.set_callback(None if callback is None else self._middleware.around_callback(callback, _receiving))
 
     async def messages(self) -> AsyncIterator[PrivateMessage]:
         """Iterate over private messages, the waiting ones first, until the client is closed.
@@ -201,7 +205,49 @@ class PrivateMessages(Requests):
         """
         self._running_loop()
         while (message := await self._flows.inbox.next()) is not None:
-            yield message
+            try:
+                admitted = self._middleware.admit(message, _receiving) if self._middleware else message
+            except Exception as error:
+                self._flows.inbox.failed(error)
+            else:
+                yield admitted
+
+
+def _outcome(state: str, client: str, node: str, ttl_s: float) -> str:
+    """Return the state of a sent message, or raise its error."""
+    match state:
+        case "delivered" | "written" | "pending":
+            return state
+        case Elsewhere(nodes=nodes):
+            several = f"there is no client {client!r} at this node, but at {', '.join(nodes)}: choose one as node"
+            raise NoRoute(several, client=client, nodes=[*nodes])
+        case "no_route":
+            raise NoRoute(f"there is no client {client!r}" + (f" at {node!r}" if node else ""), client=client)
+        case "no_such_node":
+            raise NoSuchNode(f"no node {node!r} can be reached from here", node=node)
+        case "expired":
+            raise Expired(f"{client!r} has not acknowledged the message in {ttl_s:g} s", client=client)
+        case str() if state == UNKNOWN:
+            raise ConnectionLost("the client was closed before the message was acknowledged")
+        case _:
+            raise from_code(state, f"the message to {client!r} was refused: {state}", {"client": client})
+
+
+def _end_sending(opened: OpenStep, client: str, node: str, ttl_s: float, future: asyncio.Future[str]) -> None:
+    """Show the middleware the error that `send` would raise. The program has the state from its future."""
+    failure: BaseException | None = None
+    try:
+        _outcome(future.result(), client, node, ttl_s)
+    except (MajulaError, asyncio.CancelledError) as error:
+        failure = error
+    try:
+        opened.end(failure)
+    except Exception:
+        _log.exception("middleware.failed kind=send client=%s", client)
+
+
+def _receiving(message: PrivateMessage) -> Step:
+    return Step("receive_private", "", message.headers or {}, message.source, message.source_node)
 
 
 def _check_headers(headers: dict[str, str]) -> None:

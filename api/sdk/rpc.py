@@ -8,10 +8,13 @@ from contextlib import aclosing, suppress
 from math import inf
 from typing import Any, TypeVar, overload
 
+from msgspec.structs import replace
+
 from majula.api.sdk import events
 from majula.api.sdk.callbacks import is_generator
 from majula.api.sdk.calls import REQUEST_S, Call, EncodedResult, Retry, check_timeout
 from majula.api.sdk.functions import Function, describe
+from majula.api.sdk.middleware import OpenStep, Passed
 from majula.api.sdk.payloads import PayloadType, decode_payload
 from majula.api.sdk.session import Session
 from majula.api.sdk.session_core import Phase, desired_key
@@ -25,6 +28,31 @@ from majula.wire.values import Encoded
 F = TypeVar("F", bound=Callable[..., Any])
 
 _ONCE = Retry(attempts=1)
+
+
+def _after_middleware(sent: Call, opened: OpenStep) -> Call:
+    """A call that ends when the middleware has seen the end of `sent`, because a middleware may still raise."""
+
+    def give_up(*_: object) -> None:
+        sent.cancel()
+
+    def end(_: object) -> None:
+        try:
+            with opened:
+                result = sent.result()
+        except asyncio.CancelledError:
+            call.cancel()
+        except BaseException as error:
+            if not call.done():
+                call.set_exception(error)
+        else:
+            if not call.done():
+                call.set_result(result)
+
+    call = Call(give_up, loop=sent.get_loop())
+    call.number = sent.number
+    sent.add_done_callback(end)
+    return call
 
 
 class Rpc(Session):
@@ -68,8 +96,12 @@ class Rpc(Session):
         Promise: docs/promises.md, P9 to P11. Wire: docs/protocol.md, frames CALL, RESULT, CANCEL.
         """
         loop = self._running_loop()
+        if self._middleware and not isinstance(headers, Passed):
+            with self._middleware.begin("call", function, headers, provider, node) as passed:
+                options: dict[str, Any] = {"provider": provider, "node": node, "idempotent": idempotent, "headers": passed}
+                return await self.call(function, arguments, timeout_s=timeout_s, type=type, retry=retry, **options)
         if (type is not None and type is not Encoded) or retry is not None:
-            options: dict[str, Any] = {"provider": provider, "node": node, "idempotent": idempotent, "headers": headers}
+            options = {"provider": provider, "node": node, "idempotent": idempotent, "headers": headers}
             retry = retry or _ONCE
             return await self._call_again(function, arguments, timeout_s=timeout_s, type=type, retry=retry, options=options)
         if not self._is_open:
@@ -105,6 +137,11 @@ class Rpc(Session):
     ) -> Call:
         """Start a call, and return a future to await, to pass to `asyncio.wait`, or to cancel."""
         loop = self._running_loop()
+        if self._middleware and not isinstance(headers, Passed):
+            opened = self._middleware.begin("call", function, headers, provider, node)
+            with opened.starting() as passed:
+                options: dict[str, Any] = {"provider": provider, "node": node, "idempotent": idempotent, "headers": passed}
+                return _after_middleware(self.start_call(function, arguments, timeout_s=timeout_s, **options), opened)
         self._check_not_closed()
         call = Call(self._give_up, loop=loop)
         call.number = self._caller.start(
@@ -171,7 +208,7 @@ class Rpc(Session):
         """
 
         def offer(callable_: F) -> F:
-            described = describe(callable_, name=name, note=note, idempotent=idempotent)
+            described = self._describe(callable_, name=name, note=note, idempotent=idempotent)
             self._step(events.AddDesired(self._offer(described), None, inf, again=True))
             return callable_
 
@@ -201,7 +238,7 @@ class Rpc(Session):
             InvalidRequest, PermissionDenied, LimitReached, Unavailable: the gateway's refusal.
         """
         deadline = self._running_loop().time() + check_timeout(timeout_s)
-        described = describe(function, name=name, note=note, idempotent=idempotent)
+        described = self._describe(function, name=name, note=note, idempotent=idempotent)
         template = self._offer(described, sync=sync)
         try:
             await self._request(lambda ticket: events.AddDesired(template, ticket, deadline, again=True))
@@ -266,6 +303,13 @@ class Rpc(Session):
         type: Any,
     ) -> AsyncGenerator[list[Any], None]:
         """The items of `stream`, as they come together. The synchronous client changes threads once for each list."""
+        if self._middleware and not isinstance(headers, Passed):
+            with self._middleware.begin("call", function, headers, provider, node) as passed:
+                options = (timeout_s, first_timeout_s, provider, node, idempotent, passed, type)
+                async with aclosing(self._stream_batches(function, arguments, *options)) as batches:
+                    async for batch in batches:
+                        yield batch
+            return
         loop = self._running_loop()
         payload_type = None if type is None else PayloadType(type)
 
@@ -331,6 +375,10 @@ class Rpc(Session):
             return result if payload_type is None else payload_type.convert(result)
         except InvalidRequest as error:
             raise RemoteError(f"{function}: {error}", type="ValidationError") from None
+
+    def _describe(self, function: Callable[..., Any], **options: Any) -> Function:
+        described = describe(function, **options)
+        return replace(described, call=self._middleware.around_handler(described.call))
 
     def _offer(self, described: Function, *, sync: bool = False) -> wire.Register:
         wire.check_name(described.name)

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from majula.api.sdk.calls import Retry, check_timeout
 from majula.api.sdk.consumer import Consumer, Fetched, Owner, StoredMessage
+from majula.api.sdk.middleware import Chain, Passed, Step
 from majula.errors import (
     ConnectionLost,
     DeadlineExceeded,
@@ -31,6 +34,7 @@ PATIENCE_S = 15.0
 
 _PAUSES = Retry(attempts=1 << 30, limit_s=0.5)
 _LAST_ATTEMPT_S = 0.25  # with less time, `deadline_exceeded` would hide why the earlier attempts failed
+_NO_MIDDLEWARE = Chain()
 _random = secrets.SystemRandom()  # differs between forked workers
 
 
@@ -66,11 +70,12 @@ class Store:
     if no node offers the store. Promises: docs/guides/stores.md.
     """
 
-    def __init__(self, name: str, client: Owner, consumers: set[Consumer]) -> None:
+    def __init__(self, name: str, client: Owner, consumers: set[Consumer], middleware: Chain = _NO_MIDDLEWARE) -> None:
         check_store_name(name)
         self._name = name
         self._client = client
         self._consumers = consumers
+        self._middleware = middleware
 
     @property
     def name(self) -> str:
@@ -107,13 +112,14 @@ class Store:
         """
         if timeout_s > declared.DUPLICATES_S:
             raise InvalidRequest(f"timeout_s is at most {declared.DUPLICATES_S:g}: a later attempt could store a message twice")
-        request = declared.AppendRequest([_prepared(message) for message in messages])
-        try:
-            answer = await self._call("append", request, timeout_s)
-        except MajulaError as error:
-            error.detail["ids"] = [message.id for message in request.messages]
-            raise
-        return list(answer["sequences"])
+        prepared = [_prepared(message) for message in messages]
+        if not self._middleware:
+            return await self._append(prepared, timeout_s)
+        with ExitStack() as steps:
+            for at, message in enumerate(prepared):
+                passed = steps.enter_context(self._middleware.begin("append", message.topic, message.headers, store=self._name))
+                prepared[at] = msgspec.structs.replace(message, headers=dict(passed) or None)
+            return await self._append(prepared, timeout_s)
 
     async def consume(
         self,
@@ -128,7 +134,7 @@ class Store:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
 
         A message is done when the handler returns. If it raises, the message comes again, up to the store's `attempts`. A handler
-        may take longer than `ack_s`. It may get a message twice.
+        may take longer than `ack_s`. It may get a message twice. Each runs in a fresh copy of the present `contextvars` context.
 
         Args:
             consumer: the name under which the store keeps the progress. Workers with the same name share the messages.
@@ -148,6 +154,7 @@ class Store:
         if not 0 <= backoff_s <= 86_400:
             raise InvalidRequest(f"backoff_s is 0 to 86400, not {backoff_s}")
         first = await self.fetch(consumer, limit=min(concurrency, declared.MOST_MESSAGES), start=start, timeout_s=timeout_s)
+        handler = self._middleware.around_callback(handler, partial(self._consuming, consumer))
         made = Consumer(self, consumer, handler, self._client, concurrency=concurrency, start=start, backoff_s=backoff_s)
         self._consumers.add(made)
         made.begin(first, on_end=self._consumers.discard)
@@ -200,6 +207,17 @@ class Store:
         check_store_name(consumer, what="consumer")
         await self._call("forget", declared.ForgetRequest(consumer), timeout_s)
 
+    async def _append(self, messages: list[NewMessage], timeout_s: float) -> list[int]:
+        try:
+            answer = await self._call("append", declared.AppendRequest(messages), timeout_s)
+        except MajulaError as error:
+            error.detail["ids"] = [message.id for message in messages]
+            raise
+        return list(answer["sequences"])
+
+    def _consuming(self, consumer: str, message: StoredMessage) -> Step:
+        return Step("consume", message.topic, message.headers, store=self._name, group=consumer)
+
     async def _call(self, verb: declared.Verb, request: msgspec.Struct, timeout_s: float, *, type: Any = None) -> Any:
         function = declared.function_of(self._name, verb)
         loop = asyncio.get_running_loop()
@@ -210,7 +228,8 @@ class Store:
         while True:
             attempt += 1
             try:
-                return await self._client.call(function, request, timeout_s=max(deadline - loop.time(), 1e-3), type=type)
+                left_s = max(deadline - loop.time(), 1e-3)
+                return await self._client.call(function, request, timeout_s=left_s, type=type, headers=Passed())
             except MajulaError as error:
                 may_have_run |= isinstance(error, ProviderLost | ConnectionLost | DeadlineExceeded | Unavailable)
                 pause_s = self._pause_s(attempt, error)

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import Any
 
 from majula.api.sdk import events
 from majula.api.sdk.calls import REQUEST_S, check_timeout
 from majula.api.sdk.interests import is_pattern, warn_publisher, warn_subscriber
+from majula.api.sdk.message import Message
+from majula.api.sdk.middleware import Passed, Step
 from majula.api.sdk.outbox import FLUSHED, QUEUED, REFUSED, Added
 from majula.api.sdk.payloads import PayloadType
 from majula.api.sdk.session import Session
-from majula.api.sdk.subscription import MAX_QUEUED, Callback, ErrorCallback, Subscription
+from majula.api.sdk.subscription import MAX_QUEUED, Callback, ErrorCallback, RunCallback, Subscription
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, Overloaded
 from majula.topics.names import check_topic
 from majula.wire import headers as wire
@@ -21,6 +24,10 @@ from majula.wire.headers import RETAIN
 
 PRESENCE = "$SYS.client.*"
 NODES = "$SYS.node.*"
+
+
+def _receiving(subscription: str, queue: str, message: Message) -> Step:
+    return Step("receive", message.topic, message.headers or {}, subscription=subscription, group=queue)
 
 
 class Topics(Session):
@@ -53,6 +60,10 @@ class Topics(Session):
             ConnectionLost: with `ack`, the connection broke before the answer; or the client is closed.
         Promise: docs/promises.md, P1. Wire: docs/protocol.md, frame PUBLISH.
         """
+        if self._middleware and not isinstance(headers, Passed):
+            with self._middleware.begin("publish", topic, headers) as passed:
+                await self.publish(topic, payload, retain=retain, ack=ack, headers=passed)
+            return
         if ack:
             await self._publish_acknowledged(topic, payload, retain, headers)
             return
@@ -69,7 +80,10 @@ class Topics(Session):
             Overloaded: the buffer is full; nothing was queued.
             InvalidRequest, TooLarge, ConnectionLost: as `publish`.
         """
-        if self._outbox.add(topic, payload, retain, headers) == REFUSED:
+        if self._middleware and not isinstance(headers, Passed):
+            with self._middleware.begin("publish", topic, headers) as passed:
+                self.publish_nowait(topic, payload, retain=retain, headers=passed)
+        elif self._outbox.add(topic, payload, retain, headers) == REFUSED:
             self._check_not_closed()
             raise Overloaded("the buffer of this client is full", retry_after_s=0.01)
 
@@ -114,6 +128,14 @@ class Topics(Session):
         is_wild = is_pattern(topic) if pattern is None else pattern
         if pattern is None and not is_wild:
             warn_subscriber(topic)
+        admit = None
+        if self._middleware:
+            step_of = partial(_receiving, topic, queue)
+            wrap = partial(self._middleware.around_callback, step_of=step_of)
+            if callback is None:
+                admit = partial(self._middleware.admit, step_of=step_of)
+            else:
+                callback = callback.wrapped(wrap) if isinstance(callback, RunCallback) else wrap(callback)
         subscription = Subscription(
             self,
             topic,
@@ -126,6 +148,7 @@ class Topics(Session):
             on_error=on_error,
             loop=self._running_loop,
             follow=self._reports.follow,
+            admit=admit,
         )
         template = wire.Subscribe(0, topic, is_wild, queue, retained, sync)
         again = (retained or sync) and bool(self._interests.same(topic, is_wild, queue))
@@ -202,7 +225,7 @@ class Topics(Session):
         warn_publisher(topic)
         encoding, data = self._encode(payload)
         self._outbox.check_size(data)
-        header = wire.Publish(topic, encoding, RETAIN if retain else 0, headers=headers)
+        header = wire.Publish(topic, encoding, RETAIN if retain else 0, headers=headers or None)
         deadline = self._running_loop().time() + REQUEST_S
         await self._request(lambda ticket: events.SendRequest(header, ticket, deadline, encode_run([data])))
         self._acknowledged += 1

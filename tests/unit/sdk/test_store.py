@@ -38,7 +38,7 @@ class Scripted:
         self.asked = {verb: asyncio.Queue() for verb in ("append", "fetch", "settle")}
         self.store = Store("jobs", self, set())
 
-    async def call(self, function, arguments, *, timeout_s, type):
+    async def call(self, function, arguments, *, timeout_s, type, headers):
         answer = asyncio.get_running_loop().create_future()
         self.asked[function.removeprefix("@store.jobs.")].put_nowait(Asked(arguments, answer))
         return await answer
