@@ -33,6 +33,7 @@ RUN_BY = {
     "docs/guides/machines.md": ("netns/test_machines.py", "console"),
     "docs/guides/mesh.md": ("documents/test_from_nothing.py", "console yaml"),
     "docs/guides/messages.md": ("documents/test_guides.py", "python text"),
+    "docs/guides/middleware.md": ("documents/test_guides.py", "python text"),
     "docs/guides/nats.md": ("documents/test_configurations.py", "yaml"),
     "cluster_configs/nats/README.md": ("documents/test_from_nothing.py", "console python"),
     "docs/guides/operations.md": ("documents/test_guides.py", "console yaml"),

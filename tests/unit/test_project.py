@@ -25,8 +25,8 @@ ROOT = Path(__file__).parents[2]
 FOLDERS = {"majula": ROOT / "majula", "majula.actors": ROOT / "actors", "majula.api": ROOT / "api"}
 CODE = (*FOLDERS.values(), ROOT / "tests", ROOT / "benchmarks")
 
-# Packages that may touch the world: the system base, the main process, the blocking client, and what tests run nodes with.
-EXEMPT = {"majula.actorsystem", "majula.inbound", "majula.runner", "majula.sync", "majula.testing"}
+# Packages that may touch the world: the system base, the main process, parts of the client, and what tests run nodes with.
+EXEMPT = {"majula.actorsystem", "majula.inbound", "majula.otel", "majula.runner", "majula.sync", "majula.testing"}
 LINES = 800
 
 
