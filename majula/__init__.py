@@ -23,6 +23,7 @@ if TYPE_CHECKING:
         Retry,
         State,
         Statistics,
+        Step,
         Store,
         StoredMessage,
         Subscription,
@@ -50,6 +51,7 @@ __all__ = [
     "Retry",
     "State",
     "Statistics",
+    "Step",
     "Store",
     "StoredMessage",
     "Subscription",
@@ -67,8 +69,8 @@ _HOMES = {name: "majula.api.sdk" for name in __all__ if name not in ("__version_
 
 def __getattr__(name: str) -> Any:
     """Loaded at first use: every process of a node imports this package, few of them are clients."""
-    if name == "sync":
-        return import_module("majula.sync")
+    if name in ("otel", "sync"):
+        return import_module(f"majula.{name}")
     home = _HOMES.get(name)
     if home is None:
         raise AttributeError(f"module 'majula' has no attribute {name!r}")

@@ -20,6 +20,7 @@ and go to:
 
 `callbacks` has the rules for the program's own code: what happens when it raises, and how its tasks end. `blocking` names a
 function that blocks the event loop. `contexts` keeps the context variables of calls and messages apart.
+`middleware` puts the program's context managers around them.
 `forks` keeps a forked child process away from its parent's connections.
 
 `session_core` is the pure state machine below `session`: greeting, restoring subscriptions and functions, heartbeats,
@@ -40,6 +41,7 @@ from majula.api.sdk.consumer import Consumer, StoredMessage
 from majula.api.sdk.election import Duty
 from majula.api.sdk.incoming import IncomingCall, current_call
 from majula.api.sdk.message import Message, PrivateMessage
+from majula.api.sdk.middleware import Step
 from majula.api.sdk.raft_group import RaftGroup
 from majula.api.sdk.state import State, Statistics
 from majula.api.sdk.store import Store
@@ -61,6 +63,7 @@ __all__ = [
     "Retry",
     "State",
     "Statistics",
+    "Step",
     "Store",
     "StoredMessage",
     "Subscription",

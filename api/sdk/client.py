@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from majula.api.sdk.address import Address, find_default_address, parse_address
 from majula.api.sdk.callbacks import callback_task, is_async
 from majula.api.sdk.election import Candidate, Duty
+from majula.api.sdk.middleware import Middleware
 from majula.api.sdk.operations import Operations
 from majula.api.sdk.outbox import BUFFER_BYTES
 from majula.api.sdk.payloads import Codec
@@ -359,7 +360,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         Args:
             name: of the store, as the configuration of its node has it.
         """
-        return Store(name, self, self._consumers)
+        return Store(name, self, self._consumers, self._middleware)
 
     @property
     def state(self) -> State:
@@ -424,6 +425,7 @@ def connect(
     codec: Codec = "msgpack",
     wait: bool = True,
     agent: str = "",
+    middleware: Sequence[Middleware] = (),
 ) -> Client:
     """A client of a node: `async with majula.connect() as client`, or `await majula.connect()` and at the end `close()`.
 
@@ -443,6 +445,8 @@ def connect(
             are decoded in either case.
         wait: for a node that does not listen yet, up to `timeout_s`. False: raise ConnectionLost at once.
         agent: name and version of this program, for `majula clients` and presence; empty: those of this library.
+        middleware: functions that take a `Step` and return a context manager, which is put around each call, handler and message.
+            The first is the outermost. They must not block. Guide: docs/guides/middleware.md.
     Raises:
         NoSuchNode, Conflict: no address was given, and this user runs no node here, or more than one.
         InvalidRequest: the address or the token is malformed, or the token would travel in clear text to another machine.
@@ -480,6 +484,7 @@ def connect(
         codec=codec,
         wait=wait,
         agent=agent,
+        middleware=middleware,
     )
 
 

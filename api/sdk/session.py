@@ -8,7 +8,7 @@ import contextlib
 import logging
 import time
 import weakref
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from itertools import repeat
 from math import inf
 from random import Random
@@ -23,6 +23,7 @@ from majula.api.sdk.consumer import Consumer
 from majula.api.sdk.flows import Flows
 from majula.api.sdk.interests import Interests, Route
 from majula.api.sdk.message import Message
+from majula.api.sdk.middleware import Chain, Middleware
 from majula.api.sdk.outbox import BUFFER_BYTES, Outbox
 from majula.api.sdk.payloads import Codec, encoder
 from majula.api.sdk.provider import Provider
@@ -63,6 +64,7 @@ class Session:
         codec: Codec = "msgpack",
         wait: bool = False,
         agent: str = "",
+        middleware: Sequence[Middleware] = (),
         random: Random | None = None,
     ) -> None:
         self._addresses = addresses
@@ -70,6 +72,7 @@ class Session:
         self._encoding = encoding
         self._token = Secret(token)
         self._trust = trust
+        self._middleware = Chain.of(middleware)
         self._tasks = Tasks()
         self._reports = Reports(on_state, self._tasks)
         self._timeout_s = timeout_s

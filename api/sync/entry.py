@@ -9,6 +9,7 @@ from typing import Literal
 
 from majula.api.sdk.client import Client as AsyncClient
 from majula.api.sdk.client import connect as connect_async
+from majula.api.sdk.middleware import Middleware
 from majula.api.sdk.outbox import BUFFER_BYTES
 from majula.api.sdk.payloads import Codec
 from majula.api.sdk.state import StateCallback
@@ -36,6 +37,7 @@ def connect(
     codec: Codec = "msgpack",
     wait: bool = True,
     agent: str = "",
+    middleware: Sequence[Middleware] = (),
     threads: int = THREADS,
 ) -> Client:
     """A connected client: `with majula.sync.connect() as client`, or `close()` at the end.
@@ -65,6 +67,7 @@ def connect(
             codec=codec,
             wait=wait,
             agent=agent,
+            middleware=middleware,
         )
         client = Client(thread.wait(_connected(made)), thread)
     except BaseException:

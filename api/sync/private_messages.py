@@ -104,6 +104,8 @@ class PrivateMessages(Requests):
         """Set the callback for private messages: a plain
         function, called for one after the other. It gets the waiting messages first. None removes it.
 
+        Each message is handled in a fresh copy of the present `contextvars` context.
+
         Without a callback up to 4,096 messages or 16 MiB wait here. Further ones are not acknowledged and wait at their senders.
         """
         self._thread.call(self._async.on_message, self._in_thread(callback))

@@ -69,7 +69,7 @@ class Store(Wrapper[asynchronous.Store]):
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
 
         A message is done when the handler returns. If it raises, the message comes again, up to the store's `attempts`. A handler
-        may take longer than `ack_s`. It may get a message twice.
+        may take longer than `ack_s`. It may get a message twice. Each runs in a fresh copy of the present `contextvars` context.
 
         Args:
             consumer: the name under which the store keeps the progress. Workers with the same name share the messages.

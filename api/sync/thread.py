@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import copy
 import functools
 import importlib
 import inspect
@@ -14,11 +15,11 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextvars import copy_context
 from typing import Any, ParamSpec, TypeVar
 
 from majula.api.sdk import blocking
 from majula.api.sdk.callbacks import callback_task, is_async, is_generator, is_left
-from majula.api.sdk.incoming import Arrival, arrival
 from majula.api.sdk.message import Message
 from majula.api.sdk.subscription import RunCallback
 from majula.api.sync.streams import generator_in_thread, items_from_thread
@@ -88,6 +89,8 @@ class LoopThread:
     def in_thread(self, callback: Callable[..., Any]) -> Callable[..., Any]:
         """An async function that runs a plain callback in one of the callback threads, a generator in a thread of its own.
 
+        Either runs in a copy of the awaiting code's context.
+
         Raises:
             InvalidRequest: the callback is async, or not callable.
         """
@@ -97,7 +100,7 @@ class LoopThread:
 
         @functools.wraps(callback)
         async def run(*arguments: Any, **keywords: Any) -> Any:
-            work = functools.partial(_outcome, asyncio.current_task(), arrival.get(), callback, arguments, keywords)
+            work = functools.partial(copy_context().run, _outcome, asyncio.current_task(), callback, arguments, keywords)
             value, error = await self._loop.run_in_executor(self._workers, work)
             if error is not None:
                 raise error
@@ -120,7 +123,7 @@ class LoopThread:
 
         def report(*arguments: Any) -> None:
             try:
-                self._reporter.submit(_guarded, callback, arguments)
+                self._reporter.submit(copy_context().run, _guarded, callback, arguments)
             except RuntimeError:  # the interpreter is shutting down
                 _log.debug("callback.skipped callback=%r", callback)
 
@@ -194,10 +197,16 @@ class _ThreadCallback(RunCallback):
         self._callback, self._loop, self._workers = callback, loop, workers
 
     async def __call__(self, message: Message) -> object:
-        return await self._loop.run_in_executor(self._workers, self._callback, message)
+        return await self._loop.run_in_executor(self._workers, copy_context().run, self._callback, message)
 
     async def take_run(self, messages: deque[Message], is_over: Callable[[], bool]) -> list[tuple[Message, BaseException]]:
-        return await self._loop.run_in_executor(self._workers, self._each, asyncio.current_task(), messages, is_over)
+        work = functools.partial(copy_context().run, self._each, asyncio.current_task(), messages, is_over)
+        return await self._loop.run_in_executor(self._workers, work)
+
+    def wrapped(self, wrap: Callable[[Callable[[Message], object]], Callable[[Message], object]]) -> RunCallback:
+        other = copy.copy(self)
+        other._callback = wrap(lambda message: _check_result(self._callback(message)))
+        return other
 
     def _each(
         self, task: asyncio.Task[Any] | None, messages: deque[Message], is_over: Callable[[], bool]
@@ -207,7 +216,7 @@ class _ThreadCallback(RunCallback):
         while messages and not is_over():
             message = messages.popleft()
             try:
-                if (result := self._callback(message)) is not None:
+                if (result := copy_context().run(self._callback, message)) is not None:
                     _check_result(result)
             except BaseException as error:
                 failed.append((message, error))
@@ -224,14 +233,12 @@ async def _called(function: Callable[P, R], /, *arguments: P.args, **keywords: P
 
 def _outcome(
     task: asyncio.Task[Any] | None,
-    arrived: Arrival | None,
     callback: Callable[..., Any],
     arguments: tuple[Any, ...],
     keywords: dict[str, Any],
 ) -> tuple[Any, Exception | None]:
     """Result and exception of a callback. It is returned, because a future changes some exceptions, and does not take others."""
     callback_task.set(task)
-    before = arrival.set(arrived)
     try:
         return _check_result(callback(*arguments, **keywords)), None
     except BaseException as error:
@@ -240,8 +247,6 @@ def _outcome(
         # Raised in the event loop, SystemExit would end it, and a coroutine cannot raise StopIteration. In a thread they are
         # exceptions like others, so the loop gets one of the same name.
         return None, type(type(error).__name__, (Exception,), {})(*error.args).with_traceback(error.__traceback__)
-    finally:
-        arrival.reset(before)
 
 
 def _guarded(callback: Callable[..., object], arguments: tuple[Any, ...]) -> None:
