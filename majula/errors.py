@@ -42,7 +42,7 @@ A code is never reused. Only the transports know HTTP statuses: they translate w
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Any, ClassVar
 
 
 class MajulaError(Exception):
@@ -81,6 +81,11 @@ class InvalidRequest(CallerError):
 
     code = "invalid_request"
     status = 400
+
+    @property
+    def data(self) -> Any:
+        """What the function has attached by `CallRefused`, or the errors of Pydantic's validation; None: nothing."""
+        return self.detail.get("data")
 
 
 class Unauthorized(CallerError):
@@ -326,6 +331,22 @@ class DeadlineExceeded(NotNow):
 
     code = "deadline_exceeded"
     status = 504
+
+
+class CallRefused(Exception):
+    """Raised by a function to refuse its call. The caller gets `InvalidRequest` with this message and data.
+
+    It is no `MajulaError`: one of those that escapes from a function may be the failure of the function's own call, and reaches
+    the caller as `RemoteError`.
+
+    Args:
+        message: why the call is refused.
+        data: for the caller's program: any value with a JSON form of at most 64 KiB.
+    """
+
+    def __init__(self, message: str, data: object = None) -> None:
+        super().__init__(message)
+        self.data = data
 
 
 def _leaves(cls: type[MajulaError]) -> list[type[MajulaError]]:

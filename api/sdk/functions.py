@@ -2,31 +2,48 @@
 
 A map whose keys are parameter names becomes keyword arguments. A function with one parameter gets any other payload as it is.
 None calls a function that needs no argument. Annotated parameters are checked and converted. A function whose only
-parameter is annotated as `Encoded` gets the payload undecoded.
+parameter is annotated as `Encoded` gets the payload undecoded. What a partial has bound is no parameter.
 """
 
 from __future__ import annotations
 
+import functools
 import inspect
+import logging
+from collections import abc
 from collections.abc import Callable
-from contextvars import Context, copy_context
-from typing import Annotated, Any, get_args, get_origin, get_type_hints
+from contextvars import Context
+from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
 
-from majula.api.sdk.callbacks import is_async
+from majula.api.sdk.callbacks import is_async, lasting_context
+from majula.api.sdk.conversion import Converter, field_keys
+from majula.api.sdk.payloads import unfit_error
+from majula.api.sdk.signatures import Scope, layers, signature_of, unwrapped
 from majula.errors import InvalidRequest
 from majula.wire.headers import Parameter
+from majula.wire.models import Unfit
 from majula.wire.values import Encoded
+
+_log = logging.getLogger("majula.sdk")
+
+_STREAMS = (abc.Iterator, abc.AsyncIterator, abc.Generator, abc.AsyncGenerator, abc.AsyncIterable)
+
+_Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 
 
 class Function(msgspec.Struct, frozen=True):
     """An offered function.
 
-    converters: type of each parameter that is converted.
+    converters: of each parameter; None: it is not checked. Empty if none is.
+    convert_others: of `**keywords`.
     whole: name of the parameter that gets the whole payload if that is no map of parameters; empty: none does.
+    whole_by_name: that parameter follows a keyword of a partial, so it cannot be passed by position.
+    whole_keys: the fields of that parameter's type, if one of them is named like the parameter.
     required: parameters without a default.
     context: of the code that offered it. Each call runs in a copy.
+    bound: parameters that a partial has filled; a caller cannot set them.
     """
 
     name: str
@@ -40,11 +57,15 @@ class Function(msgspec.Struct, frozen=True):
     required: frozenset[str]
     whole: str
     takes_any: bool
-    converters: dict[str, Any]
+    converters: dict[str, Callable[[Any], Any] | None]
     takes_encoded: bool
-    context: Context = msgspec.field(default_factory=copy_context)
+    context: Context = msgspec.field(default_factory=lasting_context)
+    convert_others: Callable[[Any], Any] | None = None
+    whole_by_name: bool = False
+    whole_keys: frozenset[str] = frozenset()
+    bound: frozenset[str] = frozenset()
 
-    def bind(self, payload: Any) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    def bind(self, payload: Any) -> _Arguments:
         """Positional and keyword arguments for `payload`.
 
         Raises:
@@ -53,11 +74,11 @@ class Function(msgspec.Struct, frozen=True):
         if type(payload) is dict and self.fits(payload):
             if not self.converters:
                 return (), payload
-            return (), {name: self._convert(name, value) for name, value in payload.items()}
+            return self._bind_either(payload) if self.whole_keys else self._bind_names(payload)
         if payload is None and not self.required:
             return (), {}
         if self.whole:
-            return (self._convert(self.whole, payload) if self.converters else payload,), {}
+            return self._bind_whole(payload) if self.converters or self.whole_by_name else ((payload,), {})
         raise InvalidRequest(f"{self.name} takes a map with {self._expected()}")
 
     def fits(self, payload: dict[Any, Any]) -> bool:
@@ -65,16 +86,44 @@ class Function(msgspec.Struct, frozen=True):
         if not payload and self.whole and self.required:
             return False
         keys = payload.keys()
-        return self.required <= keys and (keys <= self.names or (self.takes_any and all(isinstance(key, str) for key in keys)))
+        return self.required <= keys and (
+            keys <= self.names or (self.takes_any and all(isinstance(key, str) and key not in self.bound for key in keys))
+        )
 
-    def _convert(self, name: str, value: Any) -> Any:
-        wanted = self.converters.get(name)
-        if wanted is None:
-            return value
+    def _bind_names(self, payload: dict[str, Any]) -> _Arguments:
+        keywords = {}
+        for name, value in payload.items():
+            convert = self.converters.get(name, self.convert_others)
+            try:
+                keywords[name] = value if convert is None else convert(value)
+            except Unfit as unfit:
+                raise unfit_error(f"{self.name}: {name}", unfit, key=name) from None
+        return (), keywords
+
+    def _bind_whole(self, payload: Any) -> _Arguments:
+        convert = self.converters.get(self.whole)
         try:
-            return msgspec.convert(value, wanted, strict=False)
-        except msgspec.ValidationError as error:
-            raise InvalidRequest(f"{self.name}: {name}: {error}") from None
+            value = payload if convert is None else convert(payload)
+        except Unfit as unfit:
+            raise unfit_error(f"{self.name}: {self.whole}", unfit) from None
+        return ((), {self.whole: value}) if self.whole_by_name else ((value,), {})
+
+    def _bind_either(self, payload: dict[str, Any]) -> _Arguments:
+        """For `search(query: Query)`, `{"query": x}` is a Query or names one. It names one if x looks like one."""
+        inner = payload.get(self.whole)
+        is_named = inner is None or (isinstance(inner, dict) and (not inner or not self.whole_keys.isdisjoint(inner)))
+        if not payload.keys() <= self.whole_keys and not self.takes_any:
+            return self._bind_names(payload)
+        first, second = (self._bind_names, self._bind_whole) if is_named else (self._bind_whole, self._bind_names)
+        try:
+            return first(payload)
+        except InvalidRequest as error:
+            if not is_named and isinstance(inner, dict):  # it has no field of the type, which would get only its defaults
+                raise
+            try:
+                return second(payload)
+            except InvalidRequest:
+                raise error from None
 
     def _expected(self) -> str:
         if not self.names:
@@ -83,7 +132,7 @@ class Function(msgspec.Struct, frozen=True):
 
 
 def describe(call: Callable[..., Any], *, name: str = "", note: str = "", idempotent: bool = False) -> Function:
-    """Describe a function by its signature.
+    """Describe a function by its signature. Logs a warning for each parameter whose annotation cannot be checked.
 
     Args:
         call: any callable with a signature; `async def` runs as a task of its own, a plain one must not block.
@@ -93,91 +142,122 @@ def describe(call: Callable[..., Any], *, name: str = "", note: str = "", idempo
     Raises:
         InvalidRequest: a positional-only parameter beside others, or no name.
     """
-    signature = inspect.signature(call)
-    hints = _hints(call)
+    signature = signature_of(call)
+    named = _named(call)
+    name = name or getattr(named, "__name__", "")
+    if not name or name == "<lambda>":
+        raise InvalidRequest("this callable has no name; pass `name`")
+    chain = list(layers(call))
+    partials = [one for one in chain if isinstance(one, functools.partial)]
+    bound_keywords = {key for one in partials for key in one.keywords}
+    declared = signature_of(partials[-1].func).parameters if partials else signature.parameters
+    free = [one for one in signature.parameters.values() if one.name not in bound_keywords]
+    scope = Scope(chain[-1])
     parameters: list[Parameter] = []
-    converters: dict[str, Any] = {}
+    hints: dict[str, Any] = {}
+    converters: dict[str, Callable[[Any], Any] | None] = {}
     names: list[str] = []
     required: list[str] = []
     positional: list[str] = []
-    takes_any = False
-    for parameter in signature.parameters.values():
-        if parameter.kind is parameter.VAR_KEYWORD:
-            takes_any = True
-            continue
+    others = ""
+    for parameter in free:
         if parameter.kind is parameter.VAR_POSITIONAL:
             continue
-        annotation = hints.get(parameter.name, Any)
-        if parameter.kind is not parameter.KEYWORD_ONLY:
-            positional.append(parameter.name)
-        if parameter.kind is parameter.POSITIONAL_ONLY and len(signature.parameters) > 1:
+        if parameter.kind is parameter.POSITIONAL_ONLY and len(free) > 1:
             raise InvalidRequest(f"parameter {parameter.name} is positional-only, but arguments are passed by name")
+        hints[parameter.name], converters[parameter.name] = _checked(name, parameter, scope)
+        if parameter.kind is parameter.VAR_KEYWORD:
+            others = parameter.name
+            continue
+        if declared.get(parameter.name, parameter).kind is not parameter.KEYWORD_ONLY:
+            positional.append(parameter.name)
         if parameter.kind is not parameter.POSITIONAL_ONLY:
             names.append(parameter.name)
         if parameter.default is parameter.empty:
             required.append(parameter.name)
-        parameters.append(Parameter(parameter.name, *_type_and_note(annotation)))
-        if _is_convertible(annotation):
-            converters[parameter.name] = annotation
-    own_name = name or getattr(call, "__name__", "")
-    if not own_name or own_name == "<lambda>":
-        raise InvalidRequest("this callable has no name; pass `name`")
-    doc = inspect.getdoc(call) if inspect.isroutine(call) else ""
+        parameters.append(Parameter(parameter.name, *_type_and_note(hints[parameter.name])))
+    whole = positional[0] if len(positional) == 1 and set(required) <= set(positional) else ""
+    whole_by_name = bool(whole) and signature.parameters[whole].kind is inspect.Parameter.KEYWORD_ONLY
+    whole_keys = field_keys(hints[whole]) if whole and converters[whole] else frozenset()
+    takes_encoded = len(parameters) == 1 and bool(whole) and hints[whole] is Encoded
+    doc = inspect.getdoc(named) if inspect.isroutine(named) else ""
     return Function(
-        name=own_name,
-        call=call,
+        name=name,
+        call=(lambda payload: call(**{whole: payload})) if takes_encoded and whole_by_name else call,
         is_async=is_async(call),
         parameters=tuple(parameters),
-        results=_results(hints.get("return", inspect.Signature.empty)),
+        results=_results(signature.return_annotation, scope),
         note=note or (doc or "").split("\n", 1)[0].strip(),
         idempotent=idempotent,
         names=frozenset(names),
         required=frozenset(required),
-        whole=positional[0] if len(positional) == 1 and set(required) <= set(positional) else "",
-        takes_any=takes_any,
-        converters=converters,
-        takes_encoded=len(parameters) == 1 and bool(positional) and hints.get(positional[0]) is Encoded,
+        whole=whole,
+        takes_any=bool(others),
+        converters=converters if any(converters.values()) else {},
+        takes_encoded=takes_encoded,
+        convert_others=converters.get(others),
+        whole_by_name=whole_by_name,
+        whole_keys=whole_keys if whole in whole_keys else frozenset(),
+        bound=frozenset(bound_keywords | (declared.keys() - signature.parameters.keys())),
     )
 
 
-def _hints(call: Callable[..., Any]) -> dict[str, Any]:
-    """The resolved annotations; empty where they cannot be resolved, as with imports for the type checker only."""
-    for candidate in (call, getattr(call, "__call__", None)):  # noqa: B004  # an object has the annotations of its method
-        try:
-            hints = get_type_hints(candidate, include_extras=True)
-        except (NameError, TypeError, AttributeError):
-            continue
-        if hints:
-            return hints
-    return {}
+def _named(call: Callable[..., Any]) -> Any:
+    """What has the name and docstring of a callable. A partial has none, so a decorator around it could not copy them."""
+    inner = unwrapped(call)
+    if hasattr(inner, "__name__"):
+        return call
+    return _named(inner.func) if isinstance(inner, functools.partial) else inner
 
 
-def _is_convertible(annotation: Any) -> bool:
-    if annotation in (Any, object, inspect.Parameter.empty):
-        return False
+def _checked(function: str, parameter: inspect.Parameter, scope: Scope) -> tuple[Any, Callable[[Any], Any] | None]:
+    """The annotation of a parameter, resolved if possible, and the function that converts its arguments."""
+    annotation = parameter.annotation
+    if annotation is parameter.empty:
+        return Any, None
+    convert = None
     try:
-        kind = msgspec.inspect.type_info(annotation)
-    except (TypeError, NameError):
-        return False
-    return not isinstance(kind, msgspec.inspect.AnyType | msgspec.inspect.CustomType)
+        annotation = scope.resolve(annotation)
+        bare = get_args(annotation)[0] if get_origin(annotation) is Annotated else annotation
+        converter = Converter(annotation)
+        problems = [*converter.unresolved, *(f"no payload can be converted to {_name(kind)}" for kind in converter.unknown)]
+        if not converter.is_native or (bare not in (Any, object) and (get_origin(bare) or bare) not in converter.unknown):
+            convert = converter.convert
+    except TypeError as error:
+        problems = [str(error)]
+    if problems:
+        _log.warning("annotation.unchecked function=%s parameter=%s reason=%s", function, parameter.name, "; ".join(problems))
+    return annotation, convert
+
+
+def _name(kind: Any) -> str:
+    return str(getattr(kind, "__name__", kind))
 
 
 def _type_and_note(annotation: Any) -> tuple[str, str]:
-    """The type of an annotation as text, and its note: a string in `Annotated`."""
+    """The type of an annotation as text, and its note: a string in `Annotated`, or the description of Pydantic's `Field`."""
     note = ""
     if get_origin(annotation) is Annotated:
         annotation, *extras = get_args(annotation)
-        note = next((extra for extra in extras if isinstance(extra, str)), "")
-    if annotation is Any or annotation is inspect.Parameter.empty:
+        notes = [extra if isinstance(extra, str) else getattr(extra, "description", None) for extra in extras]
+        note = next((one for one in notes if isinstance(one, str)), "")
+    if annotation is Any:
         return "", note
     if isinstance(annotation, type) and not get_args(annotation):
         return ("null" if annotation is type(None) else annotation.__name__), note
     return str(annotation).replace("typing.", ""), note
 
 
-def _results(annotation: Any) -> tuple[Parameter, ...]:
-    if annotation in (inspect.Signature.empty, None, type(None)):
+def _results(annotation: Any, scope: Scope) -> tuple[Parameter, ...]:
+    """The fields of a struct, the `item` of a stream, or one `result`. Results are not checked, so none is warned of."""
+    if annotation is inspect.Signature.empty:
         return ()
-    if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
-        return tuple(Parameter(field.encode_name, *_type_and_note(field.type)) for field in msgspec.structs.fields(annotation))
-    return (Parameter("result", *_type_and_note(annotation)),)
+    try:
+        annotation = scope.resolve(annotation)
+        if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
+            return tuple(Parameter(one.encode_name, *_type_and_note(one.type)) for one in msgspec.structs.fields(annotation))
+    except (TypeError, NameError):
+        return (Parameter("result", *_type_and_note(annotation)),)
+    if (get_origin(annotation) or annotation) in _STREAMS:
+        return (Parameter("item", *_type_and_note(next(iter(get_args(annotation)), Any))),)
+    return () if annotation is type(None) else (Parameter("result", *_type_and_note(annotation)),)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from itertools import count, repeat
-from typing import Any
+from typing import Any, overload
 
 import msgspec
 
-from majula.api.sdk.payloads import PayloadType, decode_payload
+from majula.api.sdk.payloads import PayloadType, T, decode_payload
 from majula.flow import Arrived, message_id
 from majula.wire.headers import Encoding
 
@@ -36,6 +36,20 @@ class Message(msgspec.Struct, frozen=True, gc=False):
             InvalidRequest: `data` is not valid in its encoding.
         """
         return decode_payload(self.encoding, self.data) if self.encoding else self.data
+
+    @overload
+    def payload_as(self, type: type[T]) -> T: ...
+
+    @overload
+    def payload_as(self, type: Any) -> Any: ...
+
+    def payload_as(self, type: Any) -> Any:
+        """The payload, checked and converted to a type.
+
+        Raises:
+            InvalidRequest: it does not fit.
+        """
+        return PayloadType(type).read(self.encoding, self.data)
 
 
 class TypedMessage(Message, frozen=True):
@@ -90,6 +104,20 @@ class PrivateMessage(msgspec.Struct, frozen=True, gc=False):
             InvalidRequest: `data` is not valid in its encoding.
         """
         return decode_payload(self.encoding, self.data) if self.encoding else self.data
+
+    @overload
+    def payload_as(self, type: type[T]) -> T: ...
+
+    @overload
+    def payload_as(self, type: Any) -> Any: ...
+
+    def payload_as(self, type: Any) -> Any:
+        """The payload, checked and converted to a type.
+
+        Raises:
+            InvalidRequest: it does not fit.
+        """
+        return PayloadType(type).read(self.encoding, self.data)
 
 
 def messages_of(arrived: Arrived) -> list[PrivateMessage]:

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from math import isfinite
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
 import msgspec
 
+from majula.api.sdk.conversion import converter_of
 from majula.errors import InvalidRequest
 from majula.wire import jsontext
 from majula.wire.headers import JSON, RAW, Encoding
-from majula.wire.values import BASE64, Encoded, decode_value, encode_value, from_exact_json
+from majula.wire.models import Unfit, plain
+from majula.wire.values import BASE64, REFUSAL_DATA_BYTES, Encoded, decode_value, encode_value, from_exact_json, to_json
 
 Codec = Literal["msgpack", "json"]
 Encode = Callable[[object], tuple[Encoding, bytes]]
+T = TypeVar("T")
 
-_encode_json = msgspec.json.Encoder().encode
+_encode_json = msgspec.json.Encoder(enc_hook=plain).encode
 
 
 def encoder(codec: Codec) -> Encode:
@@ -50,7 +53,7 @@ def _as_json(value: object) -> tuple[Encoding, bytes]:
 
 def _has_nan(value: object) -> bool:
     """Whether a value contains a float that JSON does not have. The encoder writes null for it."""
-    left = [msgspec.to_builtins(value)]
+    left = [msgspec.to_builtins(value, builtin_types=(bytes,), enc_hook=plain)]
     while left:
         match left.pop():
             case float(number) if not isfinite(number):
@@ -60,6 +63,21 @@ def _has_nan(value: object) -> bool:
             case list(items) | tuple(items):
                 left += items
     return False
+
+
+def encode_refusal_data(data: object, *, limit_bytes: int) -> bytes:
+    """The body of a RESULT that refuses a call. It is JSON with either codec, so that all callers get the same data.
+
+    Raises:
+        InvalidRequest: the data has no JSON form, or is too large.
+    """
+    if data is None:
+        return b""
+    body = bytes(to_json(*_as_json(data)))
+    limit_bytes = min(limit_bytes, REFUSAL_DATA_BYTES)
+    if len(body) > limit_bytes:
+        raise InvalidRequest(f"the data has {len(body)} bytes, {limit_bytes} are allowed")
+    return body
 
 
 def unwrap_bytes(encoding: Encoding, data: bytes) -> tuple[Encoding, bytes]:
@@ -89,20 +107,23 @@ def check_headers(headers: Iterable[tuple[str, str]]) -> None:
 
 
 class PayloadType:
-    """A type for payloads: any that msgspec supports, such as its structs, dataclasses, `list[int]` or `datetime`.
+    """A type for payloads: any that msgspec supports, such as its structs, dataclasses, `list[int]` or `datetime`; Pydantic's
+    models; numpy's arrays and scalars; and these within each other.
 
     Args:
         wanted: the type. `bytes` accepts only payloads that were sent as bytes.
     Raises:
-        InvalidRequest: msgspec does not support the type.
+        InvalidRequest: the type is not supported.
     """
 
     def __init__(self, wanted: Any) -> None:
         self.name = getattr(wanted, "__name__", str(wanted))
         self._wanted = wanted
         try:
-            self._msgpack: Any = msgspec.msgpack.Decoder(wanted, strict=False)
-            self._json: Any = msgspec.json.Decoder(wanted, strict=False)
+            self._converter = converter_of(wanted)
+            if self._converter.is_native:
+                self._msgpack: Any = msgspec.msgpack.Decoder(wanted, strict=False)
+                self._json: Any = msgspec.json.Decoder(wanted, strict=False)
         except (TypeError, NameError) as error:
             raise InvalidRequest(f"{self.name} is not supported as a type for payloads: {error}") from None
 
@@ -114,15 +135,25 @@ class PayloadType:
         """
         encoding, data = unwrap_bytes(encoding, data)
         try:
+            if not self._converter.is_native:
+                return self._converter.convert(decode_value(encoding, data))
             if encoding == RAW:
                 return msgspec.convert(data, self._wanted)
             return (self._json if encoding == JSON else self._msgpack).decode(data)
+        except Unfit as unfit:
+            raise unfit_error(f"the payload does not fit {self.name}", unfit) from None
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise InvalidRequest(f"the payload does not fit {self.name}: {error}") from None
 
     def convert(self, value: Any) -> Any:
-        """Convert a decoded value to the type."""
+        """Convert a decoded value to the type. Raises as `read`."""
         try:
-            return msgspec.convert(value, self._wanted, strict=False)
-        except (msgspec.ValidationError, RecursionError) as error:
-            raise InvalidRequest(f"the value does not fit {self.name}: {error}") from None
+            return self._converter.convert(value)
+        except Unfit as unfit:
+            raise unfit_error(f"the value does not fit {self.name}", unfit) from None
+
+
+def unfit_error(subject: str, unfit: Unfit, *, key: str = "") -> InvalidRequest:
+    """The error for a value that does not fit, with Pydantic's errors as its data. key: of the value in the payload."""
+    errors = unfit.within((key,)).errors if key else unfit.errors
+    return InvalidRequest(f"{subject}: {unfit}", data=errors) if errors else InvalidRequest(f"{subject}: {unfit}")

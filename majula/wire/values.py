@@ -1,7 +1,8 @@
 """Payloads of applications, as bytes and an `encoding`.
 
 Bytes are sent as they are (RAW), everything else as msgpack. JSON comes from transports for JSON, and stays text. For a client
-that uses JSON only, `to_json` turns any payload into JSON text; raw bytes become `{"base64": "..."}`.
+that uses JSON only, `to_json` turns any payload into JSON text; raw bytes become `{"base64": "..."}`. `models` and `arrays`
+have the forms of Pydantic's and numpy's values.
 """
 
 from __future__ import annotations
@@ -14,13 +15,17 @@ import msgspec
 
 from majula.errors import InvalidRequest
 from majula.wire import jsontext
-from majula.wire.headers import JSON, MSGPACK, RAW, Encoding
+from majula.wire.headers import JSON, MSGPACK, RAW, Encoding, Fault
+from majula.wire.models import plain
 
-_encode_msgpack = msgspec.msgpack.Encoder(enc_hook=None).encode
+_encode_msgpack = msgspec.msgpack.Encoder(enc_hook=plain).encode
 _decode_msgpack = msgspec.msgpack.Decoder().decode
 _encode_json = msgspec.json.Encoder().encode
 _decode_json = msgspec.json.Decoder().decode
 _skip_json = msgspec.json.Decoder(msgspec.Raw).decode
+
+REFUSAL_DATA_BYTES = 65_536
+"""Limit for the data of a refusal. Errors take paths that are meant for small frames."""
 
 
 class Encoded(msgspec.Struct, frozen=True, gc=False):
@@ -103,6 +108,27 @@ def to_json_or_base64(encoding: Encoding, data: bytes) -> bytes:
         return bytes(to_json(encoding, data))
     except InvalidRequest:
         return bytes(to_json(RAW, data))
+
+
+def refusal_json(fault: Fault, encoding: Encoding, body: bytes) -> bytes:
+    """The data that a provider has attached to `invalid_request`, as JSON text. It is the body of the RESULT.
+
+    Empty: there is none, or it is too large or malformed. The caller gets the code and the message in any case.
+    """
+    if fault.code != InvalidRequest.code or not 0 < len(body) <= REFUSAL_DATA_BYTES:
+        return b""
+    try:
+        return bytes(to_json(encoding, body))
+    except InvalidRequest:
+        return b""
+
+
+def refusal_detail(fault: Fault, encoding: Encoding, body: bytes) -> dict[str, object]:
+    """The same as a part of the error's detail."""
+    try:
+        return {"data": _decode_json(text)} if (text := refusal_json(fault, encoding, body)) else {}
+    except msgspec.DecodeError:
+        return {}
 
 
 BASE64, _MSGPACK = b'{"base64":"', b'{"msgpack":"'
