@@ -20,9 +20,9 @@ from majula.gateway.exchange import Exchange
 from majula.gateway.operations import FetchRequest, GiveUpRequest
 from majula.gateway.transport import GatewayContext
 from majula.rpc.operations import CallLine
-from majula.wire.headers import AnyHeader, Call, Cancel, Error, Fault, Result
+from majula.wire.headers import JSON, AnyHeader, Call, Cancel, Encoding, Error, Fault, Result
 from majula.wire.outcomes import ENDINGS
-from majula.wire.values import to_json_or_base64
+from majula.wire.values import refusal_detail, to_json_or_base64
 
 KEPT_S = 60.0
 """Seconds for which a result can be fetched."""
@@ -36,13 +36,13 @@ _CALLS_OF_ONE = 1_024
 _RESULT_BYTES = 64 << 20
 
 
-def fault_error(fault: Fault) -> MajulaError:
-    """The error of a failed call."""
+def fault_error(fault: Fault, encoding: Encoding = JSON, body: bytes = b"") -> MajulaError:
+    """The error of a failed call. encoding, body: of its RESULT, which may have the data of a refusal."""
     field = "outcome" if fault.type in ENDINGS else "type"
     detail: dict[str, object] = {field: fault.type} if fault.type else {}
     if fault.retry_after_s:
         detail["retry_after_s"] = fault.retry_after_s
-    return from_code(fault.code, fault.message, detail)
+    return from_code(fault.code, fault.message, detail | refusal_detail(fault, encoding, body))
 
 
 class StartedCall:
@@ -107,7 +107,10 @@ class StartedCalls:
                     self._bytes += call.bytes
                     self._settle(call, CallLine(call.name, "done", msgspec.Raw(result)))
                 case Result(fault=Fault() as fault):
-                    self._settle(call, CallLine(call.name, "failed", None, fault_error(fault).to_dict()))
+                    call.bytes = len(body) if self._bytes < _RESULT_BYTES else 0  # of its data
+                    self._bytes += call.bytes
+                    refusal = fault_error(fault, header.encoding, body[: call.bytes])
+                    self._settle(call, CallLine(call.name, "failed", None, refusal.to_dict()))
                 case Error():
                     error = from_code(header.code, header.message, header.detail)
                     self._settle(call, CallLine(call.name, "failed", None, error.to_dict()))

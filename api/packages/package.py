@@ -6,11 +6,13 @@ from typing import Any
 
 import msgspec
 
-from majula.errors import InvalidRequest, MajulaError
+from majula.errors import Draining, InvalidRequest, MajulaError, NoProvider, Overloaded, RemoteError, TooLarge
 from majula.wire import headers, jsontext
-from majula.wire.headers import Fault
+from majula.wire.headers import NOT_BEGUN, Fault
 
 _MAX_ID_BYTES = 256
+_REFUSALS = frozenset({InvalidRequest.code, TooLarge.code})
+_REFUSALS_BEFORE_BEGINNING = frozenset({Overloaded.code, Draining.code, NoProvider.code})
 _SPACES = frozenset({b" ", b"\t", b"\r", b"\n"})
 ABSENT = msgspec.Raw(b"")
 """A missing field; compare by identity."""
@@ -67,7 +69,17 @@ class Failure(msgspec.Struct):
 
     code: str = "remote_error"
     message: str = ""
-    type: str = "Exception"
+    type: str | None = None
+    retry_after_s: Any = 0.0
+    data: msgspec.Raw = ABSENT
+
+    def fault(self) -> Fault:
+        """The fault for the caller. Any code but that of a refusal may be the failure of the provider's own call."""
+        is_refusal = self.code in _REFUSALS or (self.type == NOT_BEGUN and self.code in _REFUSALS_BEFORE_BEGINNING)
+        if not is_refusal:
+            return Fault(RemoteError.code, self.message or "the handler failed", "Exception" if self.type is None else self.type)
+        is_time = type(self.retry_after_s) in (int, float) and 0 <= self.retry_after_s < 1 << 32
+        return Fault(self.code, self.message, self.type or "", float(self.retry_after_s) if is_time else 0.0).cut()
 
 
 class Naming(msgspec.Struct):
@@ -140,16 +152,28 @@ def returned_id(id: bytes) -> bytes:
     return id
 
 
+def failure_fields(fault: Fault, data: bytes) -> dict[str, Any]:
+    """`error` of RPC_RESULT and RETURN_RESULT. data: of a refusal, as JSON text; empty: none."""
+    fields: dict[str, Any] = {"code": fault.code, "type": fault.type, "message": fault.message}
+    if fault.retry_after_s:
+        fields["retry_after_s"] = fault.retry_after_s
+    if data:
+        fields["data"] = msgspec.Raw(data)
+    return fields
+
+
 def result_package(function: str, invokeid: int | None, fault: Fault | None, result: bytes) -> bytes:
-    """RPC_RESULT. After a failed call `result.error` has the reason too, as programs of the Go API read it there."""
+    """RPC_RESULT. After a failed call `result.error` has the reason too, as programs of the Go API read it there.
+
+    Args:
+        result: JSON text of the result, or of the data of a refusal.
+    """
     start = b'{"method":"RPC_RESULT","fun":' + _encode(function)
     if invokeid is not None:
         start += b',"invokeid":%d' % invokeid
     if fault is None:
         return start + (b',"ok":true}' if result in {b"", b"null"} else b',"result":%b,"ok":true}' % result)
-    error = {"code": fault.code, "type": fault.type, "message": fault.message}
-    if fault.retry_after_s:
-        error |= {"retry_after_s": fault.retry_after_s}  # type: ignore[dict-item] # one number among texts
+    error = failure_fields(fault, result)
     return start + b',"result":%b,"ok":false,"error":%b}' % (_encode({"error": fault.message or fault.code}), _encode(error))
 
 

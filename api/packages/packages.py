@@ -44,7 +44,7 @@ from majula.wire import headers, jsontext
 from majula.wire.frames import encode_frame, encode_run, split_frame, split_run
 from majula.wire.headers import JSON, RETAIN, RETAINED, AnyHeader, Encoding, Fault
 from majula.wire.outcomes import NOT_APPLIED
-from majula.wire.values import from_exact_json, to_exact_json, to_json_or_base64
+from majula.wire.values import from_exact_json, refusal_json, to_exact_json, to_json_or_base64
 
 _encode = msgspec.json.Encoder().encode
 _MAX_OPEN_REQUESTS = 4096
@@ -371,11 +371,13 @@ class Packages:
         # A result without a call is ignored. The caller may have gone, and clients of the Go API expect no error for that.
         if package.invokeid is None or self._incoming.pop(package.invokeid, None) is None:
             return
-        fault = None
-        if not package.ok:
-            failure = decode_failure(bytes(package.error) or b"{}") if is_object(package.error) else Failure()
-            fault = Fault("remote_error", failure.message or "the handler failed", failure.type)
-        encoding, body = self._payload_of(b"" if fault is not None else bytes(package.result) or b"null")
+        if package.ok:
+            fault = None
+            encoding, body = self._payload_of(bytes(package.result) or b"null")
+        else:
+            failure = decode_failure(bytes(package.error)) if is_object(package.error) else Failure()
+            fault = failure.fault()
+            encoding, body = JSON, refusal_json(fault, JSON, bytes(failure.data))
         taken.frames.append(encode_frame(headers.Result(package.invokeid, encoding, fault), body))
 
     def _send(self, package: Package, taken: Taken) -> None:
@@ -546,7 +548,7 @@ class Packages:
         asked = self._open.pop(header.call, None)
         if asked is None:
             return []
-        text = b"" if header.fault is not None else self._text_of(header.encoding, body)
+        text = refusal_json(header.fault, header.encoding, body) if header.fault else self._text_of(header.encoding, body)
         if asked.method in raft.FUNCTIONS:
             return [raft.response(asked.method, asked.invokeid, header.fault, text)]
         return [result_package(asked.function, asked.invokeid, header.fault, text)]

@@ -13,12 +13,13 @@ from typing import Any
 
 import msgspec
 
+from majula.api.packages.package import failure_fields
 from majula.api.packages.publications import PublicationWriter, is_publication, read_delivered
 from majula.errors import MajulaError, NotBuilt, ProtocolError, TooLarge
 from majula.wire import headers
 from majula.wire.frames import Span, encode_frame, encode_run, join_frames, split_frame, split_run
 from majula.wire.headers import JSON, RAW, RETAIN, RETAINED, Encoding, Fault, Header
-from majula.wire.values import from_exact_json, to_exact_json, to_json, to_json_or_base64
+from majula.wire.values import from_exact_json, refusal_json, to_exact_json, to_json, to_json_or_base64
 
 _EMPTY = msgspec.Raw(b"")
 _HELLO = "hello"
@@ -43,6 +44,7 @@ class _Failure(msgspec.Struct):
     message: str = ""
     type: str = ""
     retry_after_s: float = 0.0
+    data: msgspec.Raw = _EMPTY
 
 
 class _Package(msgspec.Struct):
@@ -184,8 +186,8 @@ class JsonPackages:
                 if header.fault is None:
                     fields["result"] = self._text(header.encoding, body)
                 else:
-                    fault = header.fault
-                    fields |= {"ok": False, "error": {"code": fault.code, "message": fault.message, "type": fault.type}}
+                    data = refusal_json(header.fault, header.encoding, body)
+                    fields |= {"ok": False, "error": failure_fields(header.fault, data)}
                 return [_encode(fields)]
             case headers.Subscribe():
                 return [
@@ -343,7 +345,7 @@ class JsonPackages:
             return encode_frame(headers.Result(package.invokeid, encoding), payload)
         failure = msgspec.json.decode(package.error, type=_Failure) if package.error else _Failure()
         fault = Fault(failure.code, failure.message, failure.type, failure.retry_after_s)
-        return encode_frame(headers.Result(package.invokeid, JSON, fault))
+        return encode_frame(headers.Result(package.invokeid, JSON, fault), bytes(failure.data))
 
     def _acknowledged(self, package: _Package) -> bytes:
         if isinstance(package.id, int):

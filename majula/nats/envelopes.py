@@ -40,6 +40,7 @@ class _Failure(msgspec.Struct, omit_defaults=True):
     message: str = ""
     type: str = ""
     retry_after_s: float = 0.0
+    data: object = None
 
 
 def pack(encoding: Encoding, data: bytes, headers: Mapping[str, str] | None) -> tuple[bytes, dict[str, str]]:
@@ -133,7 +134,7 @@ def pack_error(error: MajulaError) -> tuple[bytes, dict[str, str]]:
     """Payload and headers of the reply to a call that has failed."""
     kind = error.type if isinstance(error, RemoteError) else ""
     fault = Fault(error.code, error.message, kind, error.retry_after_s if isinstance(error, NotNow) else 0.0).cut()
-    failure = _Failure(fault.code, fault.message, fault.type, fault.retry_after_s)
+    failure = _Failure(fault.code, fault.message, fault.type, fault.retry_after_s, error.detail.get("data"))
     return _encode_json(failure), {CONTENT_TYPE: _TYPES[JSON], ERROR: error.code}
 
 
@@ -164,6 +165,8 @@ def _error_of(code: str, data: bytes) -> MajulaError:
         failure = _Failure(message=data[:1_000].decode(errors="replace"))
     if code == RemoteError.code:
         return RemoteError(failure.message, type=failure.type or "Exception")
+    if code == InvalidRequest.code and failure.data is not None:
+        return InvalidRequest(failure.message, data=failure.data)
     if code not in BY_CODE:
         return RemoteError(failure.message, type=code)
     return from_code(code, failure.message, {"retry_after_s": failure.retry_after_s} if failure.retry_after_s else {})

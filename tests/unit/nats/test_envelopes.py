@@ -59,6 +59,12 @@ def test_every_error_crosses_with_its_code(code):
     assert (raised.value.code, raised.value.message) == (code, "why")
 
 
+def test_the_data_of_a_refusal_crosses():
+    with pytest.raises(errors.InvalidRequest) as raised:
+        envelopes.unpack_reply("s", *envelopes.pack_error(errors.InvalidRequest("why", data={"left": 1})))
+    assert raised.value.data == {"left": 1}
+
+
 @pytest.mark.parametrize("headers", [{"Majula-Error": "new"}, {"Nats-Service-Error": "no"}, {"Content-Type": "application/json"}])
 def test_reply_that_reports_a_failure_or_is_malformed_is_no_result(headers):
     with pytest.raises(errors.RemoteError):

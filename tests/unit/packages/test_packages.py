@@ -314,6 +314,27 @@ def test_a_provider_that_failed_says_so_with_type_and_message() -> None:
     assert header.fault == Fault("remote_error", "no such key", "KeyError") and body == b""
 
 
+@pytest.mark.parametrize(
+    ("failure", "fault", "data"),
+    [
+        ({"code": "invalid_request", "data": [1]}, Fault("invalid_request", "no"), b"[1]"),
+        ({"code": "invalid_request", "data": "x" * 70_000}, Fault("invalid_request", "no"), b""),
+        ({"code": "too_large", "retry_after_s": None}, Fault("too_large", "no"), b""),
+        ({"code": "overloaded", "type": "not_begun", "retry_after_s": 2}, Fault("overloaded", "no", "not_begun", 2.0), b""),
+        ({"code": "draining", "type": "not_begun"}, Fault("draining", "no", "not_begun"), b""),
+        ({"code": "no_provider", "type": "not_begun"}, Fault("no_provider", "no", "not_begun"), b""),
+        ({"code": "overloaded", "data": 1}, Fault("remote_error", "no", "Exception"), b""),
+        ({"code": "unauthorized", "type": "not_begun"}, Fault("remote_error", "no", "not_begun"), b""),
+    ],
+    ids=range(8),
+)
+def test_only_a_refusal_of_a_provider_keeps_its_code(failure: dict[str, Any], fault: Fault, data: bytes) -> None:
+    translation = packages()
+    rendered(translation, headers.Call(3, "f", JSON), b"{}")
+    package = {"method": "RETURN_RESULT", "invokeid": 3, "ok": False, "error": failure | {"message": "no"}}
+    assert sent(translation, package) == (headers.Result(3, JSON, fault), data)
+
+
 def test_an_error_in_the_result_alone_is_a_result() -> None:
     translation = packages()
     rendered(translation, headers.Call(3, "f", JSON), b"{}")

@@ -227,3 +227,11 @@ def test_endless_nesting_ends_the_connection() -> None:
 def test_pong_of_a_number_that_is_none_is_ignored(number: str) -> None:
     chunk, spans = packages().receive(msgspec.json.encode({"method": "ACK", "id": f"ping:{number}"}))
     assert (chunk, spans) == (b"", [])
+
+
+def test_a_refusal_before_the_handler_passes_both_translations_unchanged() -> None:
+    fault = Fault("overloaded", "full", headers.NOT_BEGUN, 0.1)
+    gateway = Packages(batches=True, client_id="c")
+    gateway.render(headers.Call(3, "f", JSON), b"{}")
+    (text,) = packages().render(*join_frames([encode_frame(headers.Result(3, JSON, fault))]))
+    assert gateway.receive(text).frames == [encode_frame(headers.Result(3, JSON, fault))]
