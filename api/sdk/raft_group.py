@@ -7,11 +7,13 @@ import secrets
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from random import Random
+from typing import Generic, TypeVar, overload
 
 import msgspec
 
 from majula.api.sdk.calls import Retry
 from majula.api.sdk.election import Duty, Fence
+from majula.api.sdk.payloads import PayloadType, T
 from majula.api.sdk.raft_members import CHANGE_S, MemberChange, Membership
 from majula.api.sdk.requests import ASK_S, Ask
 from majula.election.operations import OVERTIME_MS, duty_key, lock_group
@@ -27,12 +29,33 @@ _AWAY_S = 0.5
 """The pause of a watch whose group is away."""
 _RETRY = Retry(attempts=1 << 30)
 
+_Line = TypeVar("_Line", GetAnswer, KeyLine, ChangeLine)
+
+
+class TypedAnswer(GetAnswer, Generic[T], frozen=True):
+    """For type checkers: the answer of `get` with a `type`."""
+
+    value: T | None
+
+
+class TypedKey(KeyLine, Generic[T], frozen=True):
+    """For type checkers: a line of `scan` with a `type`."""
+
+    value: T
+
+
+class TypedChange(ChangeLine, Generic[T], frozen=True):
+    """For type checkers: a line of `watch` with a `type`."""
+
+    value: T | None
+
 
 class RaftGroup:
     """Keys and values on which several nodes agree; made by `client.raft`.
 
-    A value is anything that JSON can express, or bytes. Writes are repeated while the connection to the node is away, until their
-    timeout, and carried out once. The error of a write has `outcome` in its detail: `not_applied` or `unknown`.
+    A value is anything that JSON can express, bytes, a model or an array. Writes are repeated while the connection to the node is
+    away, until their timeout, and carried out once. The error of a write has `outcome` in its detail: `not_applied` or
+    `unknown`.
     """
 
     def __init__(self, name: str, ask: Ask, election: Callable[..., AbstractAsyncContextManager[Duty]] | None = None) -> None:
@@ -48,21 +71,30 @@ class RaftGroup:
         """Name of the group."""
         return self._name
 
-    async def get(self, key: str, *, local: bool = False, timeout_s: float = ASK_S) -> GetAnswer:
+    @overload
+    async def get(self, key: str, *, local: bool = False, type: type[T], timeout_s: float = ASK_S) -> TypedAnswer[T]: ...
+
+    @overload
+    async def get(self, key: str, *, local: bool = False, type: object = None, timeout_s: float = ASK_S) -> GetAnswer: ...
+
+    async def get(self, key: str, *, local: bool = False, type: object = None, timeout_s: float = ASK_S) -> GetAnswer:
         """Get a value.
 
         Args:
             key: 1 to 1,024 bytes of UTF-8.
             local: answer from the nearest member, which may be behind. It is faster, and works without a majority.
+            type: convert the value to this type. None: no conversion.
             timeout_s: seconds to wait for the answer.
         Returns:
             `value`, and the `revision` of the write that set it; 0: there is no such key.
         Raises:
             NotFound: there is no such group.
             Unavailable: the group has no leader.
+            InvalidRequest: the value does not fit `type`.
         """
+        wanted = None if type is None else PayloadType(type)
         found: GetAnswer = await self._ask(raft.GET, raft.GetRequest(self._name, key, local), timeout_s=timeout_s)
-        return found
+        return _typed(found, key, wanted) if found.revision else found
 
     async def put(
         self,
@@ -78,7 +110,7 @@ class RaftGroup:
 
         Args:
             key: 1 to 1,024 bytes of UTF-8.
-            value: anything that JSON can express, or bytes.
+            value: anything that JSON can express, bytes, a model or an array.
             expected: write only if the key has this revision; 0: only if it does not exist.
             ttl_s: delete the key so many seconds after this write or its last `renew`, 0.1 at least; None: never.
             duty: write only if no other duty has followed this one: a `lock`, or an election that this group backs.
@@ -207,24 +239,49 @@ class RaftGroup:
         """
         return self._locked(lock_group(self._name, check_name(name, what="lock")), base_overtime_ms)
 
-    async def scan(self, prefix: str = "", *, local: bool = False, timeout_s: float = ASK_S) -> AsyncIterator[KeyLine]:
+    @overload
+    def scan(
+        self, prefix: str = "", *, local: bool = False, type: type[T], timeout_s: float = ASK_S
+    ) -> AsyncIterator[TypedKey[T]]: ...
+
+    @overload
+    def scan(
+        self, prefix: str = "", *, local: bool = False, type: object = None, timeout_s: float = ASK_S
+    ) -> AsyncIterator[KeyLine]: ...
+
+    async def scan(
+        self, prefix: str = "", *, local: bool = False, type: object = None, timeout_s: float = ASK_S
+    ) -> AsyncIterator[KeyLine]:
         """Iterate over keys with their values and revisions, in the order of the keys: `async for line in group.scan("a/")`.
 
         All keys are of one revision, whatever is written meanwhile.
 
         Args:
             prefix: only keys that begin with it.
-            local: as in `get`.
+            local, type: as in `get`.
             timeout_s: seconds to wait for each 1,000 keys.
         Raises:
             Compacted: that revision is not kept any more, after a pause of a minute or a change of the leader. Begin again.
-            NotFound, Unavailable: as `get`.
+            NotFound, Unavailable, InvalidRequest: as `get`.
         """
+        wanted = None if type is None else PayloadType(type)
         async for page in self._pages(prefix, local=local, is_one_revision=True, timeout_s=timeout_s):
             for line in page.keys:
-                yield line
+                yield _typed(line, line.key, wanted)
 
-    async def watch(self, prefix: str = "", *, present: bool = True, after: int | None = None) -> AsyncIterator[ChangeLine]:
+    @overload
+    def watch(
+        self, prefix: str = "", *, present: bool = True, after: int | None = None, type: type[T]
+    ) -> AsyncIterator[TypedChange[T]]: ...
+
+    @overload
+    def watch(
+        self, prefix: str = "", *, present: bool = True, after: int | None = None, type: object = None
+    ) -> AsyncIterator[ChangeLine]: ...
+
+    async def watch(
+        self, prefix: str = "", *, present: bool = True, after: int | None = None, type: object = None
+    ) -> AsyncIterator[ChangeLine]:
         """Iterate over the present values, then over all changes as they happen. It outlives elections and lost connections.
 
         Of a key that changes often, some values may be left out after a long interruption, but never the last one.
@@ -234,11 +291,14 @@ class RaftGroup:
             prefix: only keys that begin with it.
             present: False: begin with the next change.
             after: begin with the first change after this revision, in place of the present values, and leave none out.
+            type: as in `get`. The value of a deleted key is None.
         Raises:
             Compacted: only with `after`: the next changes are not kept any more.
             NotFound: there is no such group when the watch begins.
             ConnectionLost: the client was closed.
+            InvalidRequest: a value does not fit `type`; `revision` in the detail is the one of its write.
         """
+        wanted = None if type is None else PayloadType(type)
         known: dict[str, int] = {}
         at = after
         has_begun = False
@@ -266,7 +326,7 @@ class RaftGroup:
             attempt = 0
             for change in changes:
                 if after is not None or _note(change, known):
-                    yield change
+                    yield change if change.deleted else _typed(change, change.key, wanted)
 
     async def status(self, *, node: str = "", timeout_s: float = ASK_S) -> StatusAnswer:
         """The state of the group.
@@ -409,6 +469,15 @@ class RaftGroup:
         known |= {key: 0 for key, line in lines.items() if line.revision < known.get(key, 0)}
         changes += [ChangeLine(line.key, line.value, line.revision) for line in lines.values()]
         return changes, known, at
+
+
+def _typed(line: _Line, key: str, wanted: PayloadType | None) -> _Line:
+    if wanted is None:
+        return line
+    try:
+        return msgspec.structs.replace(line, value=wanted.convert(line.value))
+    except InvalidRequest as error:
+        raise InvalidRequest(f"key {key!r}: {error}", key=key, revision=line.revision, **error.detail) from None
 
 
 def _note(change: ChangeLine, known: dict[str, int]) -> bool:

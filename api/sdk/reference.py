@@ -36,6 +36,7 @@ from majula.api.sdk.requests import Requests
 from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.session import Session
 from majula.api.sdk.topics import Topics
+from majula.errors import CallRefused
 from majula.operations import all_operations
 
 _HEAD = """\
@@ -75,6 +76,7 @@ TYPES = (
     Statistics,
     Trust,
     Retry,
+    CallRefused,
 )
 _INTERNAL = {"end_subscription", "take", "begin", "end", "receive_some", "pause_s", "digest"}
 _SECTION = re.compile(r"(Args|Raises|Returns|Attributes):$")

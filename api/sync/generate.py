@@ -1,7 +1,7 @@
 """`python api/sync/generate.py`: write the methods of the synchronous client from those of the asyncio client.
 
 Each class of `MODULES` becomes a class of the same name. An async method becomes one that blocks, an asyncio future one of
-`concurrent.futures`, an async iterator an iterator. Callbacks run in callback threads.
+`concurrent.futures`, an async iterator an iterator. Callbacks run in callback threads. Overloads are kept.
 """
 
 from __future__ import annotations
@@ -70,11 +70,23 @@ def generate(module: str) -> str:
     found = [node for node in tree.body if isinstance(node, ast.ClassDef)][-1]
     # A class without bases is no part of `Client`, but something that the client returns.
     bases = ", ".join(ast.unparse(base) for base in found.bases) or f"Wrapper[asynchronous.{found.name}]"
-    lines = [_HEAD.format(name=found.name, module=module), *_imports(tree), f"class {found.name}({bases}):", _docstring(found)]
+    lines = [f"class {found.name}({bases}):", _docstring(found)]
     for node in found.body:
         if isinstance(node, _Method) and not node.name.startswith("_") and node.name not in BY_HAND:
             lines += ["", *_method(node)]
-    return formatted("\n".join(lines) + "\n", HERE / f"{module}.py")
+    body = "\n".join(lines)
+    head = [_HEAD.format(name=found.name, module=module), *_imports(tree), *_definitions(tree, module, body)]
+    return formatted("\n".join([*head, body, ""]), HERE / f"{module}.py")
+
+
+def _definitions(tree: ast.Module, module: str, body: str) -> list[str]:
+    """Imports of the source's other classes and of its type variables, as far as the methods name them."""
+    names = [node.name for node in tree.body if isinstance(node, ast.ClassDef)][:-1]
+    for node in tree.body:
+        if isinstance(node, ast.Assign) and ast.unparse(node.value).startswith("TypeVar("):
+            names.append(ast.unparse(node.targets[0]))
+    used = {node.id for node in ast.walk(ast.parse(body)) if isinstance(node, ast.Name)}
+    return [f"from majula.api.sdk.{module} import {name}" for name in names if name in used]
 
 
 def _imports(tree: ast.Module) -> list[str]:
@@ -102,7 +114,7 @@ def _method(node: _Method) -> list[str]:
     given += [f"{one.arg}={_argument(one, returns)}" for one in node.args.kwonlyargs]
     name = f"self._async.{node.name}"
     decorators = [f"    @{ast.unparse(one)}" for one in node.decorator_list]
-    if decorators:
+    if "    @property" in decorators:
         value = name
     elif returns.startswith("AsyncIterator"):
         returns, value = returns.removeprefix("Async"), f"self._iterated({name}({', '.join(given)}))"
@@ -120,6 +132,8 @@ def _method(node: _Method) -> list[str]:
     if returns == "Subscription":
         value = f"self._subscribed({value})"
     head = f"    def {node.name}({ast.unparse(node.args)}) -> {returns}:"
+    if "    @overload" in decorators:
+        return [*decorators, f"{head} ..."]
     return [*decorators, head, _docstring(node), f"        {'' if returns == 'None' else 'return '}{value}"]
 
 
