@@ -33,12 +33,13 @@ if TYPE_CHECKING:
         current_call,
         run,
     )
-    from majula.errors import MajulaError
+    from majula.errors import CallRefused, MajulaError
 
 __version__ = "0.3.0"
 
 __all__ = [
     "Call",
+    "CallRefused",
     "Client",
     "Consumer",
     "Duty",
@@ -64,7 +65,8 @@ __all__ = [
     "sync",
 ]
 
-_HOMES = {name: "majula.api.sdk" for name in __all__ if name not in ("__version__", "sync")} | {"MajulaError": "majula.errors"}
+_HOMES = {name: "majula.api.sdk" for name in __all__ if name not in ("__version__", "sync")}
+_HOMES |= dict.fromkeys(("CallRefused", "MajulaError"), "majula.errors")
 
 
 def __getattr__(name: str) -> Any:

@@ -18,7 +18,7 @@ from majula.gateway.transport import GatewayContext
 from majula.rpc.operations import CALL, CallRequest, ServicesAnswer, ServicesRequest
 from majula.wire import jsontext
 from majula.wire.headers import JSON, MSGPACK, Call, Fault, Request, Result, check_name
-from majula.wire.values import to_json_or_base64
+from majula.wire.values import refusal_detail, refusal_json, to_json_or_base64
 
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
@@ -43,7 +43,7 @@ async def call(context: GatewayContext, http: web.Request, request: CallRequest)
     async with attached(context, http) as asker:
         fault, result = await _called(asker, head, _encode(arguments))
     if fault is not None:
-        raise fault_error(fault)
+        raise fault_error(fault, JSON, result)
     return json_answer({"result": msgspec.Raw(result)})
 
 
@@ -66,6 +66,7 @@ async def rpc(context: GatewayContext, http: web.Request, parameters: dict[str, 
     answer |= {"provider": provider, "target_node": node}
     if fault is not None:
         message = fault.message or fault.code
+        answer |= refusal_detail(fault, JSON, result)
         return json_answer(answer | {"result": {"error": message}, "success": False, "error": message, "code": fault.code})
     try:
         value = _decode(result)
@@ -93,7 +94,7 @@ async def _called(asker: RequestSession, head: Call, arguments: bytes) -> tuple[
     header, body = await asker.ask(head, arguments)
     assert isinstance(header, Result), "the gateway answers a call by RESULT"
     if header.fault is not None:
-        return header.fault, b""
+        return header.fault, refusal_json(header.fault, header.encoding, body)
     return None, to_json_or_base64(header.encoding, body) or b"null"
 
 

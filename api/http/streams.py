@@ -64,7 +64,7 @@ def _starter(context: GatewayContext, asker: RequestSession, call: Call, argumen
                 case Result(fault=None):
                     future.set_result(Encoded(header.encoding, body))
                 case Result(fault=fault) if fault is not None:
-                    future.set_exception(fault_error(fault))
+                    future.set_exception(fault_error(fault, header.encoding, body))
                 case Error():
                     future.set_exception(from_code(header.code, header.message, header.detail))
 

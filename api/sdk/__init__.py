@@ -15,6 +15,7 @@ and go to:
 
 - `interests`, which finds the subscriptions of a publication, and `subscription`, which hands over each `message`.
 - `provider`, which runs the functions that this program offers; `functions` derives their description from their signatures.
+  `signatures` resolves their annotations, `conversion` converts values to these types.
   `incoming` tells a handler about its call. `streams` runs the generators among them.
 - `flows`, which numbers, acknowledges and orders private messages by `majula.flow`; `inbox` keeps them for the program.
 

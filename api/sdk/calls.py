@@ -30,7 +30,7 @@ from majula.wire.frames import call_frame, call_tail, encode_frame
 from majula.wire.headers import Call as CallHeader
 from majula.wire.headers import Cancel, Encoding, Fault, Result, check_name
 from majula.wire.outcomes import ENDINGS
-from majula.wire.values import Encoded
+from majula.wire.values import Encoded, refusal_detail
 
 
 class Retry(Struct, frozen=True):
@@ -157,14 +157,14 @@ def _make_tail(fields: CallFields, headers: dict[str, str] | None = None) -> byt
     return call_tail(CallHeader(0, *fields, headers=headers))
 
 
-def error_of_fault(fault: Fault) -> MajulaError:
+def error_of_fault(fault: Fault, encoding: Encoding = 0, body: bytes = b"") -> MajulaError:
     """The exception for the caller. RemoteError stands only for exceptions of the handler itself."""
     if fault.code == RemoteError.code:
         return RemoteError(fault.message, type=fault.type or "Exception")
     detail: dict[str, object] = {"retry_after_s": fault.retry_after_s} if fault.retry_after_s else {}
     if fault.type in ENDINGS:
         detail["outcome"] = fault.type
-    return from_code(fault.code, fault.message, detail)
+    return from_code(fault.code, fault.message, detail | refusal_detail(fault, encoding, body))
 
 
 def check_timeout(timeout_s: float) -> float:
@@ -315,7 +315,7 @@ class Caller:
         if future is None or future.done():
             return
         if header.fault is not None:
-            future.set_exception(error_of_fault(header.fault))
+            future.set_exception(error_of_fault(header.fault, header.encoding, body))
             return
         if type(future) is EncodedResult:
             future.set_result(Encoded(*unwrap_bytes(header.encoding, body)))

@@ -9,11 +9,12 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Iterable
 from secrets import SystemRandom
-from typing import Any, Protocol
+from typing import Any, Protocol, overload
 
 import msgspec
 
 from majula.api.sdk.callbacks import callers, ends_task, is_left, wait_for_tasks
+from majula.api.sdk.payloads import PayloadType, T
 from majula.api.sdk.state import State
 from majula.api.sdk.subscription import DRAIN_S
 from majula.errors import CallerError, Conflict, ConnectionLost, DeadlineExceeded, LimitReached, MajulaError, NoProvider
@@ -46,6 +47,20 @@ class StoredMessage(msgspec.Struct, frozen=True):
     sequence: int
     attempt: int
     receipt: str
+
+    @overload
+    def payload_as(self, type: type[T]) -> T: ...
+
+    @overload
+    def payload_as(self, type: Any) -> Any: ...
+
+    def payload_as(self, type: Any) -> Any:
+        """The payload, checked and converted to a type.
+
+        Raises:
+            InvalidRequest: it does not fit.
+        """
+        return PayloadType(type).convert(self.payload)
 
 
 class Fetched(list[StoredMessage]):

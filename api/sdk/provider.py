@@ -20,12 +20,12 @@ from majula.api.sdk.callbacks import callers, ends_task, is_generator
 from majula.api.sdk.contexts import within
 from majula.api.sdk.functions import Function
 from majula.api.sdk.incoming import arrival
-from majula.api.sdk.payloads import Encode, decode_payload, unwrap_bytes
+from majula.api.sdk.payloads import Encode, decode_payload, encode_refusal_data, unwrap_bytes
 from majula.api.sdk.streams import Streams, is_opening
 from majula.api.streams import HEADER as STREAM
-from majula.errors import InvalidRequest, MajulaError, NoProvider, NotNow, Overloaded, RemoteError, TooLarge
+from majula.errors import CallRefused, InvalidRequest, MajulaError, NoProvider, NotNow, Overloaded, RemoteError, TooLarge
 from majula.wire.frames import encode_frame, result_frame
-from majula.wire.headers import NOT_BEGUN, Call, Encoding, Fault, Result
+from majula.wire.headers import JSON, NOT_BEGUN, RAW, Call, Encoding, Fault, Result
 from majula.wire.reserved import registered_name
 from majula.wire.values import Encoded
 
@@ -49,6 +49,7 @@ class Refusal(Exception):  # an answer, as StopIteration is
         super().__init__(error.message)
         kind = error.type if isinstance(error, RemoteError) else ""
         self.fault = Fault(error.code, _text(error), kind, error.retry_after_s if isinstance(error, NotNow) else 0.0)
+        self.data = error.data if isinstance(error, InvalidRequest) else None
 
 
 class Provider:
@@ -179,7 +180,7 @@ class Provider:
             else:
                 arguments, keywords = function.bind(decode_payload(header.encoding, body))
         except InvalidRequest as error:
-            self.send_fault(number, Fault(error.code, error.message))
+            self.send_fault(number, Fault(error.code, _text(error)), self._refusal_data(function, error.data))
             return
         except BaseException as error:  # of the code of an annotated type
             self._raised(number, function, error)
@@ -302,21 +303,31 @@ class Provider:
         """Answer a call."""
         self._send(result_frame(number, encoding, body))
 
-    def send_fault(self, number: int, fault: Fault) -> None:
-        """Answer a call that has failed."""
-        self._send(encode_frame(Result(number, fault=fault.cut())))
+    def send_fault(self, number: int, fault: Fault, data: bytes = b"") -> None:
+        """Answer a call that has failed. data: of a refusal, as JSON."""
+        self._send(encode_frame(Result(number, JSON if data else RAW, fault.cut()), data))
 
-    def fault_of(self, function: Function, error: BaseException) -> Fault:
+    def fault_of(self, function: Function, error: BaseException) -> tuple[Fault, bytes]:
         """Count and log what a function has raised. Returns what its caller is told."""
         self.failed += 1
+        if isinstance(error, CallRefused):
+            return Fault(InvalidRequest.code, _text(error)), self._refusal_data(function, error.data)
         if isinstance(error, Refusal):
-            return error.fault
-        _log.info("handler.failed function=%s error=%s", function.name, type(error).__name__, exc_info=error)
-        return Fault(RemoteError.code, _text(error), type(error).__name__)
+            return error.fault, self._refusal_data(function, error.data)
+        level = logging.INFO if isinstance(error, SystemExit | KeyboardInterrupt) else logging.ERROR
+        _log.log(level, "handler.failed function=%s error=%s", function.name, type(error).__name__, exc_info=error)
+        return Fault(RemoteError.code, _text(error), type(error).__name__), b""
+
+    def _refusal_data(self, function: Function, data: object) -> bytes:
+        try:
+            return encode_refusal_data(data, limit_bytes=self.message_bytes)
+        except Exception as problem:  # InvalidRequest, or what the data's own code raises
+            _log.error("refusal.data_dropped function=%s error=%s", function.name, _text(problem))
+            return b""
 
     def _raised(self, number: int, function: Function, error: BaseException) -> None:
         """Answer a call whose function raised. Raises SystemExit and KeyboardInterrupt again."""
-        self.send_fault(number, self.fault_of(function, error))
+        self.send_fault(number, *self.fault_of(function, error))
         if isinstance(error, SystemExit | KeyboardInterrupt):
             raise error
 

@@ -15,7 +15,7 @@ from majula.api.sdk.callbacks import is_generator
 from majula.api.sdk.calls import REQUEST_S, Call, EncodedResult, Retry, check_timeout
 from majula.api.sdk.functions import Function, describe
 from majula.api.sdk.middleware import OpenStep, Passed
-from majula.api.sdk.payloads import PayloadType, decode_payload
+from majula.api.sdk.payloads import PayloadType, T, decode_payload
 from majula.api.sdk.session import Session
 from majula.api.sdk.session_core import Phase, desired_key
 from majula.api.sdk.subscription import DRAIN_S
@@ -58,6 +58,36 @@ def _after_middleware(sent: Call, opened: OpenStep) -> Call:
 class Rpc(Session):
     """Call functions, and offer them."""
 
+    @overload
+    async def call(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = 10.0,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: type[T],
+        retry: Retry | None = None,
+    ) -> T: ...
+
+    @overload
+    async def call(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = 10.0,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: Any = None,
+        retry: Retry | None = None,
+    ) -> Any: ...
+
     async def call(
         self,
         function: str,
@@ -87,7 +117,8 @@ class Rpc(Session):
         Raises:
             DeadlineExceeded: no answer in `timeout_s`; whether the handler ran is unknown.
             NoProvider: no client offers `function`; reported at once.
-            InvalidRequest: the arguments do not fit; the message names the place, as `$.order.price`.
+            InvalidRequest: the arguments do not fit; the message names the place, as `$.order.price`. Or the handler raised
+                `CallRefused`. `data` has what it attached, or the errors of Pydantic.
             RemoteError: the handler raised an exception, whose type and message the error has; or the result does not fit `type`.
             ProviderLost: the provider disconnected before it answered.
             ConnectionLost: the connection broke before the answer; whether the handler ran is unknown.
@@ -156,6 +187,36 @@ class Rpc(Session):
             headers=headers,
         )
         return call
+
+    @overload
+    def stream(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = LONGEST_S,
+        first_timeout_s: float | None = None,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: type[T],
+    ) -> AsyncGenerator[T, None]: ...
+
+    @overload
+    def stream(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = LONGEST_S,
+        first_timeout_s: float | None = None,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: Any = None,
+    ) -> AsyncGenerator[Any, None]: ...
 
     async def stream(
         self,

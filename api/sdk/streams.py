@@ -56,9 +56,9 @@ class Owner(Protocol):
 
     def send_result(self, number: int, encoding: Encoding, body: bytes) -> None: ...
 
-    def send_fault(self, number: int, fault: Fault) -> None: ...
+    def send_fault(self, number: int, fault: Fault, data: bytes = b"") -> None: ...
 
-    def fault_of(self, function: Function, error: BaseException) -> Fault: ...
+    def fault_of(self, function: Function, error: BaseException) -> tuple[Fault, bytes]: ...
 
     def report_end(self) -> None: ...
 
@@ -212,7 +212,7 @@ class _Stream:
             self._owner.served += 1
             self._send_batch(more=False)
         else:
-            self._owner.send_fault(self._answered(self._pull), fault)
+            self._owner.send_fault(self._answered(self._pull), *fault)
 
     async def _produce(self, items: AsyncIterator[Any]) -> None:
         allowed = self._owner.message_bytes

@@ -6,9 +6,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
+from typing import overload
 
 from majula.api.sdk import raft_group as asynchronous
 from majula.api.sdk.election import Fence
+from majula.api.sdk.payloads import T
+from majula.api.sdk.raft_group import TypedAnswer, TypedChange, TypedKey
 from majula.api.sdk.raft_members import CHANGE_S, Membership
 from majula.api.sdk.requests import ASK_S
 from majula.api.sync.election import Duty, on_duty
@@ -20,8 +23,9 @@ from majula.raft.operations import ChangeLine, GetAnswer, KeyLine, StatusAnswer,
 class RaftGroup(Wrapper[asynchronous.RaftGroup]):
     """Keys and values on which several nodes agree; made by `client.raft`.
 
-    A value is anything that JSON can express, or bytes. Writes are repeated while the connection to the node is away, until their
-    timeout, and carried out once. The error of a write has `outcome` in its detail: `not_applied` or `unknown`.
+    A value is anything that JSON can express, bytes, a model or an array. Writes are repeated while the connection to the node is
+    away, until their timeout, and carried out once. The error of a write has `outcome` in its detail: `not_applied` or
+    `unknown`.
     """
 
     @property
@@ -29,20 +33,28 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         """Name of the group."""
         return self._async.name
 
-    def get(self, key: str, *, local: bool = False, timeout_s: float = ASK_S) -> GetAnswer:
+    @overload
+    def get(self, key: str, *, local: bool = False, type: type[T], timeout_s: float = ASK_S) -> TypedAnswer[T]: ...
+
+    @overload
+    def get(self, key: str, *, local: bool = False, type: object = None, timeout_s: float = ASK_S) -> GetAnswer: ...
+
+    def get(self, key: str, *, local: bool = False, type: object = None, timeout_s: float = ASK_S) -> GetAnswer:
         """Get a value.
 
         Args:
             key: 1 to 1,024 bytes of UTF-8.
             local: answer from the nearest member, which may be behind. It is faster, and works without a majority.
+            type: convert the value to this type. None: no conversion.
             timeout_s: seconds to wait for the answer.
         Returns:
             `value`, and the `revision` of the write that set it; 0: there is no such key.
         Raises:
             NotFound: there is no such group.
             Unavailable: the group has no leader.
+            InvalidRequest: the value does not fit `type`.
         """
-        return self._thread.wait(self._async.get(key, local=local, timeout_s=timeout_s))
+        return self._thread.wait(self._async.get(key, local=local, type=type, timeout_s=timeout_s))
 
     def put(
         self,
@@ -58,7 +70,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
 
         Args:
             key: 1 to 1,024 bytes of UTF-8.
-            value: anything that JSON can express, or bytes.
+            value: anything that JSON can express, bytes, a model or an array.
             expected: write only if the key has this revision; 0: only if it does not exist.
             ttl_s: delete the key so many seconds after this write or its last `renew`, 0.1 at least; None: never.
             duty: write only if no other duty has followed this one: a `lock`, or an election that this group backs.
@@ -161,22 +173,44 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         """
         return on_duty(self._async.lock(name, base_overtime_ms=base_overtime_ms), self._thread)
 
-    def scan(self, prefix: str = "", *, local: bool = False, timeout_s: float = ASK_S) -> Iterator[KeyLine]:
+    @overload
+    def scan(
+        self, prefix: str = "", *, local: bool = False, type: type[T], timeout_s: float = ASK_S
+    ) -> Iterator[TypedKey[T]]: ...
+
+    @overload
+    def scan(
+        self, prefix: str = "", *, local: bool = False, type: object = None, timeout_s: float = ASK_S
+    ) -> Iterator[KeyLine]: ...
+
+    def scan(self, prefix: str = "", *, local: bool = False, type: object = None, timeout_s: float = ASK_S) -> Iterator[KeyLine]:
         """Iterate over keys with their values and revisions, in the order of the keys: `async for line in group.scan("a/")`.
 
         All keys are of one revision, whatever is written meanwhile.
 
         Args:
             prefix: only keys that begin with it.
-            local: as in `get`.
+            local, type: as in `get`.
             timeout_s: seconds to wait for each 1,000 keys.
         Raises:
             Compacted: that revision is not kept any more, after a pause of a minute or a change of the leader. Begin again.
-            NotFound, Unavailable: as `get`.
+            NotFound, Unavailable, InvalidRequest: as `get`.
         """
-        return self._iterated(self._async.scan(prefix, local=local, timeout_s=timeout_s))
+        return self._iterated(self._async.scan(prefix, local=local, type=type, timeout_s=timeout_s))
 
-    def watch(self, prefix: str = "", *, present: bool = True, after: int | None = None) -> Iterator[ChangeLine]:
+    @overload
+    def watch(
+        self, prefix: str = "", *, present: bool = True, after: int | None = None, type: type[T]
+    ) -> Iterator[TypedChange[T]]: ...
+
+    @overload
+    def watch(
+        self, prefix: str = "", *, present: bool = True, after: int | None = None, type: object = None
+    ) -> Iterator[ChangeLine]: ...
+
+    def watch(
+        self, prefix: str = "", *, present: bool = True, after: int | None = None, type: object = None
+    ) -> Iterator[ChangeLine]:
         """Iterate over the present values, then over all changes as they happen. It outlives elections and lost connections.
 
         Of a key that changes often, some values may be left out after a long interruption, but never the last one.
@@ -186,12 +220,14 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
             prefix: only keys that begin with it.
             present: False: begin with the next change.
             after: begin with the first change after this revision, in place of the present values, and leave none out.
+            type: as in `get`. The value of a deleted key is None.
         Raises:
             Compacted: only with `after`: the next changes are not kept any more.
             NotFound: there is no such group when the watch begins.
             ConnectionLost: the client was closed.
+            InvalidRequest: a value does not fit `type`; `revision` in the detail is the one of its write.
         """
-        return self._iterated(self._async.watch(prefix, present=present, after=after))
+        return self._iterated(self._async.watch(prefix, present=present, after=after, type=type))
 
     def status(self, *, node: str = "", timeout_s: float = ASK_S) -> StatusAnswer:
         """The state of the group.

@@ -6,15 +6,46 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any
+from typing import Any, overload
 
 from majula.api.sdk.calls import REQUEST_S, Retry
+from majula.api.sdk.payloads import T
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sync.session import Session
 
 
 class Rpc(Session):
     """Call functions, and offer them."""
+
+    @overload
+    def call(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = 10.0,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: type[T],
+        retry: Retry | None = None,
+    ) -> T: ...
+
+    @overload
+    def call(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = 10.0,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: Any = None,
+        retry: Retry | None = None,
+    ) -> Any: ...
 
     def call(
         self,
@@ -45,7 +76,8 @@ class Rpc(Session):
         Raises:
             DeadlineExceeded: no answer in `timeout_s`; whether the handler ran is unknown.
             NoProvider: no client offers `function`; reported at once.
-            InvalidRequest: the arguments do not fit; the message names the place, as `$.order.price`.
+            InvalidRequest: the arguments do not fit; the message names the place, as `$.order.price`. Or the handler raised
+                `CallRefused`. `data` has what it attached, or the errors of Pydantic.
             RemoteError: the handler raised an exception, whose type and message the error has; or the result does not fit `type`.
             ProviderLost: the provider disconnected before it answered.
             ConnectionLost: the connection broke before the answer; whether the handler ran is unknown.

@@ -242,6 +242,36 @@ class Session(Wrapper[AsyncClient]):
         with on_duty(election, self._thread) as duty:
             yield duty
 
+    @overload
+    def stream(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = LONGEST_S,
+        first_timeout_s: float | None = None,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: type[T],
+    ) -> Generator[T, None, None]: ...
+
+    @overload
+    def stream(
+        self,
+        function: str,
+        arguments: object = None,
+        *,
+        timeout_s: float = LONGEST_S,
+        first_timeout_s: float | None = None,
+        provider: str = "",
+        node: str = "",
+        idempotent: bool = False,
+        headers: dict[str, str] | None = None,
+        type: Any = None,
+    ) -> Generator[Any, None, None]: ...
+
     def stream(
         self,
         function: str,

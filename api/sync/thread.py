@@ -22,7 +22,7 @@ from majula.api.sdk import blocking
 from majula.api.sdk.callbacks import callback_task, is_async, is_generator, is_left
 from majula.api.sdk.message import Message
 from majula.api.sdk.subscription import RunCallback
-from majula.api.sync.streams import generator_in_thread, items_from_thread
+from majula.api.sync.streams import as_exception, generator_in_thread, items_from_thread
 from majula.errors import ConnectionLost, InvalidRequest
 
 R = TypeVar("R")
@@ -242,11 +242,7 @@ def _outcome(
     try:
         return _check_result(callback(*arguments, **keywords)), None
     except BaseException as error:
-        if isinstance(error, Exception) and not isinstance(error, StopIteration):
-            return None, error
-        # Raised in the event loop, SystemExit would end it, and a coroutine cannot raise StopIteration. In a thread they are
-        # exceptions like others, so the loop gets one of the same name.
-        return None, type(type(error).__name__, (Exception,), {})(*error.args).with_traceback(error.__traceback__)
+        return None, as_exception(error)
 
 
 def _guarded(callback: Callable[..., object], arguments: tuple[Any, ...]) -> None:

@@ -24,7 +24,8 @@ PORT = "18080"
 GUIDES = (
     "cli",  # the first: it shows all topics that have a retained value
     *("http", "insight", "operations", "websocket"),
-    *("sdk", "sync", "topics", "rpc", "streams", "messages", "middleware", "presence", "../coming-from", "../../README"),
+    *("sdk", "sync", "topics", "rpc", "types", "streams", "messages", "middleware", "presence"),
+    *("../coming-from", "../../README"),
 )
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the guides is curl")
