@@ -40,6 +40,7 @@ ARGUED = {
     "api/sdk/blocking.py:": "a fork waits for a thread that ends at once, and no process of a node has this thread",
     "runner/control.py:start": "the same",
     "runner/control.py:close": "the same",
+    "api/sdk/pool.py:": "a lock that its holders keep for a few instructions",
     "api/local_sockets.py:_service_roots": "the names in /run, which is in memory, once for the summary of a start",
     "api/listener.py:server_context": "two files of some KiB, at the start and when the certificate is another",
     "runner/node_log.py:_open": "standard error is opened non-blocking, once in each process",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib
+import logging
 import os
 import sys
 from collections.abc import AsyncIterator, Coroutine, Generator, Iterable, Sequence
@@ -14,8 +15,9 @@ from typing import Any, Literal, TypeVar
 
 from msgspec.structs import replace
 
+from majula.api.sdk import signals
 from majula.api.sdk.address import Address, find_default_address, parse_address
-from majula.api.sdk.callbacks import callback_task, is_async
+from majula.api.sdk.callbacks import callback_task, is_async, wait_for_tasks
 from majula.api.sdk.election import Candidate, Duty
 from majula.api.sdk.middleware import Middleware
 from majula.api.sdk.operations import Operations
@@ -31,14 +33,16 @@ from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.topics import Topics
 from majula.api.sdk.transfer import Transfer, check_node_knows_options
 from majula.api.sdk.transport import CONNECT_S
-from majula.api.sdk.trust import Trust, check_plaintext, read_token
+from majula.api.sdk.trust import Trust, check_plaintext, token_source
 from majula.election.operations import OVERTIME_MS, ElectionJoinRequest
-from majula.errors import Conflict, DeadlineExceeded, InvalidRequest, MajulaError
+from majula.errors import Cancelled, Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, from_code
 from majula.proxy import operations as proxy
 from majula.proxy.operations import ProxyLine, ProxyTarget, require_password
 from majula.transfer import operations as transfer
 from majula.tunnel.operations import OPEN, TunnelOpenAnswer, TunnelOpenRequest
 from majula.wire.headers import check_name
+
+_log = logging.getLogger("majula.sdk")
 
 _TUNNEL_S = 30.0
 """A tunnel closes after this time without its client."""
@@ -90,6 +94,70 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         finally:
             callback_task.reset(token)
             await self.close()
+
+    async def run_until_stopped(self, *, timeout_s: float = DRAIN_S) -> None:
+        """Serve until SIGTERM or Ctrl-C, then `drain` and return. It also returns when the program closes the client.
+
+        A second signal cuts the drain off. One signal stops all clients that wait here; after the last, the former signal
+        handlers are back. Only the main thread can catch signals. In another thread this method hears them while a client of the
+        main thread waits here too; otherwise it only waits until the client is closed.
+
+        Args:
+            timeout_s: seconds for the drain.
+        Raises:
+            DeadlineExceeded: the drain has cut something off; the log says what.
+            Cancelled: a second signal has cut the drain off.
+            Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation.
+        """
+        self._running_loop()
+        with signals.caught(), signals.listening() as (first, second):
+            if not signals.are_caught():
+                _log.info("signals.not_caught reason=run_until_stopped was called outside the main thread")
+            if self._state.name != "closed":
+                await self._wait_for_stop(first)
+            try:
+                if self._state.name != "closed":
+                    await self._drain_unless(second, timeout_s)
+            finally:
+                await self.close()
+                self._raise_refusal()
+
+    async def _wait_for_stop(self, signal: asyncio.Future[None]) -> None:
+        """Return at the signal, or when the client closes, which cancels its tasks."""
+
+        async def wait() -> None:
+            await signal
+
+        waiting = self.spawn(wait(), name="majula until stopped")
+        try:
+            await asyncio.wait([waiting])
+        finally:
+            waiting.cancel()
+
+    async def _drain_unless(self, signal: asyncio.Future[None], timeout_s: float) -> None:
+        draining = asyncio.create_task(self.drain(timeout_s=timeout_s), name="majula drain")
+        try:
+            await asyncio.wait([draining, signal], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            draining.cancel()
+            await asyncio.wait([draining])
+        if draining.cancelled():
+            raise Cancelled("a second signal has cut off the drain")
+        draining.result()
+
+    def _raise_refusal(self) -> None:
+        """Raise the error by which the gateway has closed this client, if it has."""
+        if self._state.code not in ("", ConnectionLost.code):
+            raise from_code(self._state.code, self._state.reason)
+
+    async def _finish_running(self, timeout_s: float) -> None:
+        """The part of `drain` for a program that is ending: handlers and callbacks that run may finish; nothing else begins."""
+        busy = [task for one in (*self._interests, self._flows) if (task := one.end()) is not None]
+        await asyncio.gather(
+            wait_for_tasks(busy, timeout_s=timeout_s),
+            *(self.drain_function(name, timeout_s=timeout_s) for name in list(self._provider.functions)),
+            *(consumer.drain(timeout_s=timeout_s) for consumer in list(self._consumers)),
+        )
 
     @asynccontextmanager
     async def tunnel(
@@ -434,7 +502,8 @@ def connect(
             `https:`; several are tried in turn. None: MAJULA_ADDRESS, else the native socket of the only node that this user runs
             on this machine.
         client_id: 1-128 bytes, unique on the node; empty: the gateway makes one.
-        token: bearer token, or `env:NAME` or `file:PATH` to read it from there; None: MAJULA_TOKEN, or no token.
+        token: bearer token, or `env:NAME` or `file:PATH` to read it from there; None: MAJULA_TOKEN, or no token. A file is read
+            again for each connection.
         trust: how to verify the gateway; None: the system's authorities for TLS, and this user and root on a Unix socket.
         on_state: called with each `State`: connecting, connected, disconnected, slow, closed. Must not block.
         encoding: of WebSocket messages: `msgpack` (binary, several messages a frame) or `json`.
@@ -451,6 +520,7 @@ def connect(
         NoSuchNode, Conflict: no address was given, and this user runs no node here, or more than one.
         InvalidRequest: the address or the token is malformed, or the token would travel in clear text to another machine.
         ConnectionLost: no connection in `timeout_s`. This error and the next ones come when the client is awaited or entered.
+        InvalidRequest: the token's file cannot be read, or holds no token.
         Conflict: another session has this `client_id`.
         Unauthorized, PermissionDenied: the gateway does not accept the token, or is not trusted.
     """
@@ -468,7 +538,7 @@ def connect(
         raise InvalidRequest("on_state must be a plain function, not an async one")
     trust = trust or Trust()
     trust.digest()
-    secret = read_token(token, os.environ)
+    secret = token_source(token, os.environ)
     for one in addresses:
         check_plaintext(one, secret, trust)
     return Client(

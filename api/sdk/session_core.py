@@ -61,6 +61,7 @@ from majula.errors import (
     NotNow,
     Overloaded,
     ProtocolError,
+    Unauthorized,
     from_code,
 )
 from majula.wire import headers
@@ -84,6 +85,9 @@ RETRY_LIMIT_S = 5.0
 STEADY_S = 1.0
 """A session that lasted this long resets the pauses between attempts. Without a minimum, a gateway that accepts and closes at
 once would be dialled forty times a second."""
+
+RENEWAL_S = 10.0
+"""A client whose token from a file is no longer accepted tries again for this long: the next token may be about to be written."""
 
 SWEEP_S = 0.05
 """Shortest time between two searches for expired requests."""
@@ -145,6 +149,7 @@ class SessionCore:
         self._heartbeat = heartbeat
         self._attempt = 0
         self._was_open = False
+        self._refused_at = inf  # when the token was first refused since the last session
         self._desired: dict[DesiredKey, _Desired] = {}
         self._desired_requests: dict[int, DesiredKey] = {}
         self._requests: dict[int, tuple[Ticket, float]] = {}
@@ -186,8 +191,9 @@ class SessionCore:
             case Opened():
                 return self._greet(now) if self.phase is Phase.DIALLING else []
             case Lost():
-                if self.phase is Phase.DIALLING and isinstance(event.error, CallerError | Unreachable):
-                    return self._give_up(event.error, now)
+                error = event.error if self.phase is Phase.DIALLING else None
+                if isinstance(error, CallerError | Unreachable) and not self._waits_for_token(error, now):
+                    return self._give_up(error, now)
                 return self._lost(self._with_last_error(event.reason), now)
             case Received():
                 return self._received(event.header, event.body, now)
@@ -224,6 +230,7 @@ class SessionCore:
 
     def _welcomed(self, welcome: headers.Welcome, now: float) -> list[Effect]:
         self.welcome = welcome
+        self._refused_at = inf
         self._client_id, self._secret = welcome.client_id, welcome.secret
         self.phase = Phase.RESTORING
         self._phase_until = now + RESTORING_S
@@ -295,6 +302,14 @@ class SessionCore:
         """The gateway refused this client, and would refuse it again."""
         return [*self._close(error, now), Failed(error)]
 
+    def _waits_for_token(self, error: MajulaError, now: float) -> bool:
+        """Note a refusal. True: it concerns a token that may still be replaced, so the client tries again."""
+        is_about_token = isinstance(error, Unauthorized) or error.detail.get("limit") == "wrong_tokens"
+        if not (is_about_token and self._was_open and self._token.is_renewable):
+            return False
+        self._refused_at = min(self._refused_at, now)
+        return now < self._refused_at + RENEWAL_S
+
     # --- frames of the gateway
 
     def _received(self, header: Header, body: bytes, now: float) -> list[Effect]:
@@ -340,7 +355,7 @@ class SessionCore:
         error = from_code(header.code, header.message, header.detail)
         if self.phase is Phase.GREETING:
             fatal = isinstance(error, CallerError | ProtocolError) and not (self._was_open and isinstance(error, Conflict))
-            if fatal:
+            if fatal and not self._waits_for_token(error, now):
                 return self._give_up(error, now)
             return [Disconnect(), *self._lost(str(error), now)]
         if header.request in self._desired_requests:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import os
 import socket
 import struct
 from collections.abc import Mapping
+from concurrent.futures import Future
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -13,10 +16,13 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from majula.api.sdk.address import Address
+from majula.api.sdk.pool import Pool
 from majula.errors import InvalidRequest, Unauthorized
 
 if TYPE_CHECKING:
     import ssl  # loaded where it is used: a client on a Unix socket needs none of it
+
+_log = logging.getLogger("majula.sdk")
 
 TOKEN_ENVIRONMENT = "MAJULA_TOKEN"  # noqa: S105  # the variable's name
 _TOKEN_FILE_BYTES = 4_096
@@ -87,8 +93,70 @@ class Secret:
         """The secret."""
         return self._value
 
+    @property
+    def is_renewable(self) -> bool:
+        """Whether `renew` may find another."""
+        return False
+
+    async def renew(self) -> None:
+        """Called before each connection."""
+
+    def __bool__(self) -> bool:
+        return bool(self._value) or self.is_renewable
+
     def __repr__(self) -> str:
         return "Secret(***)" if self._value else "Secret()"
+
+
+class TokenFile(Secret):
+    """A token that is read from its file for each connection."""
+
+    __slots__ = ("_is_pipe", "_path", "_problem", "_reading")
+
+    def __init__(self, path: str) -> None:
+        super().__init__("")
+        self._path = path
+        self._is_pipe = False
+        self._problem = ""  # the last one in the log
+        self._reading: Future[str] | None = None
+
+    @property
+    def is_renewable(self) -> bool:
+        return not self._is_pipe
+
+    async def renew(self) -> None:
+        """Read the file in a thread. While it is missing, empty or malformed, as during its replacement, the last token stays.
+
+        Raises:
+            InvalidRequest: it has never held a token.
+        """
+        if self._is_pipe:
+            return
+        if self._reading is None or self._reading.done():  # a disk that hangs gets one thread, not one for each attempt
+            pool = Pool("majula token", threads=1)
+            self._reading = pool.submit(self._read)
+            pool.shutdown(wait=False)
+        try:
+            self._value, self._problem = await asyncio.wrap_future(self._reading), ""
+        except InvalidRequest as error:
+            if not self._value:
+                raise
+            if error.message != self._problem:
+                _log.warning("token.unreadable %s; the last token is used", error)
+            self._problem = error.message
+
+    def _read(self) -> str:
+        token = read_token(f"file:{self._path}", {})
+        if not self._value:
+            path = Path(self._path).expanduser().absolute()  # the program may change its directory; links may be redirected
+            self._path, self._is_pipe = str(path), path.is_fifo() or path.is_char_device()
+        return token
+
+
+def token_source(given: str | None, environment: Mapping[str, str]) -> Secret:
+    """The same as `read_token`, but a file is not read yet."""
+    text = environment.get(TOKEN_ENVIRONMENT, "") if given is None else given
+    return TokenFile(text.removeprefix("file:")) if text.startswith("file:") else Secret(read_token(given, environment))
 
 
 def read_token(given: str | None, environment: Mapping[str, str]) -> str:
@@ -127,7 +195,7 @@ def read_token(given: str | None, environment: Mapping[str, str]) -> str:
     return token
 
 
-def check_plaintext(address: Address, token: str, trust: Trust) -> None:
+def check_plaintext(address: Address, token: Secret, trust: Trust) -> None:
     """Refuse to send a token in clear text to another machine.
 
     Raises:

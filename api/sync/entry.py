@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import atexit
-import weakref
-from collections.abc import Sequence
-from typing import Literal
+import os
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from functools import partial
+from typing import Any, Literal
 
 from majula.api.sdk.client import Client as AsyncClient
 from majula.api.sdk.client import connect as connect_async
@@ -13,14 +16,15 @@ from majula.api.sdk.middleware import Middleware
 from majula.api.sdk.outbox import BUFFER_BYTES
 from majula.api.sdk.payloads import Codec
 from majula.api.sdk.state import StateCallback
+from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.transport import CONNECT_S
 from majula.api.sdk.trust import Trust
 from majula.api.sync.client import Client
-from majula.api.sync.thread import LoopThread
+from majula.api.sync.session import open_sessions
+from majula.api.sync.thread import LoopThread, join_callbacks
+from majula.errors import ConnectionLost, MajulaError
 
 THREADS = 16
-
-_open: weakref.WeakSet[Client] = weakref.WeakSet()
 
 
 def connect(
@@ -39,6 +43,7 @@ def connect(
     agent: str = "",
     middleware: Sequence[Middleware] = (),
     threads: int = THREADS,
+    per_process: bool = False,
 ) -> Client:
     """A connected client: `with majula.sync.connect() as client`, or `close()` at the end.
 
@@ -48,32 +53,39 @@ def connect(
     Args:
         on_state: called with each `State`, in a thread of its own.
         threads: limit for callbacks and functions that run at one time; more wait.
+        per_process: do not connect now. Each process that uses the client gets a session of its own at its first use, which then
+            raises the errors below. For a module that a server imports before it forks its workers.
         The others are those of `majula.connect`.
     Raises:
         NoSuchNode, InvalidRequest, ConnectionLost, Conflict, Unauthorized, PermissionDenied: as `majula.connect` and its client.
     """
+    make = partial(
+        connect_async,
+        address,
+        client_id=client_id,
+        token=token,
+        trust=trust,
+        encoding=encoding,
+        timeout_s=timeout_s,
+        buffer_bytes=buffer_bytes,
+        concurrency=concurrency,
+        codec=codec,
+        wait=wait,
+        agent=agent,
+    )
+    start = partial(_start, make, on_state, threads)
+    return _PerProcess(start) if per_process else start()
+
+
+def _start(make: Callable[..., AsyncClient], on_state: StateCallback | None, threads: int) -> Client:
     thread = LoopThread("majula", threads=threads)
     try:
-        made = connect_async(
-            address,
-            client_id=client_id,
-            token=token,
-            trust=trust,
-            on_state=None if on_state is None else thread.in_order(on_state),
-            encoding=encoding,
-            timeout_s=timeout_s,
-            buffer_bytes=buffer_bytes,
-            concurrency=concurrency,
-            codec=codec,
-            wait=wait,
-            agent=agent,
-            middleware=middleware,
-        )
+        made = make(on_state=None if on_state is None else thread.in_order(on_state))
         client = Client(thread.wait(_connected(made)), thread)
     except BaseException:
         thread.stop()
         raise
-    _open.add(client)
+    open_sessions.add(client)
     return client
 
 
@@ -81,8 +93,58 @@ async def _connected(client: AsyncClient) -> AsyncClient:
     return await client
 
 
+class _PerProcess(Client):
+    """Stands for another client in each process."""
+
+    def __init__(self, start: Callable[[], Client]) -> None:
+        self._start = start
+        self._by_pid: dict[int, Future[Client]] = {}  # no lock: one from before a fork may be held, or unknown to gevent
+        self._closed_in = 0
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in ("_async", "_thread"):  # what all methods work with
+            raise AttributeError(name)
+        return getattr(self._own(), name)
+
+    def close(self) -> None:
+        self._closed_in = os.getpid()
+        attempt = self._by_pid.get(self._closed_in)
+        if attempt is not None and attempt.exception() is None:
+            attempt.result().close()
+
+    def drain(self, *, timeout_s: float = DRAIN_S) -> None:
+        if os.getpid() in self._by_pid:
+            super().drain(timeout_s=timeout_s)
+        self.close()
+
+    def _own(self) -> Client:
+        """The client of this process. Threads that come while it connects share that attempt; after a failure, the next use tries
+        again."""
+        pid = os.getpid()
+        attempt = self._by_pid.get(pid)
+        if attempt is None:
+            if pid == self._closed_in:
+                raise ConnectionLost("the client is closed")
+            new: Future[Client] = Future()
+            attempt = self._by_pid.setdefault(pid, new)
+            if attempt is new:
+                try:
+                    new.set_result(self._start())
+                except BaseException as error:
+                    del self._by_pid[pid]
+                    new.set_exception(error if isinstance(error, MajulaError) else ConnectionLost("connecting was interrupted"))
+                    raise
+        return attempt.result()
+
+
 @atexit.register
 def _close_all() -> None:
-    """Write the published messages of a program that ends without `close`."""
-    for client in list(_open):
-        client.close()
+    """After the program's last thread: let running callbacks and functions finish, and write the published messages."""
+    until = time.monotonic() + DRAIN_S
+    try:
+        for client in list(open_sessions):
+            client._finish_running(max(0.0, until - time.monotonic()))
+    finally:
+        for client in list(open_sessions):
+            client.close()
+    join_callbacks(until)

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterat
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
+from majula.api.sdk import signals
 from majula.api.sdk.client import Client as AsyncClient
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.transfer import Transfer
@@ -16,13 +17,16 @@ from majula.api.sync.election import Duty, on_duty
 from majula.api.sync.subscription import Subscription
 from majula.api.sync.thread import LoopThread
 from majula.election.operations import OVERTIME_MS
-from majula.errors import MajulaError
+from majula.errors import Cancelled, ConnectionLost, DeadlineExceeded, MajulaError
 from majula.transfer.operations import TransferLine
 
 F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
 A = TypeVar("A")
 _OnProgress = Callable[[TransferLine], object]
+
+open_sessions: set[Session] = set()
+"""The clients that `connect` has made, until they are closed. The end of the program closes the rest."""
 
 
 class Wrapper(Generic[A]):
@@ -78,6 +82,7 @@ class Session(Wrapper[AsyncClient]):
             with contextlib.suppress(MajulaError):  # it is closed already
                 self._thread.wait(self._async.close())
         finally:
+            open_sessions.discard(self)
             self._thread.stop()
 
     def drain(self, *, timeout_s: float = DRAIN_S) -> None:
@@ -95,6 +100,40 @@ class Session(Wrapper[AsyncClient]):
             self._thread.wait(self._async.drain(timeout_s=timeout_s))
         finally:
             self.close()
+
+    def run_until_stopped(self, *, timeout_s: float = DRAIN_S) -> None:
+        """Serve until SIGTERM or Ctrl-C, then `drain` and return. It also returns when the program closes the client.
+
+        A second signal cuts the drain off. One signal stops all clients that wait here; after the last, the former signal
+        handlers are back. Only the main thread can catch signals. In another thread this method hears them while a client of the
+        main thread waits here too; otherwise it only waits until the client is closed.
+
+        Args:
+            timeout_s: seconds for the drain.
+        Raises:
+            DeadlineExceeded: the drain has cut something off; the log says what.
+            Cancelled: a second signal has cut the drain off.
+            Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation.
+        """
+        with signals.caught():
+            try:
+                self._thread.wait(self._async.run_until_stopped(timeout_s=timeout_s))
+            except (Cancelled, DeadlineExceeded):
+                self.close()
+                self._thread.abandon_callbacks()
+                raise
+            except ConnectionLost:
+                if not self._thread.is_stopping:  # else another thread has closed the client
+                    raise
+                self._async._raise_refusal()
+            except MajulaError:
+                self.close()
+                raise
+            self.close()
+
+    def _finish_running(self, timeout_s: float) -> None:
+        with contextlib.suppress(MajulaError):  # `close` logs what is left
+            self._thread.wait(self._async._finish_running(timeout_s))
 
     def flush(self, *, timeout_s: float = 10.0) -> None:
         """Return when the gateway has read everything that this client has sent so far.

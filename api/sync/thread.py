@@ -13,6 +13,7 @@ import logging
 import os
 import sys
 import threading
+import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextvars import copy_context
@@ -21,8 +22,9 @@ from typing import Any, ParamSpec, TypeVar
 from majula.api.sdk import blocking
 from majula.api.sdk.callbacks import callback_task, is_async, is_generator, is_left
 from majula.api.sdk.message import Message
+from majula.api.sdk.pool import Pool
 from majula.api.sdk.subscription import RunCallback
-from majula.api.sync.streams import as_exception, generator_in_thread, items_from_thread
+from majula.api.sync import greenlets
 from majula.errors import ConnectionLost, InvalidRequest
 
 R = TypeVar("R")
@@ -35,9 +37,14 @@ _STOP_S = 5.0
 _WAIT_S = 0.2
 """On Windows, Ctrl-C does not interrupt a thread that waits for a lock. There it waits repeatedly, for this long."""
 
+_LOOP_THREADS = 8
+"""For the loop's own calls that block: names of hosts, certificates, imports."""
+
+_awaited_at_exit: weakref.WeakSet[Pool] = weakref.WeakSet()
+
 
 class LoopThread:
-    """An event loop in a thread of its own, for callers in other threads.
+    """An event loop in a thread of its own, for callers in other threads. Under gevent all these threads are greenlets.
 
     Args:
         name: of the thread.
@@ -47,22 +54,31 @@ class LoopThread:
     def __init__(self, name: str, *, threads: int) -> None:
         if threads < 1:
             raise InvalidRequest("threads must be at least 1")
-        self._loop = _new_loop()
+        self._is_greenlet = greenlets.are_threads()
+        self._lock_type: object = threading.Lock  # gevent replaces it
+        self._loop = greenlets.new_loop() if self._is_greenlet else _new_loop()
+        _set_default_executor(self._loop, Pool(f"{name} loop", threads=_LOOP_THREADS))
         blocking.leave_out(self._loop)
         self._pid = os.getpid()
         self._is_stopping = False
         self._gate = threading.Lock()  # no work may reach a stopping loop, which would never finish it
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
-        self._workers = concurrent.futures.ThreadPoolExecutor(threads, thread_name_prefix=f"{name} callbacks")
+        self._thread = threading.Thread(target=self._run_as_greenlet if self._is_greenlet else self._run, name=name, daemon=True)
+        self._workers = Pool(f"{name} callbacks", threads=threads)
         # One thread for states and errors, to keep their order. It starts with the first.
-        self._reporter = concurrent.futures.ThreadPoolExecutor(1, thread_name_prefix=f"{name} reports")
+        self._reporter = Pool(f"{name} reports", threads=1)
         self._thread.start()
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether `stop` was called."""
+        return self._is_stopping
 
     def wait(self, awaitable: Awaitable[R]) -> R:
         """Await something in the loop and return its result. Ctrl-C, or any other exception while waiting, cancels it.
 
         Raises:
-            InvalidRequest: called in the loop's own thread, which would wait for itself, or after a fork.
+            InvalidRequest: called in the loop's own thread, which would wait for itself; or after a fork, or a later patch by
+                gevent.
             ConnectionLost: the thread has ended.
         """
         try:
@@ -123,14 +139,14 @@ class LoopThread:
 
         def report(*arguments: Any) -> None:
             try:
-                self._reporter.submit(copy_context().run, _guarded, callback, arguments)
-            except RuntimeError:  # the interpreter is shutting down
+                self._reporter.submit(_guarded, callback, arguments)
+            except RuntimeError:  # the client is closed
                 _log.debug("callback.skipped callback=%r", callback)
 
         return report
 
     def stop(self) -> None:
-        """End the loop and the threads, without waiting for running callbacks."""
+        """End the loop and the threads. Running callbacks go on, and `join_callbacks` waits for them."""
         if os.getpid() != self._pid:
             return  # the threads are the parent's
         self._reporter.shutdown(wait=False)
@@ -138,21 +154,37 @@ class LoopThread:
         with self._gate:
             is_first, self._is_stopping = not self._is_stopping, True
             if is_first:
+                _awaited_at_exit.update((self._workers, self._reporter))
                 self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(_STOP_S)
 
+    def abandon_callbacks(self) -> None:
+        """After `stop`: the program may end while callbacks and functions still run."""
+        _awaited_at_exit.discard(self._workers)
+
     def _run(self) -> None:
-        asyncio.set_event_loop(self._loop)
         try:
             self._loop.run_forever()
         finally:
-            # Release the callers that still wait in other threads.
-            left = asyncio.all_tasks(self._loop)
-            for task in left:
-                task.cancel()
+            self._close_loop()
+
+    def _run_as_greenlet(self) -> None:
+        with greenlets.private_loop():
+            try:
+                greenlets.run_forever(self._loop)
+            finally:
+                if os.getpid() == self._pid:  # a child's end unwinds its copy of this greenlet
+                    self._close_loop()
+
+    def _close_loop(self) -> None:
+        """Release the callers that still wait in other threads, and close the loop."""
+        left = asyncio.all_tasks(self._loop)
+        for task in left:
+            task.cancel()
+        if left:
             self._loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))
-            self._loop.run_until_complete(self._loop.shutdown_asyncgens())
-            self._loop.close()
+        self._loop.run_until_complete(self._loop.shutdown_asyncgens())
+        self._loop.close()
 
     def _submit(self, coroutine: Coroutine[Any, Any, R]) -> concurrent.futures.Future[R]:
         try:
@@ -170,6 +202,8 @@ class LoopThread:
             raise InvalidRequest("the synchronous client cannot be used inside its own event loop")
         if os.getpid() != self._pid:
             raise InvalidRequest("this client was made before the process forked; make one in each process")
+        if threading.Lock is not self._lock_type and greenlets.are_threads():
+            raise InvalidRequest("this client was made before gevent patched the program; patch first, then connect")
         if self._is_stopping:
             raise ConnectionLost("the client is closed")
 
@@ -186,6 +220,13 @@ class LoopThread:
         except BaseException:
             future.cancel()
             raise
+
+
+def join_callbacks(until: float) -> None:
+    """Wait for the callbacks of closed clients that still run, at most until this `time.monotonic()`."""
+    for pool in list(_awaited_at_exit):
+        if not pool.join(until):
+            _log.warning("callback.cut_off reason=the program ends, and a callback or function has not returned")
 
 
 class _ThreadCallback(RunCallback):
@@ -268,10 +309,17 @@ def _check_plain(callback: Callable[..., Any]) -> None:
         raise InvalidRequest(_PLAIN)
 
 
+def _set_default_executor(loop: Any, pool: Pool) -> None:
+    if isinstance(loop, asyncio.BaseEventLoop):
+        vars(loop)["_default_executor"] = pool  # its setter insists on a ThreadPoolExecutor
+    else:
+        loop.set_default_executor(pool)
+
+
 def _new_loop() -> asyncio.AbstractEventLoop:
     try:
         uvloop = importlib.import_module("uvloop")
-    except ImportError:
+    except (ImportError, RuntimeError):  # the latter: it cannot be imported once the main thread has ended
         return asyncio.new_event_loop()
     loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
     return loop

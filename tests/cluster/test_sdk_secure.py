@@ -114,3 +114,18 @@ async def test_a_client_whose_token_is_revoked_is_closed_for_good(guarded: Guard
         await guarded.admin.revoke_token(made.token.id)
         await closed.wait()
         assert "token" in client.state.reason
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_a_client_goes_on_with_the_next_token_of_its_file(guarded: Guarded, way: str, tmp_path: Path) -> None:
+    old, new = await guarded.admin.create_token(("register:*",)), await guarded.token("register:*", "call:*")
+    (tmp_path / "token").write_text(old.secret)
+    states: asyncio.Queue[majula.State] = asyncio.Queue()
+    async with guarded.connect(way, token=f"file:{tmp_path}/token", on_state=states.put_nowait) as client:
+        await client.register(way, lambda: "here")
+        await guarded.admin.revoke_token(old.token.id)
+        for _ in ("the session ends", "the old token is refused"):
+            while (state := await states.get()).name != "disconnected":
+                assert state.name != "closed"
+        (tmp_path / "token").write_text(new)
+        assert await client.call(way, timeout_s=GUARD_S) == "here"

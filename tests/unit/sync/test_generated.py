@@ -31,9 +31,9 @@ def test_every_declared_operation_is_a_documented_method_that_blocks(operation: 
     assert list(inspect.signature(method).parameters) == list(inspect.signature(getattr(AsyncClient, operation.sdk)).parameters)
 
 
-def test_connecting_takes_the_same_and_the_number_of_threads() -> None:
+def test_connecting_takes_the_same_and_what_concerns_threads_and_processes() -> None:
     there, here = inspect.signature(majula.connect).parameters, inspect.signature(majula.sync.connect).parameters
-    assert {name: one.default for name, one in here.items() if name != "threads"} == {
+    assert {name: one.default for name, one in here.items() if name not in ("threads", "per_process")} == {
         name: one.default for name, one in there.items()
     }
 
