@@ -2,6 +2,7 @@
 FROM python:3.13-slim-bookworm AS build
 WORKDIR /source
 COPY pyproject.toml MANIFEST.in README.md LICENSE ./
+COPY packaging/build_backend.py packaging/
 COPY majula majula
 COPY actors actors
 COPY api api

@@ -62,7 +62,8 @@ def status_of(port, path):
 
 
 def build(kind, source):
-    run(sys.executable, "-P", "-c", f"from setuptools import build_meta; build_meta.build_{kind}('dist')", cwd=source)
+    program = f"import sys; sys.path.insert(0, 'packaging'); import build_backend; build_backend.build_{kind}('dist')"
+    run(sys.executable, "-BP", "-c", program, cwd=source)
     (built,) = (source / "dist").iterdir()
     return built
 
@@ -75,8 +76,9 @@ def sdist(tmp_path_factory):
             if path.is_dir():
                 shutil.copytree(path, source / target, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
             else:
+                (source / target).mkdir(exist_ok=True)
                 shutil.copy(path, source / target)
-    shutil.copytree(REPOSITORY / "packaging", source / "packaging")
+    shutil.copytree(REPOSITORY / "packaging", source / "packaging", dirs_exist_ok=True)
     (source / "packaging/.env").write_text("MESH_TOKEN=secret\n")
     return build("sdist", source)
 
@@ -242,3 +244,26 @@ def test_image_is_built_and_serves():
         run(engine, "exec", name, "nginx", "-v")
         run(engine, "stop", "-t", "30", name)
         assert run(engine, "wait", name) == "0\n"
+
+
+def test_type_checkers_find_an_editable_installation_that_has_one_top_level_name(sdist, tmp_path):
+    source, folder = tmp_path / "a clone", tmp_path / "venv"
+    source.mkdir()
+    run("tar", "-xzf", sdist, "--strip-components=1", cwd=source)
+    for name in ("actors", "api"):
+        (source / "majula" / name).symlink_to(f"../{name}")
+    venv.create(folder, symlinks=True)
+    (packages,) = folder.glob("lib/*/site-packages")
+    shutil.unpack_archive(build("editable", source), packages, "zip")
+    program = """
+import json, pkgutil, sys, majula
+from importlib.util import find_spec
+others = ["api", "actors", "tests", "benchmarks", "run_node", "build_backend", "packaging", "build"]
+print(json.dumps([majula.__file__, [name for name in others if find_spec(name)], sys.path]))
+"""
+    file, others, search_path = json.loads(run(folder / "bin/python", "-I", "-c", program))
+    assert (file, others) == (str(source / "majula/__init__.py"), [])
+    # mypy and pyright search these folders for a package with the mark of PEP 561.
+    (found,) = [Path(one, "majula") for one in search_path if Path(one, "majula/py.typed").exists()]
+    assert (found / "api/sdk/client.py").is_file() and (found / "actors/router.py").is_file()
+    assert os.listdir(found.parent) == ["majula"]
