@@ -29,6 +29,11 @@ open_sessions: set[Session] = set()
 """The clients that `connect` has made, until they are closed. The end of the program closes the rest."""
 
 
+async def _next(values: AsyncIterator[T]) -> T:
+    """`anext` in the event loop. An async generator that is dropped is closed by the loop of the thread that first called it."""
+    return await anext(values)
+
+
 class Wrapper(Generic[A]):
     """Usable from several threads at once.
 
@@ -46,7 +51,7 @@ class Wrapper(Generic[A]):
     def _iterated(self, values: AsyncIterator[T]) -> Iterator[T]:
         while True:
             try:
-                yield self._thread.wait(anext(values))
+                yield self._thread.wait(_next(values))
             except StopAsyncIteration:
                 return
 

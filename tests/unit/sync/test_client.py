@@ -14,6 +14,7 @@ from queue import SimpleQueue
 import pytest
 
 import majula
+from majula.api.sync.session import Wrapper
 from majula.api.sync.thread import LoopThread
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, NoProvider, RemoteError
 from majula.wire.headers import Bye, Cancel, Publish, Subscribe
@@ -501,3 +502,21 @@ async def test_a_forked_child_is_told_that_the_client_is_not_its_own(gateway: Fa
     assert (process.returncode, errors) == (0, b"")
     assert b"forked" in said
     assert len(gateway.of(Publish)) == 1
+
+
+def test_an_async_generator_that_a_thread_drops_is_closed_in_the_event_loop() -> None:
+    closed_in: SimpleQueue[str] = SimpleQueue()
+
+    async def endless() -> AsyncIterator[None]:
+        try:
+            while True:
+                yield
+        finally:
+            closed_in.put(threading.current_thread().name)
+
+    thread = LoopThread("the loop", threads=1)
+    try:
+        next(Wrapper(None, thread)._iterated(endless()))
+        assert closed_in.get(timeout=30) == "the loop"
+    finally:
+        thread.stop()
