@@ -56,6 +56,7 @@ RUN_BY = {
     "docs/guides/web-services.md": ("documents/test_web_services.py", "console python"),
     "docs/guides/websocket.md": ("documents/test_guides.py", "python text"),
     "docs/migration.md": ("documents/test_configurations.py", "yaml"),
+    "examples/shop/README.md": ("documents/test_web_services.py", "console"),
     "docs/protocol.md": ("unit/wire/test_vectors.py", "python"),
     # Made from declarations: the blocks are signatures, and an example that is loaded.
     "docs/reference/configuration.md": ("unit/config/test_reference.py", "yaml"),

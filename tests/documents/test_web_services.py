@@ -6,6 +6,7 @@ import asyncio
 import re
 import shlex
 import shutil
+import signal
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -20,6 +21,7 @@ from majula.testing import SyncNode
 from tests.cluster.node_rig import PATIENCE_S, free_ports
 from tests.documents.blocks import Block, replaced
 from tests.documents.walking import document, environment_of
+from tests.named import REPOSITORY
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the guides is curl")
 
@@ -51,7 +53,8 @@ async def in_background(command: str, folder: Path, node: SyncNode) -> AsyncIter
             await asyncio.sleep(0.05)
         process.terminate()
         _, errors = await asyncio.wait_for(process.communicate(), PATIENCE_S)
-        assert process.returncode == 0, errors.decode()
+        ends_well = (0, -signal.SIGTERM) if program == "uvicorn" else (0,)  # alone, it raises the signal again after its shutdown
+        assert process.returncode in ends_well, errors.decode()
         assert program == "python" or not re.search("Traceback|cut_off|SIGKILL|Warning", errors.decode()), errors.decode()
     finally:
         if process.returncode is None:
@@ -104,6 +107,11 @@ async def follow(blocks: Sequence[Block], folder: Path, node: SyncNode, function
 
 async def test_the_guide_to_web_services_is_true(node: SyncNode, tmp_path: Path) -> None:
     await follow(document("docs/guides/web-services.md"), tmp_path, node, ["price"])
+
+
+async def test_the_shop_works_as_its_readme_says(node: SyncNode, tmp_path: Path) -> None:
+    shutil.copytree(REPOSITORY / "examples" / "shop", tmp_path / "shop")
+    await follow(document("examples/shop/README.md"), tmp_path / "shop", node, ["quote", "forecast", "advise"])
 
 
 APPLICATION = """
