@@ -1,7 +1,5 @@
 """A service that keeps a stock and takes orders. `python stock.py` offers it at the node of this machine."""
 
-import asyncio
-
 import msgspec
 
 import majula
@@ -52,10 +50,7 @@ class Stock:
 async def main() -> None:
     async with majula.connect(client_id="stock") as client:
         await Stock({"bolt": 100, "nut": 50}).offer(client)
-        try:
-            await asyncio.Event().wait()
-        finally:  # Ctrl-C
-            await client.drain()  # answer the orders that have come
+        await client.run_until_stopped()  # at SIGTERM or Ctrl-C, it answers the orders that have come
 
 
 if __name__ == "__main__":

@@ -117,7 +117,7 @@ async def signalled_call(
     return call
 
 
-@pytest.mark.parametrize("kind", WORKERS)
+@pytest.mark.parametrize("kind", ["sync", "majula.run", "asyncio.run", pytest.param("gevent", marks=pytest.mark.long)])
 async def test_a_worker_answers_its_running_call_after_a_signal_and_ends_well(gateway: FakeGateway, kind: str) -> None:
     program, number = WORKERS[kind]
     async with majula.connect(gateway.address) as client, running(program, gateway.address) as process:
@@ -257,7 +257,8 @@ async def test_gevent_may_patch_after_the_import_also_with_tls(tmp_path: Path) -
         await gateway.stop()
 
 
-@pytest.mark.parametrize("scheme", ["ws", pytest.param("http", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("scheme", ["ws", "http"])
 async def test_greenlets_use_the_transports_of_aiohttp(scheme: str) -> None:
     async with serve_http() as served:
         await run(GEVENT + GREENLETS, f"{scheme}://localhost:{served.port}")
@@ -276,6 +277,7 @@ except KeyboardInterrupt:
     await run(GEVENT + program, gateway.address)
 
 
+@pytest.mark.long
 async def test_a_client_from_before_the_patch_says_so(gateway: FakeGateway) -> None:
     program = f"""
 client = majula.sync.connect(address)
@@ -312,7 +314,10 @@ assert client.call("pid") == os.getpid()
 
 @pytest.mark.parametrize(
     "program",
-    [GEVENT + FORKS.replace("IN_CHILD", "pass"), IMPORT + FORKS.replace("IN_CHILD", PATCH.splitlines()[0])],
+    [
+        GEVENT + FORKS.replace("IN_CHILD", "pass"),
+        pytest.param(IMPORT + FORKS.replace("IN_CHILD", PATCH.splitlines()[0]), marks=pytest.mark.long),
+    ],
     ids=["patched before the fork", "patched in the child"],
 )
 async def test_each_process_gets_one_session_and_leaves_its_parent_alone(gateway: FakeGateway, program: str) -> None:
