@@ -236,7 +236,7 @@ class Provider:
             while not self._is_closed:
                 while self._queue:
                     await within(self._queue[0][-1], self._run(self._queue.popleft(), task))
-                if len(self._idle) >= IDLE_WORKERS:
+                if self._is_closed or len(self._idle) >= IDLE_WORKERS:
                     return
                 waiter: asyncio.Future[None] = loop.create_future()
                 self._idle.append(waiter)

@@ -54,7 +54,7 @@ class Session:
         addresses: tuple[Address, ...],
         *,
         client_id: str = "",
-        token: str = "",
+        token: str | Secret = "",
         trust: Trust = Trust(),  # noqa: B008  # it is immutable
         on_state: StateCallback | None = None,
         encoding: Literal["msgpack", "json"] = "msgpack",
@@ -70,7 +70,7 @@ class Session:
         self._addresses = addresses
         self._wait = wait
         self._encoding = encoding
-        self._token = Secret(token)
+        self._token = Secret(token) if isinstance(token, str) else token
         self._trust = trust
         self._middleware = Chain.of(middleware)
         self._tasks = Tasks()
@@ -199,6 +199,7 @@ class Session:
     async def _dial(self, attempt: int) -> None:
         address = self._addresses[attempt % len(self._addresses)]
         try:
+            await self._token.renew()
             connection = await dial(address, self, trust=self._trust, token=self._token, encoding=self._encoding)
         except (OSError, MajulaError) as error:
             self._dialling = None

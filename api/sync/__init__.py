@@ -5,6 +5,7 @@ It is the asyncio client of `majula.api.sdk` in a private thread, so behaviour a
 - `entry`: `connect`. `session`: what the generated methods use. `subscription`: a subscription as an iterator.
 - `election`: the duty in an election group. `consumer`: a worker of a store.
 - `thread`: the thread of the event loop, and the threads of callbacks. `streams`: the thread of a generator.
+- `greenlets`: the event loop under gevent.
 - `generate` writes `topics`, `rpc`, `requests`, `private_messages`, `operations`, `store` and `client` from the modules of the
   same names in `majula.api.sdk`, docstrings included. A test compares them.
 """

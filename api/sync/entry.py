@@ -72,6 +72,7 @@ def connect(
         codec=codec,
         wait=wait,
         agent=agent,
+        middleware=middleware,
     )
     start = partial(_start, make, on_state, threads)
     return _PerProcess(start) if per_process else start()

@@ -20,6 +20,7 @@ BY_HAND = {
     "rpc",
     "stream",
     "drain",
+    "run_until_stopped",
     "tunnel",
     "election",
     "upload",

@@ -25,6 +25,7 @@ from majula.api.sdk.message import Message
 from majula.api.sdk.pool import Pool
 from majula.api.sdk.subscription import RunCallback
 from majula.api.sync import greenlets
+from majula.api.sync.streams import as_exception, generator_in_thread, items_from_thread
 from majula.errors import ConnectionLost, InvalidRequest
 
 R = TypeVar("R")
@@ -139,7 +140,7 @@ class LoopThread:
 
         def report(*arguments: Any) -> None:
             try:
-                self._reporter.submit(_guarded, callback, arguments)
+                self._reporter.submit(copy_context().run, _guarded, callback, arguments)
             except RuntimeError:  # the client is closed
                 _log.debug("callback.skipped callback=%r", callback)
 

@@ -53,6 +53,7 @@ RUN_BY = {
     "docs/guides/topics.md": ("documents/test_guides.py", "python text"),
     "docs/guides/files.md": ("documents/test_from_nothing.py", "console python yaml"),
     "docs/guides/tunnels.md": ("documents/test_from_nothing.py", "console python text yaml"),
+    "docs/guides/types.md": ("documents/test_guides.py", "python text"),
     "docs/guides/web-services.md": ("documents/test_web_services.py", "console python"),
     "docs/guides/websocket.md": ("documents/test_guides.py", "python text"),
     "docs/migration.md": ("documents/test_configurations.py", "yaml"),
