@@ -107,6 +107,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         Raises:
             DeadlineExceeded: the drain has cut something off; the log says what.
             Cancelled: a second signal has cut the drain off.
+            ConnectionLost: the connection broke during the drain, and running calls with it.
             Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation.
         """
         self._running_loop()
@@ -135,6 +136,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             waiting.cancel()
 
     async def _drain_unless(self, signal: asyncio.Future[None], timeout_s: float) -> None:
+        cut_off = self._provider.cut_off
         draining = asyncio.create_task(self.drain(timeout_s=timeout_s), name="majula drain")
         try:
             await asyncio.wait([draining, signal], return_when=asyncio.FIRST_COMPLETED)
@@ -144,6 +146,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         if draining.cancelled():
             raise Cancelled("a second signal has cut off the drain")
         draining.result()
+        if self._provider.cut_off > cut_off:
+            raise ConnectionLost(f"the connection broke during the drain; {self._provider.cut_off - cut_off} calls were cut off")
 
     def _raise_refusal(self) -> None:
         """Raise the error by which the gateway has closed this client, if it has."""

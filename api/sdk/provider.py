@@ -76,6 +76,8 @@ class Provider:
         self.message_bytes = 1 << 20
         self.client_id = self.node_id = ""
         self.served = self.failed = 0
+        self.cut_off = 0
+        """Calls and streams that have ended with their session."""
         self._send = send
         self._spawn = spawn
         self._encode = encode
@@ -119,8 +121,9 @@ class Provider:
 
     def end_session(self) -> None:
         """The session is over, and its callers cannot be answered: cancel their handlers, except one that ends the session."""
+        own = callers() if self.running else set()
+        self.cut_off += sum(task not in own for _, task in self._work_in_hand())
         self._streams.end_session()
-        own = callers() if self._open else set()
         for number, (_, task) in list(self._open.items()):
             if task is not None and task in own:
                 del self._open[number]

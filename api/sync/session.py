@@ -118,6 +118,7 @@ class Session(Wrapper[AsyncClient]):
         Raises:
             DeadlineExceeded: the drain has cut something off; the log says what.
             Cancelled: a second signal has cut the drain off.
+            ConnectionLost: the connection broke during the drain, and running calls with it.
             Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation.
         """
         with signals.caught():
@@ -129,6 +130,7 @@ class Session(Wrapper[AsyncClient]):
                 raise
             except ConnectionLost:
                 if not self._thread.is_stopping:  # else another thread has closed the client
+                    self.close()
                     raise
                 self._async._raise_refusal()
             except MajulaError:

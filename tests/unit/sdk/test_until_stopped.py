@@ -80,6 +80,16 @@ async def test_a_drain_that_cuts_something_off_is_an_error(clients: Clients) -> 
     worker.call.cancel()
 
 
+async def test_a_drain_whose_calls_end_with_the_connection_is_an_error(clients: Clients, gateway: FakeGateway) -> None:
+    worker = await Worker().start(clients)
+    signal.raise_signal(signal.SIGTERM)
+    await gateway.until(lambda: bool(gateway.of(Unregister)))
+    gateway.cut()
+    with pytest.raises(ConnectionLost, match="1 calls were cut off"):
+        await worker.running
+    await asyncio.gather(worker.call, return_exceptions=True)
+
+
 async def test_one_signal_drains_all_clients_and_the_last_restores_the_handlers(clients: Clients, former: list[int]) -> None:
     quick, slow = await Worker().start(clients, "quick"), await Worker().start(clients, "slow")
     signal.raise_signal(signal.SIGTERM)
