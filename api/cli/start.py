@@ -5,7 +5,9 @@ It imports next to nothing, because Ctrl-C may come at any moment, and a half-lo
 
 from __future__ import annotations
 
+import atexit
 import errno
+import gc
 import io
 import os
 import re
@@ -42,7 +44,8 @@ class EscapingTerminal(io.TextIOWrapper):
 def main() -> None:
     """`majula`."""
     begin()
-    from majula.api.cli.main import main as run_command  # noqa: PLC0415  # see above
+    with paused_collector():
+        from majula.api.cli.main import main as run_command  # noqa: PLC0415  # see above
 
     if sys.platform != "win32":
         for number in (1, 2):  # another program may have made them non-blocking; a full pipe would then be an error
@@ -58,6 +61,7 @@ def main() -> None:
 def begin() -> None:
     """Make Ctrl-C end this process without a word, lead closed standard streams to /dev/null, and protect the terminal."""
     _end_on_interrupts()
+    atexit.register(gc.freeze)  # Python would search all modules for garbage at its end, for a quarter of a command's time
     if sys.platform != "win32":
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})  # see `held_interrupts`
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
@@ -72,6 +76,19 @@ def begin() -> None:
         sys.stdout = EscapingTerminal(sys.stdout)
     if sys.stderr.isatty():
         sys.stderr = EscapingTerminal(sys.stderr)
+
+
+@contextmanager
+def paused_collector() -> Iterator[None]:
+    """Pause the garbage collector for imports: they make many objects, and next to no garbage."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.freeze()  # else the next collections would make up for the pause
+            gc.enable()
 
 
 def raise_interrupts() -> None:

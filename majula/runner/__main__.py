@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from majula.actorsystem.rundir import needs_spare_root
-from majula.api.cli.start import begin, output_errors, raise_interrupts
+from majula.api.cli.start import begin, output_errors, paused_collector, raise_interrupts
 from majula.api.local_sockets import spare_root
 from majula.runner.exits import WRONG_SYSTEM
 
@@ -23,18 +23,18 @@ if sys.platform != "linux":  # before the imports below, which fail on other sys
     print(f"majula: a node needs Linux and this is {sys.platform}; clients run here, give them a node's address", file=sys.stderr)
     sys.exit(WRONG_SYSTEM)
 
-from majula.actorsystem.linux import kernel_problem
-from majula.config import NodeConfig, load_node_config
-from majula.config.channels import has_links
-from majula.config.signaling_server import ServerNode
-from majula.errors import ConfigError, DiskFull, MajulaError
-from majula.identity.boot_epoch import count_boot
-from majula.identity.settings import NODE_CERTIFICATE
-from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, USAGE, NodeExit
-from majula.runner.node import Node
-from majula.runner.plan import make_plan
-from majula.runner.process import forget_variables
-from majula.runner.stored_files import damaged_files, unfit_for_keys
+with paused_collector():
+    from majula.actorsystem.linux import kernel_problem
+    from majula.config import NodeConfig, load_node_config
+    from majula.config.channels import has_links
+    from majula.config.signaling_server import ServerNode
+    from majula.errors import ConfigError, DiskFull, MajulaError
+    from majula.identity.boot_epoch import count_boot
+    from majula.identity.settings import NODE_CERTIFICATE
+    from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, USAGE, NodeExit
+    from majula.runner.plan import make_plan
+    from majula.runner.process import forget_variables
+    from majula.runner.stored_files import damaged_files, unfit_for_keys
 
 _COMMANDS = ("check", "template", "init", "authority", "join", "cluster", "restore", "machine")
 _USAGE = """\
@@ -74,6 +74,9 @@ def main(arguments: list[str] | None = None) -> None:
             raise_interrupts()
             with output_errors():
                 sys.exit(COMMANDS[given[0]](given[1:]))
+        with paused_collector():
+            from majula.runner.node import Node  # noqa: PLC0415 - the commands do not need it
+
         if problem := kernel_problem():
             raise NodeExit(WRONG_SYSTEM, problem)
         if needs_spare_root() and os.access(spare_root(os.getuid()).parent, os.W_OK):

@@ -19,6 +19,7 @@ import msgspec
 from majula import roles
 from majula.actorsystem.process import describe, freeze, new_loop
 from majula.actorsystem.rundir import RunDirError, prepare
+from majula.api.cli.start import paused_collector
 from majula.api.local_sockets import mark_server
 from majula.config import LoadedConfig
 from majula.config.signaling_server import ServerNode, server_of
@@ -176,12 +177,12 @@ class Node:
             self._say("config.warning", "warning", reason=reason)
 
     def _preload(self) -> None:
-        for module in self._plan.modules:
-            try:
-                with without_authorities():
+        with paused_collector(), without_authorities():
+            for module in self._plan.modules:
+                try:
                     importlib.import_module(module)
-            except ImportError as error:
-                raise NodeExit(CRASHED, f"{module} cannot be imported: {error}") from error
+                except ImportError as error:
+                    raise NodeExit(CRASHED, f"{module} cannot be imported: {error}") from error
         freeze()
 
     # --- trees

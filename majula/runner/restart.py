@@ -24,6 +24,7 @@ from majula import findings
 from majula.actorsystem.process import describe
 from majula.actorsystem.rundir import RunDirError, needs_spare_root, prepare
 from majula.api import folders
+from majula.api.cli.start import paused_collector
 from majula.api.local_sockets import LOCK
 from majula.config import NodeConfig
 from majula.config.channels import has_links
@@ -34,6 +35,7 @@ from majula.runner import background, machine_file
 from majula.runner.detached import run_detached
 from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
 from majula.runner.plan import make_plan
+from majula.runner.process import without_authorities
 from majula.runner.service import Service
 from majula.runner.stored_files import damaged_files
 
@@ -91,8 +93,9 @@ def check_restart(pid: int, file: Path, status: dict[str, Any], former: Way, con
         raise NodeExit(CANNOT_WRITE, f"{name} keeps running, as it would not start again: a disk with its files does not answer")
     problems = [*damaged_files(data_dir, name), *_unusable_paths(former)]
     try:
-        for module in make_plan(config).modules:
-            importlib.import_module(module)
+        with paused_collector(), without_authorities():
+            for module in ("majula.runner.node", *make_plan(config).modules):
+                importlib.import_module(module)
     except ImportError as error:
         problems.append(f"the installation is incomplete: {error}")
     if problems:

@@ -79,3 +79,17 @@ def test_folder_majula_in_the_working_directory_is_not_taken_for_the_package(tmp
     (tmp_path / "majula" / "__init__.py").touch()
     for command in ([sys.executable, "-P", *START, "config", "template"], child_command("majula.runner", ["template"])):
         assert b"node_id" in subprocess.check_output(command, cwd=tmp_path)
+
+
+@pytest.mark.parametrize(("program", "word"), [("majula.api.cli.start", "--version"), ("majula.runner", "--help")])
+def test_program_collects_garbage_once_it_is_loaded_and_does_not_search_for_any_at_its_end(program: str, word: str) -> None:
+    code = f"""
+import atexit, gc, runpy, sys
+atexit.register(lambda: print(gc.isenabled(), kept in [one for one in gc.get_objects() if type(one) is set], file=sys.stderr))
+try:
+    runpy.run_module({program!r}, run_name="__main__")
+finally:
+    kept = {{"made after the imports"}}
+"""
+    ended = subprocess.run([sys.executable, "-c", code, word], capture_output=True, text=True)
+    assert (ended.returncode, ended.stderr) == (0, "True False\n")
