@@ -144,7 +144,8 @@ def test_an_installed_package_brings_the_fixtures_along(tmp_path: Path) -> None:
     environment = {"PYTHONPATH": f"{REPOSITORY}:{distribution.parent}", "PATH": "/usr/bin:/bin"}
 
     def run_pytest(*options: str) -> str:
-        command = [sys.executable, "-m", "pytest", *options, "-p", "no:cacheprovider", "-q", str(tmp_path)]
+        unused = ("-p", "no:cacheprovider", "-p", "no:schemathesis")
+        command = [sys.executable, "-m", "pytest", *options, *unused, "-q", str(tmp_path)]
         done = subprocess.run(command, check=False, cwd=tmp_path, env=environment, capture_output=True, text=True)
         return done.stdout + done.stderr
 

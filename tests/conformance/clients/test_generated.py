@@ -37,7 +37,8 @@ def generate(folder: Path, tool: str, *arguments: str) -> None:
     if found is None:
         pytest.skip(f"{tool} is not installed")
     command = [found, "generate", *arguments]
-    environment = os.environ | {"PATH": path}
+    # Java's second compiler and its parallel collector cost more than they save in so short a run.
+    environment = os.environ | {"PATH": path, "JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"}
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
