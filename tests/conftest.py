@@ -18,6 +18,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.crashes import STATE_LOG, CrashCheck, unwatch_log, watch_log
 from tests.skips import SkipCheck
+from tests.workers import Workers
 
 # A shell starts a background job with Ctrl-C ignored, `nohup` one with SIGHUP ignored, and a node respects what it inherits:
 # tests that send these would wait for ever. Handlers are not inherited by other programs, so theirs is the default again.
@@ -46,6 +47,7 @@ _numbers = count()
 def pytest_configure(config: pytest.Config) -> None:
     config.option.basetemp = str(_ROOT / "t")  # `tmp_path` and what modules share lie there too
     config.pluginmanager.register(CrashCheck())
+    config.pluginmanager.register(Workers())
     if extra := os.environ.pop("CHECK_SKIPS", ""):  # workers, and runs that a test starts, must not inherit it
         config.pluginmanager.register(SkipCheck(extra))
 

@@ -1,0 +1,71 @@
+"""How the workers of a run share the tests: the order of the files, and the work of collecting."""
+
+from __future__ import annotations
+
+import fcntl
+import gc
+from collections.abc import Generator
+
+import pytest
+
+LONG_FILES = (
+    "tests/cluster/test_findings.py",
+    "tests/documents/test_from_nothing.py",
+    "tests/cluster/test_restart.py",
+    "tests/cluster/test_machine.py",
+    "tests/cluster/test_clones.py",
+    "tests/cluster/test_growth.py",
+    "tests/security/test_gateway_document.py",
+    "tests/cluster/test_removal.py",
+    "tests/installed/test_systemd.py",
+    "tests/browser/test_console.py",
+    "tests/cluster/test_stalls.py",
+    "tests/netns/test_machines.py",
+    "tests/cluster/test_raft_restore.py",
+    "tests/conformance/clients/test_generated.py",
+    "tests/documents/test_guides.py",
+    "tests/cluster/test_renewal.py",
+    "tests/cluster/test_daily_jobs.py",
+    "tests/netns/test_linux_nats.py",
+    "tests/cluster/test_main_path.py",
+)
+"""These begin first, because one worker runs a whole file, and the others would wait for it at the end."""
+
+SHORT_FOLDERS = ("tests/actors/", "tests/stored/", "tests/surface/")
+"""These come last, so that all workers end together."""
+
+
+def place_of(file: str) -> int:
+    """Files begin in this order."""
+    return LONG_FILES.index(file) if file in LONG_FILES else len(LONG_FILES) + file.startswith(SHORT_FOLDERS)
+
+
+class Workers:
+    """A pytest plugin, for the main process and for each worker."""
+
+    def pytest_configure(self, config: pytest.Config) -> None:
+        config.option.loadscopereorder = False  # xdist would begin with the files that have most tests
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_collection(self) -> Generator[None, object, object]:
+        """What is collected lives until the end, so the garbage collector need never look at it."""
+        gc.disable()
+        try:
+            return (yield)
+        finally:
+            gc.freeze()
+            gc.enable()
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_make_collect_report(self, collector: pytest.Collector) -> Generator[None, object, object]:
+        """One worker at a time imports a file. In a new clone the first one compiles it, and the others find its bytecode."""
+        if not isinstance(collector, pytest.Module):
+            return (yield)
+        with collector.path.open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            return (yield)
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
+        if hasattr(config, "workerinput"):
+            items.sort(key=lambda item: place_of(item.nodeid.partition("::")[0]))
