@@ -55,7 +55,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     """Most tests wait for processes, so there are more workers than cores. Single files need none."""
     is_small = all("::" in name or name.endswith(".py") for name in config.args)
-    return 0 if is_small else 2 * (os.cpu_count() or 1)
+    return 0 if is_small else 2 * (os.cpu_count() or 1) + 1
 
 
 def pytest_unconfigure() -> None:
