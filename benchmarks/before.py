@@ -126,7 +126,8 @@ def unpack(revision: str, directory: Path) -> None:
         StartFailed: git does not know it.
     """
     with tarfile.open(fileobj=io.BytesIO(_git("archive", "--format=tar", revision))) as archive:
-        archive.extractall(directory, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4; Debian 12 has 3.11.2
+        archive.extractall(directory)
 
 
 def _take_turn(scope: Scope, record: BeforeRun, place: tuple[Side, str, int], options: Sequence[str]) -> None:
