@@ -173,7 +173,7 @@ class NativeConnection(asyncio.Protocol):
                 transport.write(b"".join(frames))
             else:
                 transport.writelines(frames)
-            if not outbox.bytes and not outbox.backlog:
+            if not outbox.bytes and not outbox.backlog and outbox.overflow is None:
                 return  # nothing is left: another `take` would cost 0.1 us
 
     def end(self, error: MajulaError | None) -> None:

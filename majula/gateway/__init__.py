@@ -6,6 +6,7 @@ Read in this order:
 - `switch`: the gateway itself, which consists of the parts below. `chores`: how parts say that they have work.
 - `ingress`, `mesh_ingress`: frames from clients and gateways of this node, from other nodes.
 - `egress`, `mesh_egress`: frames to clients and gateways of this node, to other nodes.
+- `overflow`: results and calls that wait beside an outbox. `overflows`: their budget. `window`: how fast they go to another node.
 - `mesh_returned`: frames to other nodes that found no room on their path.
 - `routes`: the subscribers of a publication, by its header, and the delivery to them.
 - `calls`: RPC. `plans`: calls under way, and headers that repeat. `builtin`: the functions of the node itself.

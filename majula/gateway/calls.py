@@ -8,13 +8,15 @@ as its origin. So either end can disappear, and the other is told. The other gat
     provider gone            -> tried once elsewhere if idempotent, else `provider_lost`
     path to its node broken  -> likewise, as the call or its answer may be lost
     no provider              -> `no_provider`, at once
-    provider's queue full    -> `overloaded`, with `retry_after_s`
+    refused before it began  -> each other provider is tried once, unless the caller named one; then `overloaded`
+    provider's queue full    -> likewise; but a call with large arguments waits if the provider reads
+    caller behind            -> its results wait, and their providers get HOLD (`overflows`)
     deadline                 -> `deadline_exceeded`, CANCEL to the provider
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from random import Random
 from typing import Any, NoReturn
 
@@ -33,15 +35,16 @@ from majula.errors import (
     ProtocolError,
     ProviderLost,
     Unavailable,
-    from_code,
 )
 from majula.gateway.builtin import PROVIDER, Builtins
-from majula.gateway.egress import Egress, Endpoint
+from majula.gateway.egress import Egress, Endpoint, fault_of
 from majula.gateway.group_requests import GroupRequests
 from majula.gateway.mesh_egress import MeshEgress
+from majula.gateway.overflow import CALLS, LARGE_CALL_BYTES
+from majula.gateway.overflows import BUDGET_QUEUES
 from majula.gateway.peers import Peer
 from majula.gateway.permissions import how_to_allow
-from majula.gateway.plans import PLANS_LIMIT, Attempt, CallPlan, PeerCallPlan
+from majula.gateway.plans import PLANS_LIMIT, Attempt, CallPlan, History, PeerCallPlan
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
@@ -49,17 +52,22 @@ from majula.raft.groups import PROVIDER as RAFT
 from majula.rpc.choice import Choice
 from majula.rpc.operations import Service as PublicService
 from majula.rpc.pending import PendingCall, PendingCalls
-from majula.rpc.services import Service, Services, provider_key
+from majula.rpc.services import Providers, Service, Services, provider_key
 from majula.wire.frames import Span, call_frame, call_tail, encode_frame, read_call, read_result, renumbered_result
-from majula.wire.headers import Call, Cancel, Fault, Result
+from majula.wire.headers import HOLD_MS, NAME_BYTES, NOT_BEGUN, Call, Cancel, Fault, Hold, Result
 from majula.wire.reserved import is_reserved
 
 # The longest time that a call may take; a longer one is cut to it.
 _TIMEOUT_LIMIT_MS = 3_600_000
 # A provider that reads has taken some of its queue by then.
 _RETRY_AFTER_S = 0.25
-# Arguments kept for second attempts, of all calls together. Beyond it a call gets one attempt only.
-_KEPT_BYTES = 16 << 20
+# The codes with which `NOT_BEGUN` counts. With another one it may be the name of a handler's exception.
+_REFUSALS = frozenset({Overloaded.code, Draining.code, NoProvider.code})
+# A provider that has refused is asked last for so long, or until one of its calls ends.
+_FULL_S = 1.0
+_FULL_PROVIDERS = 1_024
+# While a provider holds results, it may have this many times `pending_calls`: the calls of callers that are behind stay open.
+_HELD_CALLS = 16
 # Call numbers below it are written in 32 bits.
 _NUMBER_LIMIT = 1 << 32
 _HEAD_BYTES = 13
@@ -68,6 +76,8 @@ _PEER_CALLS = 1 << 20
 # Plans for calls of other gateways, at most some 2 KB each. Beyond this number the cache starts empty.
 _PEER_PLANS = 4_096
 _PEER_PLAN_BYTES = 512
+
+_FIRST = History()
 
 _OpenCall = PendingCall[Endpoint, Endpoint]  # its context is an `Attempt`
 
@@ -115,7 +125,9 @@ class Calls:
         self._choice = Choice(role, node_id=node_id, distance=mesh.distance)
         self._pending: PendingCalls[Endpoint, Endpoint] = PendingCalls(limit=limits.pending_calls)
         self._peer_plans: dict[tuple[Peer, bytes], PeerCallPlan] = {}
-        self._kept: dict[int, bytes] = {}  # arguments of the calls that may get a second attempt, by id
+        self._limits = limits
+        self._full: dict[str, float] = {}  # until when a provider that has refused is asked last, by `provider_key`
+        self._kept: dict[int, bytes] = {}  # arguments of the calls that may get another attempt, by id
         self._kept_bytes = 0
         self._repeated = self._stray = 0
 
@@ -143,8 +155,7 @@ class Calls:
             return False
         service = plan.only
         if service is None:
-            header = plan.header
-            service = self._choice.pick(plan.providers, provider=header.provider, node=header.node, is_usable=self._is_usable)
+            service = self._pick(plan.providers, plan.header, _FIRST.tried, now)
             if service is None:
                 return False
         is_here = service.gateway == self._role
@@ -165,7 +176,7 @@ class Calls:
         self.started += 1
         self._egress.answer(target, call_frame(call.id, tail, body), now)
         self._choice.started(key)
-        if attempt.may_repeat or not is_here:
+        if plan.only is None or attempt.may_repeat or not is_here:
             self._keep(call, body)
         return True
 
@@ -202,7 +213,9 @@ class Calls:
             return False
         self._pending.take(number)
         self._settle(call)
-        self._egress.answer(call.origin, renumbered_result(call.origin_call, chunk, span, after), now)
+        lane = self._egress.result(call.origin, renumbered_result(call.origin_call, chunk, span, after), call.origin_call, now)
+        if lane is not None:
+            self._hold_provider(call, lane, now)
         return True
 
     def call(self, session: Session, header: Call, body: bytes, now: float) -> None:
@@ -231,7 +244,7 @@ class Calls:
             self._run_builtin(session, header, body, now)
             return
         deadline = now + min(header.timeout_ms, _TIMEOUT_LIMIT_MS) / 1000.0
-        self._start(session, header, body, self._choose(header), deadline=deadline, now=now)
+        self._start_at_any(session, header, body, _FIRST, deadline=deadline, now=now)
         # `source` is overwritten, so a caller could fill it to make its plans as large as it likes.
         if header.timeout_ms <= _TIMEOUT_LIMIT_MS and header.headers is None and not header.source:
             self._add_plan(session, header)
@@ -257,9 +270,10 @@ class Calls:
             service = self.services.get(header.function, header.provider)
             if service is None or service.gateway != self._role:
                 raise NoProvider(f"{header.provider!r} does not offer {header.function!r} here", function=header.function)
-            self._start(peer, header, body, service, deadline=deadline, now=now)
+            self._start(peer, header, body, service, _FIRST, may_wait=True, deadline=deadline, now=now)
         except MajulaError as error:
-            self._egress.fail(peer, header.call, error, now)
+            fault = fault_of(error)
+            self._egress.send_fault(peer, header.call, _marked(fault, NOT_BEGUN) if fault.code in _REFUSALS else fault, now)
         else:
             self._add_peer_plan(peer, header)
 
@@ -274,14 +288,21 @@ class Calls:
         kept = self._settle(call)
         fault = header.fault
         if fault is not None:
-            # `no_provider` means that the table here was outdated, and no handler has run.
+            fault = fault.cut()
+            if fault.type == NOT_BEGUN and fault.code in _REFUSALS and isinstance(call.origin, Session):
+                self._note_full(attempt.key, now)
+                self._repeat(call, kept, _marked(fault, ""), now, may_have_run=False)
+                return
+            # By `no_provider` without the mark, a node of an earlier version says that the table here was outdated.
             is_safe = fault.code == NoProvider.code or (fault.code == ProviderLost.code and attempt.may_repeat)
-            if is_safe and isinstance(end, Peer):
-                self._repeat(call, kept, from_code(fault.code, fault.message), now)
+            if is_safe and isinstance(end, Peer) and not attempt.history.may_have_run:
+                self._repeat(call, kept, fault, now, may_have_run=True)
                 return
             self._failed.count_for(call.origin, fault.code)
-        frame = encode_frame(Result(call.origin_call, header.encoding, fault.cut() if fault is not None else None), body)
-        self._egress.answer(call.origin, frame, now)
+        frame = encode_frame(Result(call.origin_call, header.encoding, fault), body)
+        lane = self._egress.result(call.origin, frame, call.origin_call, now)
+        if lane is not None:
+            self._hold_provider(call, lane, now)
 
     def result_refused(self, session: Session, header: Result, error: MajulaError, now: float) -> None:
         """A provider's answer cannot be forwarded. Tell the caller why, instead of letting it wait for its deadline."""
@@ -294,21 +315,29 @@ class Calls:
             self._pending.take(call.id)
             self._settle(call)
             self._failed.count_for(end, Cancelled.code)
-            self._egress.answer(call.target, encode_frame(Cancel(call.id)), now)
+            self._cancel_at_target(call, now)
+
+    def hold(self, peer: Peer, header: Hold, now: float) -> None:
+        """A caller of another gateway is behind, or no longer: tell its provider. A node speaks for its own callers only."""
+        session = self._session_of(header.provider)
+        hold_ms = max(0, min(header.hold_ms, HOLD_MS))
+        if session is not None and len(header.source) <= NAME_BYTES and (not hold_ms or self._pending.count(peer)):
+            self._egress.overflows.send(session, Hold(header.source, peer.node or self.node_id, hold_ms), now)
 
     def end(self, end: Endpoint, now: float) -> None:
         """A client or gateway is gone. Its own calls are cancelled; calls to it are tried elsewhere or fail."""
         for call in self._pending.drop_origin(end):
             self._settle(call)
             self._failed.count_abandoned(end)
-            self._egress.answer(call.target, encode_frame(Cancel(call.id)), now)
+            self._cancel_at_target(call, now)
+        self._egress.overflows.end(end, now)
         self._end_calls_to(end, "went away", now)
 
     def lost(self, peer: Peer, now: float) -> None:
         """The path to this gateway of another node has lost a link, which may have carried calls to it or their answers. These
         calls are cancelled there. Its own calls are left to its node."""
         for call in self._pending.find_target(peer):
-            self._egress.answer(peer, encode_frame(Cancel(call.id)), now)
+            self._cancel_at_target(call, now)
         self._end_calls_to(peer, "was cut off", now)
 
     def on_timer(self, now: float) -> None:
@@ -320,7 +349,7 @@ class Calls:
                 f"{attempt.provider!r} did not answer {attempt.header.function!r} in time", provider=attempt.provider
             )
             self._egress.fail(call.origin, call.origin_call, error, now)
-            self._egress.answer(call.target, encode_frame(Cancel(call.id)), now)
+            self._cancel_at_target(call, now)
 
     def next_deadline(self) -> float:
         """When `on_timer` has something to do; inf: never."""
@@ -369,13 +398,27 @@ class Calls:
 
     # --- inside
 
+    def _hold_provider(self, call: _OpenCall, lane: int, now: float) -> None:
+        """The origin of this call is behind in reading its results."""
+        origin, attempt = call.origin, call.context
+        if isinstance(origin, Session):
+            hold = Hold(origin.client_id, self.node_id, HOLD_MS, False, attempt.provider)
+        else:
+            hold = Hold(attempt.header.source[:NAME_BYTES], origin.node or self.node_id, HOLD_MS, True, attempt.provider)
+        self._egress.overflows.hold(origin, lane, call.target, hold, now)
+
+    def _cancel_at_target(self, call: _OpenCall, now: float) -> None:
+        overflow = call.target.outbox.overflow
+        if overflow is None or not overflow.withdraw_call(call.id):
+            self._egress.answer(call.target, encode_frame(Cancel(call.id)), now)
+
     def _end_calls_to(self, end: Endpoint, how: str, now: float) -> None:
         for call in self._pending.drop_target(end):
             attempt: Attempt = call.context
             kept = self._settle(call)
             lost = ProviderLost(f"the provider {attempt.provider!r} {how} before it answered", provider=attempt.provider)
             if attempt.may_repeat:
-                self._repeat(call, kept, lost, now)
+                self._repeat(call, kept, fault_of(lost), now, may_have_run=True)
             else:
                 self._egress.fail(call.origin, call.origin_call, lost, now)
 
@@ -386,19 +429,33 @@ class Calls:
 
     def _run_builtin(self, end: Endpoint, header: Call, body: bytes, now: float) -> None:
         encoding, answer = self._builtins.call(header.function, header.encoding, body)
-        self._egress.answer(end, encode_frame(Result(header.call, encoding), answer), now)
+        self._egress.result(end, encode_frame(Result(header.call, encoding), answer), header.call, now)
 
-    def _choose(self, header: Call, failed_key: str = "") -> Service:
-        """Choose a provider other than the one that has failed. Raises the error for the caller."""
-        providers = self.services.providers(header.function)
-        service = self._choice.pick(
-            providers, provider=header.provider, node=header.node, without=failed_key, is_usable=self._is_usable
-        )
-        if service is None and header.provider == PROVIDER:
-            service = self._builtin_of(header)
-        if service is None:
-            self._raise_unavailable(header, failed_key)
-        return service
+    def _pick(self, providers: Providers, header: Call, tried: Container[str], now: float) -> Service | None:
+        """The best provider that has not been tried; one that has just refused a call comes last."""
+        pick, name, node = self._choice.pick, header.provider, header.node
+        if not tried and not self._full:
+            return pick(providers, provider=name, node=node, is_usable=self._is_usable)
+        full = self._full = {key: until for key, until in self._full.items() if until > now}
+
+        def is_left(service: Service) -> bool:
+            return provider_key(service.provider, service.node) not in tried and self._is_usable(service)
+
+        def is_free(service: Service) -> bool:
+            return provider_key(service.provider, service.node) not in full and is_left(service)
+
+        for is_usable in (is_free, is_left):
+            service = pick(providers, provider=name, node=node, is_usable=is_usable)
+            if service is not None:
+                return service
+        if name:
+            return None
+        # `Choice` compares only some of very many providers.
+        return next((one for one in providers.values() if node in ("", one.node or self.node_id) and is_left(one)), None)
+
+    def _note_full(self, key: str, now: float) -> None:
+        if len(self._full) < _FULL_PROVIDERS:
+            self._full[key] = now + _FULL_S
 
     def _add_plan(self, session: Session, header: Call) -> None:
         """Remember this header: it will come again with another number."""
@@ -421,7 +478,7 @@ class Calls:
         attempt = Attempt(header, header.provider, provider_key(header.provider), may_repeat=False, tail=tail)
         self._peer_plans[peer, written] = PeerCallPlan(attempt, header.timeout_ms / 1000.0, self.services.version)
 
-    def _raise_unavailable(self, header: Call, failed_key: str) -> NoReturn:
+    def _raise_unavailable(self, header: Call) -> NoReturn:
         """No provider can take the call. The error says why, and whether to try again."""
         providers = self.services.providers(header.function)
         name = header.provider
@@ -429,9 +486,8 @@ class Calls:
         if header.node:
             at = "" if header.node == self.node_id else header.node
             wanted = [service for service in wanted if service.node == at]
-        left = [service for service in wanted if provider_key(service.provider, service.node) != failed_key]
         what = f"{header.function!r} at node {header.node!r}" if header.node else repr(header.function)
-        if not left:
+        if not wanted:
             if is_reserved(header.function) and (refused := self.services.refused(header.function)):
                 step = how_to_allow(refused.node, self._policy.rights(refused.node).missing_to_provide(refused.function))
                 text = f"node {refused.node!r} offers {what}, but mesh.remote_policy of node {self.node_id!r} refuses it: {step}"
@@ -439,7 +495,7 @@ class Calls:
             if name:
                 raise NoProvider(f"{name!r} does not offer {what}", function=header.function, provider=name)
             raise NoProvider(f"nobody offers {what}", function=header.function)
-        if not any(self._is_here(service) for service in left):
+        if not any(self._is_here(service) for service in wanted):
             raise Unavailable(f"the provider of {what} cannot be reached at the moment; try again", retry_after_s=_RETRY_AFTER_S)
         raise Overloaded(f"the queue of every provider of {what} is full", retry_after_s=_RETRY_AFTER_S)
 
@@ -456,23 +512,63 @@ class Calls:
         peer = self._peers.get(service.gateway)
         return peer is not None and not peer.outbox.is_full
 
+    def _start_at_any(
+        self, origin: Endpoint, header: Call, body: bytes, history: History, *, deadline: float, now: float
+    ) -> None:
+        """Send a call to the best provider that has room. If none has, let it wait for one. Raises the error for the caller."""
+        providers = self.services.providers(header.function)
+        skipped = set(history.tried)
+        without_room: list[Service] = []
+        while (service := self._pick(providers, header, skipped, now)) is not None:
+            try:
+                self._start(origin, header, body, service, history, may_wait=False, deadline=deadline, now=now)
+            except Overloaded:
+                skipped.add(provider_key(service.provider, service.node))
+                without_room.append(service)
+                if header.provider:
+                    break
+            else:
+                return
+        if not without_room and header.provider == PROVIDER and (service := self._builtin_of(header)) is not None:
+            without_room.append(service)
+        for service in without_room:
+            try:
+                self._start(origin, header, body, service, history, may_wait=True, deadline=deadline, now=now)
+            except Overloaded:
+                if service is without_room[-1]:
+                    raise
+            else:
+                return
+        self._raise_unavailable(header)
+
     def _start(
-        self, origin: Endpoint, header: Call, body: bytes, service: Service, *, deadline: float, now: float, is_last: bool = False
+        self,
+        origin: Endpoint,
+        header: Call,
+        body: bytes,
+        service: Service,
+        history: History,
+        *,
+        may_wait: bool,
+        deadline: float,
+        now: float,
     ) -> None:
         is_here = service.gateway == self._role
         target = self._session_of(service.provider) if is_here else self._peers.get(service.gateway)
         if target is None:
-            raise ProviderLost(f"the provider {service.provider!r} has just gone away", provider=service.provider)
+            raise NoProvider(f"the provider {service.provider!r} has just gone away", provider=service.provider)
         pending = self._pending
-        if isinstance(target, Session) and pending.count_target(target) >= pending.limit:
-            raise Overloaded(f"{service.provider!r} has too many calls to answer", retry_after_s=_RETRY_AFTER_S)
+        if isinstance(target, Session):
+            most = pending.limit * _HELD_CALLS if now < target.held_until else pending.limit
+            if pending.count_target(target) >= most:
+                raise Overloaded(f"{service.provider!r} has too many calls to answer", retry_after_s=_RETRY_AFTER_S)
+        is_own = isinstance(origin, Session)  # only the caller's gateway tries again
         if isinstance(origin, Session):
             source, source_node, limit = origin.client_id, "", None
         else:
             source, source_node, limit = header.source, origin.node, _PEER_CALLS
-            is_last = True  # only the caller's gateway tries again
-        may_repeat = not is_last and (header.idempotent or service.idempotent)
-        attempt = Attempt(header, service.provider, provider_key(service.provider, service.node), may_repeat)
+        may_repeat = is_own and not history.may_have_run and (header.idempotent or service.idempotent)
+        attempt = Attempt(header, service.provider, provider_key(service.provider, service.node), may_repeat, b"", history)
         call = pending.add(origin, header.call, target, deadline, attempt, limit=limit)
         try:
             frame = encode_frame(
@@ -493,37 +589,70 @@ class Calls:
         except MajulaError:  # the caller's name made the header too long
             pending.take(call.id)
             raise
-        if not self._egress.call(target, frame, now):
+        if not self._egress.call(target, frame, now) and not (may_wait and self._let_wait(target, frame, call.id, now)):
             pending.take(call.id)
             raise Overloaded(f"the queue to {service.provider!r} is full", retry_after_s=_RETRY_AFTER_S)
         self._choice.started(attempt.key)
-        if may_repeat or not (is_last or is_here):
+        if is_own and (may_repeat or not is_here or len(self.services.providers(header.function)) > 1):
             self._keep(call, body)
 
+    def _let_wait(self, target: Endpoint, frame: bytes, number: int, now: float) -> bool:
+        """Put a call into the overflow if it is large, or has room but must not overtake such a one. False: it is refused."""
+        overflow = target.outbox.overflow
+        is_behind_others = isinstance(target, Session) and overflow is not None and overflow.lane_bytes[CALLS] > 0
+        if target.outbox.is_full or not (len(frame) >= LARGE_CALL_BYTES or is_behind_others):
+            return False
+        return self._egress.overflows.put_call(target, frame, number, now)
+
     def _keep(self, call: _OpenCall, body: bytes) -> None:
-        if self._kept_bytes + len(body) <= _KEPT_BYTES:
-            self._kept_bytes += len(body)
-            self._kept[call.id] = body
+        """Keep the arguments for another attempt. Beyond the budget the oldest calls lose theirs: refusals come early."""
+        if call.context.header.provider:
+            return
+        kept = self._kept
+        kept[call.id] = body
+        self._kept_bytes += len(body)
+        while self._kept_bytes > BUDGET_QUEUES * self._limits.queue_bytes:
+            self._kept_bytes -= len(kept.pop(next(iter(kept))))
 
     def _settle(self, call: _OpenCall) -> bytes | None:
         """The call has left the table: update the counts. Returns its arguments if they were kept."""
-        self._choice.ended(call.context.key)
+        key = call.context.key
+        self._choice.ended(key)
+        if self._full:
+            self._full.pop(key, None)
         body = self._kept.pop(call.id, None)
         if body is not None:
             self._kept_bytes -= len(body)
         return body
 
-    def _repeat(self, call: _OpenCall, body: bytes | None, error: MajulaError, now: float) -> None:
-        """Try another provider once. If there is none, the caller gets the first provider's error."""
+    def _repeat(self, call: _OpenCall, body: bytes | None, fault: Fault, now: float, *, may_have_run: bool) -> None:
+        """Try another provider. If none takes the call, the caller gets the fault that says the most."""
         attempt: Attempt = call.context
-        if body is None or attempt.header.provider:
-            self._egress.fail(call.origin, call.origin_call, error, now)
-            return
-        self._repeated += 1
-        header = msgspec.structs.replace(attempt.header, call=call.origin_call)
-        try:
-            self._start(
-                call.origin, header, body, self._choose(header, attempt.key), deadline=call.deadline, now=now, is_last=True
-            )
-        except MajulaError:
-            self._egress.fail(call.origin, call.origin_call, error, now)
+        before = attempt.history
+        if before.fault is not None and not may_have_run and (before.may_have_run or fault.code != Overloaded.code):
+            fault = before.fault  # after a lost provider, a refusal would wrongly say that the function has not run
+        history = History(before.tried | {attempt.key}, fault, may_have_run or before.may_have_run)
+        if body is not None:
+            header = msgspec.structs.replace(attempt.header, call=call.origin_call)
+            try:
+                self._start_at_any(call.origin, header, body, history, deadline=call.deadline, now=now)
+            except MajulaError as error:
+                if isinstance(error, Overloaded) and not history.may_have_run and self._has_untried(header, history):
+                    fault = fault_of(error)
+            else:
+                self._repeated += 1
+                return
+        if fault.code == Overloaded.code and not fault.retry_after_s:
+            fault = msgspec.structs.replace(fault, retry_after_s=_RETRY_AFTER_S)
+        self._egress.send_fault(call.origin, call.origin_call, fault, now)
+
+    def _has_untried(self, header: Call, history: History) -> bool:
+        return any(
+            header.node in ("", service.node or self.node_id)
+            and provider_key(service.provider, service.node) not in history.tried
+            for service in self.services.providers(header.function).values()
+        )
+
+
+def _marked(fault: Fault, mark: str) -> Fault:
+    return msgspec.structs.replace(fault, type=mark)

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from majula.errors import MajulaError
+from majula.gateway.chores import Chores
 from majula.gateway.failed_calls import FailedCalls
+from majula.gateway.overflows import Overflows
 from majula.gateway.peers import Peer
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
@@ -24,10 +28,11 @@ class Egress:
     """Shared by all parts of the switch.
 
     Args:
-        limits: `slow_policy`.
+        limits: `slow_policy`, `queue_bytes`.
+        chores, wake: for `Overflows`.
     """
 
-    def __init__(self, limits: GatewayLimits) -> None:
+    def __init__(self, limits: GatewayLimits, *, chores: Chores, wake: Callable[[], None]) -> None:
         self.dirty: list[Session] = []
         self.dirty_peers: list[Peer] = []
         self.overrun: list[Session] = []
@@ -36,6 +41,7 @@ class Egress:
         """Endpoints that have lost their first message."""
         self.dropped_messages = 0
         self.failed_calls = FailedCalls()
+        self.overflows = Overflows(self, limits, chores=chores, wake=wake)
         self._limits = limits
 
     def publish(self, end: Endpoint, frame: bytes, messages: int, now: float) -> bool:
@@ -70,16 +76,28 @@ class Egress:
             self.mark(end)
         return True
 
+    def result(self, end: Endpoint, frame: bytes, call: int, now: float) -> int | None:
+        """Send the RESULT of the call with this number. Returns the lane of the overflow that is behind, if it is."""
+        outbox = end.outbox
+        if outbox.overflow is not None or outbox.bytes + len(frame) > outbox.result_limit_bytes:
+            return self.overflows.put_result(end, frame, call, now)
+        outbox.put(frame, now)
+        if not end.is_dirty:
+            self.mark(end)
+        return None
+
     def refuse(self, end: Endpoint, request: int, method: str, error: MajulaError, now: float) -> None:
         """Answer a request by ERROR, or (request 0) a frame of type `method`."""
         self.answer(end, error_frame(error, request=request, method="" if request else method), now)
 
     def fail(self, end: Endpoint, call: int, error: MajulaError, now: float) -> None:
         """Answer a call by a RESULT with this fault, and count it."""
-        self.failed_calls.count_for(end, error.code)
-        after_s = getattr(error, "retry_after_s", 0.0)
-        fault = Fault(error.code, error.message[:_SENTENCE_CHARACTERS], outcome_of(error), after_s)
-        self.answer(end, encode_frame(Result(call, 0, fault)), now)
+        self.send_fault(end, call, fault_of(error), now)
+
+    def send_fault(self, end: Endpoint, call: int, fault: Fault, now: float) -> None:
+        """The same with a fault."""
+        self.failed_calls.count_for(end, fault.code)
+        self.result(end, encode_frame(Result(call, 0, fault)), call, now)
 
     def mark(self, end: Endpoint) -> None:
         """The outbox has frames."""
@@ -88,6 +106,11 @@ class Egress:
             self.dirty.append(end)
         else:
             self.dirty_peers.append(end)
+
+
+def fault_of(error: MajulaError) -> Fault:
+    """The fault of a call that fails with this error."""
+    return Fault(error.code, error.message[:_SENTENCE_CHARACTERS], outcome_of(error), getattr(error, "retry_after_s", 0.0))
 
 
 def error_frame(error: MajulaError, *, request: int = 0, method: str = "") -> bytes:

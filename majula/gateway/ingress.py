@@ -41,6 +41,7 @@ from majula.wire.headers import (
     Call,
     Cancel,
     Header,
+    Hold,
     Ping,
     Pong,
     Publish,
@@ -279,6 +280,8 @@ class ClientIngress:
                 self._egress.answer(session, encode_frame(Pong(header.number)), now)
             case Pong():
                 session.answered()
+            case Hold():
+                session.knows_hold = True
             case Bye():
                 self._leave(session, now)
             case _:
@@ -329,6 +332,8 @@ class PeerIngress:
                     self._calls.result(peer, header, chunk[body:end], now)
                 case Cancel():
                     self._calls.cancel(peer, header, now)
+                case Hold():
+                    self._calls.hold(peer, header, now)
                 case Send():
                     self._messages.send_from_peer(header, chunk[start:end], now)
                 case Receipt():

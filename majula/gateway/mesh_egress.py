@@ -11,16 +11,20 @@ changes, waiting frames are rerouted. `PublicationCounts` notices losses.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from math import inf
 
 import msgspec
 
 from majula import roles
 from majula.errors import NoSuchNode
-from majula.gateway.peers import BULK_BYTES, LinkQueue, MeshRoute, NeighbourQueue, Peer, PublicationCounts, RemoteGateway
+from majula.gateway.overflow import BULK_BYTES
+from majula.gateway.peers import LinkQueue, MeshRoute, NeighbourQueue, Peer, PublicationCounts, RemoteGateway
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
 from majula.routing.forwarding import Hop, decode_hop
 from majula.rpc.choice import Distance
+from majula.wire.frames import encode_frame
+from majula.wire.headers import Ping
 from majula.wire.mesh import (
     BULK,
     CONTROL,
@@ -39,6 +43,8 @@ RUN_BYTES = 1 << 16
 _QUEUE_FACTOR = 4
 # Cached routes, some 300 bytes each and the ids of the nodes. Beyond this number the cache starts empty.
 _ROUTES = 4_096
+# Seconds after which an overflow that could not leave is tried again. A queue that was full is half empty by then.
+_BLOCKED_S = 0.25
 
 
 class ForwardingChanges(msgspec.Struct):
@@ -98,6 +104,8 @@ class MeshEgress:
         self._topics = self._unicasts = 0  # sequences
         self.slow: list[NeighbourQueue] = []
         self._unreadable = 0
+        self._blocked: dict[RemoteGateway, None] = {}  # whose overflow waits for a lane, a window or the end of a pause
+        self._unblock_at = inf
 
     # --- the forwarding table
 
@@ -170,6 +178,19 @@ class MeshEgress:
         for node, hop in self.hops.items():
             if hop.peer == peer and hop.link == link:
                 self._set_congestion(node, lanes)
+
+    def confirmed(self, remote: RemoteGateway, number: int) -> None:
+        """This gateway has answered a PING of a window."""
+        remote.far_outbox.windows[number & 1].confirm(number >> 1)
+        remote.far_outbox.admit_results()
+        if remote.outbox.overflow is not None:
+            self.ready(remote)
+
+    def pause(self, remote: RemoteGateway, now: float) -> None:
+        """The path had no room for a result: let the overflow for this gateway wait for a moment."""
+        remote.far_outbox.is_paused = True
+        remote.far_outbox.admit_results()
+        self._block(remote, now)
 
     def link_gone(self, link: Role) -> None:
         """The link's actor has ended. Frames that it took are lost, waiting ones are not."""
@@ -277,10 +298,16 @@ class MeshEgress:
 
     def next_deadline(self) -> float:
         """When `on_timer` has something to do; inf: never."""
-        return self._counts.mark_at
+        mark_at = self._counts.mark_at
+        return mark_at if mark_at < self._unblock_at else self._unblock_at
 
     def on_timer(self, now: float) -> None:
-        """Send a MARK to each node that got publications since the last one."""
+        """Send a MARK to each node that got publications since the last one, and try blocked overflows again."""
+        if now >= self._unblock_at:
+            blocked, self._blocked, self._unblock_at = self._blocked, {}, inf
+            for remote in blocked:
+                remote.far_outbox.is_paused = False
+                self.ready(remote)
         for route in self.find_routes(self._counts.take_due(now)):
             self._put_mark(route)
 
@@ -368,6 +395,12 @@ class MeshEgress:
     def _set_congestion(self, node: str, lanes: Collection[int]) -> None:
         for remote in (*self._remotes.get(node, {}).values(), self._ingresses[node]):
             remote.far_outbox.congest(lanes)
+            if remote.outbox.overflow is not None:
+                self.ready(remote)
+
+    def _block(self, remote: RemoteGateway, now: float) -> None:
+        self._blocked[remote] = None
+        self._unblock_at = min(self._unblock_at, now + _BLOCKED_S)
 
     def _link(self, role: Role) -> LinkQueue:
         found = self._links.get(role)
@@ -408,7 +441,7 @@ class MeshEgress:
         self._mark_link(queue.link)
 
     def _pack_remotes(self, link: LinkQueue, limit_bytes: int, packed: list[bytes], now: float) -> int:
-        """Pack one FORWARD for each remote gateway in turn until `limit_bytes` are reached. Returns the bytes."""
+        """Pack a run for each remote gateway in turn until `limit_bytes` are reached. Returns the bytes."""
         size = 0
         while size < limit_bytes and link.remotes:
             remote = next(iter(link.remotes))
@@ -418,18 +451,50 @@ class MeshEgress:
                 self.ready(remote)
                 continue
             frames = remote.outbox.take(RUN_BYTES, now)
-            if not frames:
-                continue
-            large = frames.pop() if len(frames[-1]) > BULK_BYTES else b""  # a frame of this size is the last that is taken
-            if frames:
-                size += self._pack_unicast(remote, INTERACTIVE, b"".join(frames), packed)
-            if large:
-                size += self._pack_unicast(remote, BULK, large, packed)
+            size += self._pack_frames(remote, frames, packed)
+            if remote.gateway and (not frames or remote.far_outbox.unchecked_bytes >= RUN_BYTES):
+                self._check_windows(remote, packed, now)
             if len(remote.outbox):
-                link.remotes[remote] = None
+                if frames:
+                    link.remotes[remote] = None
+                else:
+                    self._block(remote, now)
         return size
 
+    def _pack_frames(self, remote: RemoteGateway, frames: list[bytes], packed: list[bytes]) -> int:
+        """Pack frames into FORWARDs of their lanes. Returns the bytes."""
+        size = sum(map(len, frames))
+        remote.far_outbox.unchecked_bytes += size
+        if size <= BULK_BYTES:
+            return self._pack_unicast(remote, INTERACTIVE, b"".join(frames), packed) if frames else 0
+        run: list[bytes] = []
+        run_bytes = 0
+        for frame in frames:
+            if run and (run_bytes >= RUN_BYTES or len(frame) > BULK_BYTES):
+                self._pack_unicast(remote, INTERACTIVE, b"".join(run), packed)
+                run, run_bytes = [], 0
+            if len(frame) > BULK_BYTES:
+                self._pack_unicast(remote, BULK, frame, packed)
+            else:
+                run.append(frame)
+                run_bytes += len(frame)
+        if run:
+            self._pack_unicast(remote, INTERACTIVE, b"".join(run), packed)
+        return size
+
+    def _check_windows(self, remote: RemoteGateway, packed: list[bytes], now: float) -> None:
+        """Add the PINGs that are due, each in the lane whose bytes it counts. The last bit of the number names the lane."""
+        outbox = remote.far_outbox
+        outbox.unchecked_bytes = 0
+        for is_bulk, window in enumerate(outbox.windows):
+            if window.take_ping(now):
+                ping = encode_frame(Ping(window.sent << 1 | is_bulk))
+                self._pack_unicast(remote, BULK if is_bulk else INTERACTIVE, ping, packed)
+        outbox.admit_results()
+
     def _pack_unicast(self, remote: RemoteGateway, lane: int, body: bytes, packed: list[bytes]) -> int:
+        if remote.gateway:  # an ingress gateway gets no calls, and has no window
+            remote.far_outbox.windows[lane == BULK].sent += len(body)
         self._unicasts += 1
         packed.append(forward_frame(flags=lane, sequence=self._unicasts, rest=remote.rest, body=body))
         return len(body)

@@ -3,6 +3,7 @@
     TOPIC, PUBLISH        to subscribers here and at the other gateways of this node; never to another node
     MARK                  how many messages the sender has sent here; if fewer came, subscribers are told by SLOW
     CALL, RESULT, CANCEL  to and from a `RemoteGateway`, as between gateways of one node
+    HOLD, PING, PONG      see `overflows` and `window`
     SEND, RECEIPT         see `messages`
     ASK, and its answer   see `mesh_requests`
 
@@ -42,7 +43,7 @@ from majula.wire.frames import (
     find_frames,
     read_header,
 )
-from majula.wire.headers import Ack, Call, Cancel, Error, Publish, Receipt, Reply, Result, Send, Slow
+from majula.wire.headers import Ack, Call, Cancel, Error, Hold, Ping, Pong, Publish, Receipt, Reply, Result, Send, Slow
 from majula.wire.mesh import (
     ASK_TYPE,
     MARK_TYPE,
@@ -166,6 +167,7 @@ class MeshIngress:
         self._egress = switch.egress
         self._chores = switch.chores
         self._peers = switch.peers
+        self._mesh = switch.mesh
         self._routes = switch.routes
         self._publishing = switch.publishing
         self._calls = switch.calls
@@ -430,6 +432,12 @@ class MeshIngress:
                 self._calls.result(peer, header, chunk[body:end], now)
             case Cancel():
                 self._calls.cancel(peer, header, now)
+            case Hold():
+                self._calls.hold(peer, header, now)
+            case Ping():
+                self._egress.answer(peer, encode_frame(Pong(header.number)), now)
+            case Pong():
+                self._mesh.confirmed(peer, header.number)
             case Send():
                 self._messages.send_from_node(peer.node, rights, header, chunk[start:end], now)
             case Receipt():

@@ -1,7 +1,7 @@
 """FORWARDs of this gateway that come back, because a link on their path had no room for them (`majula.link.control_frames`).
 
-    CALL             its caller gets `overloaded`
-    RESULT           the handler has run, so the caller gets `provider_lost`, on the control lane
+    CALL             another provider is tried, or its caller gets `overloaded`
+    RESULT           is sent again after a pause, three times. Then the caller gets `provider_lost`, on the control lane
     SEND             its flow sends it again
     ASK              the client that asked gets `overloaded`
     REPLY, ACK       the client that asked gets `unavailable`, on the control lane
@@ -19,7 +19,7 @@ from majula.gateway.egress import error_frame
 from majula.gateway.peers import RemoteGateway
 from majula.tables.mesh import far_role
 from majula.wire.frames import PREFIX_BYTES, TYPE_AT, Span, encode_frame, read_header
-from majula.wire.headers import Ack, Call, Error, Fault, Reply, Result, Send
+from majula.wire.headers import NOT_BEGUN, Ack, Call, Error, Fault, Reply, Result, Send
 from majula.wire.mesh import ASK_TYPE, ForwardHeader, decode_ask
 
 if TYPE_CHECKING:
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
 # A queue that was full is half empty by then.
 _RETRY_AFTER_S = 0.25
+_RESENDS = 3
+# Results whose returns are counted. The oldest is forgotten.
+_COUNTED = 4_096
 
 
 class ReturnedForwards:
@@ -39,6 +42,8 @@ class ReturnedForwards:
         self._calls = switch.calls
         self._messages = switch.messages
         self._requests = switch.outgoing_requests
+        self._overflows = switch.egress.overflows
+        self._returns: dict[tuple[str, int, int], int] = {}  # by the role and life of the caller's gateway, and its call
 
     def receive(self, forward: ForwardHeader, chunk: bytes, spans: Iterable[Span], now: float) -> None:
         """The frames of a FORWARD that this gateway had sent.
@@ -59,10 +64,10 @@ class ReturnedForwards:
                 continue
             match read_header(chunk, (start, body, end)):
                 case Call(call=number) if peer is not None:
-                    self._calls.result(peer, Result(number, 0, Fault(Overloaded.code, congested, "", _RETRY_AFTER_S)), b"", now)
-                case Result(call=number, fault=None) if isinstance(peer, RemoteGateway):
-                    lost = Fault(ProviderLost.code, "the answer was lost on a congested link")
-                    self._mesh.answer_urgently(peer, encode_frame(Result(number, 0, lost)))
+                    fault = Fault(Overloaded.code, congested, NOT_BEGUN, _RETRY_AFTER_S)
+                    self._calls.result(peer, Result(number, 0, fault), b"", now)
+                case Result(call=number) if isinstance(peer, RemoteGateway):
+                    self._resend(peer, number, chunk[start:end], now)
                 case Reply(request=number) | Ack(request=number) if isinstance(peer, RemoteGateway):
                     lost_answer = Unavailable("the answer was lost on a congested link", retry_after_s=_RETRY_AFTER_S)
                     self._mesh.answer_urgently(peer, error_frame(lost_answer, request=number))
@@ -70,3 +75,16 @@ class ReturnedForwards:
                     self._messages.returned(header, chunk[start:end], now)
                 case _:
                     pass
+
+    def _resend(self, peer: RemoteGateway, number: int, frame: bytes, now: float) -> None:
+        key = (peer.role, peer.life, number)
+        returns = self._returns.pop(key, 0) + 1
+        if returns > _RESENDS:
+            lost = Fault(ProviderLost.code, "the answer was lost on a congested link")
+            self._mesh.answer_urgently(peer, encode_frame(Result(number, 0, lost)))
+            return
+        if len(self._returns) >= _COUNTED:
+            del self._returns[next(iter(self._returns))]
+        self._returns[key] = returns
+        self._mesh.pause(peer, now)
+        self._overflows.put_result(peer, frame, number, now)

@@ -1,11 +1,12 @@
 """The bounded queue of frames for one client.
 
 The switch puts whole frames in; the transport takes them out as fast as the client reads. Beyond the limits of the settings the
-newest publications are dropped, and a SLOW frame tells the client at the place of the gap. Control frames (answers, results) have
-a reserve beyond these limits, because each request must be answered. A client that lets the reserve fill up too is disconnected.
+newest publications are dropped, and a SLOW frame tells the client at the place of the gap. Control frames (answers) have a
+reserve beyond these limits, because each request must be answered. A client that lets the reserve fill up too is disconnected.
+Results take only a small part of the queue. The others wait in its `overflow`, and so do large calls without room.
 
     try_put    a publication: False if it was dropped
-    fits       whether a call has room; if not, its caller gets `overloaded`
+    fits       whether a call has room
     put        a control frame: False if the client is to be disconnected
     put_later  frames that are fetched when they are taken
     take       frames to write now
@@ -18,6 +19,7 @@ from collections.abc import Callable, Iterator
 
 from msgspec import Struct
 
+from majula.gateway.overflow import CALLS, Overflow
 from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Slow
@@ -27,6 +29,8 @@ _RESERVE_MESSAGES = 2
 # The age of the oldest frame is known to a second. So there is one mark a second, at most eleven of them, instead of a time a
 # frame.
 _MARK_S = 1.0
+# Results may take a sixteenth of the queue.
+_RESULTS_PART = 16
 
 
 class OutboxStatistics(Struct, frozen=True):
@@ -69,6 +73,8 @@ class Outbox:
         "is_full",
         "messages",
         "on_taken",
+        "overflow",
+        "result_limit_bytes",
         "taken",
     )
 
@@ -78,6 +84,10 @@ class Outbox:
         self.is_full = False
         self.backlog = 0
         """The largest number of frames that `put_later` may still add."""
+        self.overflow: Overflow | None = None
+        """Set by `Overflows` while frames wait there."""
+        self.result_limit_bytes = limits.queue_bytes // _RESULTS_PART
+        """A result is put in only if the queue stays within this size."""
         self._backlog: deque[Iterator[bytes]] = deque()
         self._frames: list[bytes] = []
         self._counts: list[int] = []  # messages in each of `_frames`
@@ -108,8 +118,9 @@ class Outbox:
         return len(self._frames)
 
     def __len__(self) -> int:
-        """Frames in the queue, a due SLOW frame and those of `put_later`."""
-        return len(self._frames) + (self._dropped_messages > 0) + self.backlog
+        """Frames in the queue, a due SLOW frame, those of `put_later` and those in the overflow."""
+        queued = len(self._frames) + (self._dropped_messages > 0) + self.backlog
+        return queued if self.overflow is None else queued + len(self.overflow)
 
     def try_put(self, frame: bytes, messages: int, now: float) -> bool:
         """Put in a publication of so many messages. False: it was dropped and counted."""
@@ -132,6 +143,11 @@ class Outbox:
 
     def fits(self, size: int) -> bool:
         """Whether a call of `size` bytes has room. Then use `put`."""
+        if self.overflow is not None and self.overflow.lane_bytes[CALLS]:
+            return False  # calls keep their order
+        return self._has_room(size)
+
+    def _has_room(self, size: int) -> bool:
         return not self.is_full and (self.bytes + size <= self._limit_bytes or not self._frames)
 
     def put(self, frame: bytes, now: float) -> bool:
@@ -158,6 +174,21 @@ class Outbox:
 
     def take(self, limit_bytes: int, now: float) -> list[bytes]:
         """The next frames, at least `limit_bytes` if so much waits."""
+        frames = self._take_queued(limit_bytes, now)
+        overflow = self.overflow
+        if overflow is None:
+            return frames
+        merged = overflow.merge(frames, self.taken, limit_bytes, self._may_leave)
+        if merged:
+            overflow.moved_at = now
+            self.given += len(merged) - len(frames)
+        return merged
+
+    def _may_leave(self, size: int) -> bool:
+        """Whether a frame of this size may leave the overflow now."""
+        return True
+
+    def _take_queued(self, limit_bytes: int, now: float) -> list[bytes]:
         if self._dropped_messages:
             self._tell()
         if self.backlog:
@@ -209,7 +240,7 @@ class Outbox:
 
     def statistics(self) -> OutboxStatistics:
         return OutboxStatistics(
-            self.bytes,
+            self.bytes + (0 if self.overflow is None else sum(self.overflow.lane_bytes)),
             self.messages,
             self._total_dropped_messages + self._dropped_messages,
             self._total_dropped_bytes + self._dropped_bytes,

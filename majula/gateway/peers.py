@@ -17,7 +17,9 @@ from math import inf
 import msgspec
 
 from majula.gateway.outbox import Outbox
+from majula.gateway.overflow import BULK_BYTES, LARGE_CALL_BYTES
 from majula.gateway.settings import GatewayLimits
+from majula.gateway.window import Window
 from majula.messages.base import Role
 from majula.tables.mesh import far_role
 from majula.wire.frames import encode_frame
@@ -63,32 +65,50 @@ def peer_limits(limits: GatewayLimits) -> GatewayLimits:
     )
 
 
-BULK_BYTES = 128 << 10
-"""A longer frame takes the bulk lane."""
-
-
 class RemoteOutbox(Outbox):
-    """The queue for another node. While a lane to the next hop is congested, it takes only control frames for that lane."""
+    """The queue for another node. While a lane to the next hop is congested, it takes only control frames for that lane. Its
+    overflow waits for the lane and for that lane's window.
 
-    __slots__ = ("_is_bulk_congested", "_is_congested")
+    Attributes:
+        windows: of the interactive and of the bulk lane.
+        unchecked_bytes: sent since the windows were last checked.
+        is_paused: a result has come back, so the overflow waits for a moment.
+    """
+
+    __slots__ = ("_is_bulk_congested", "_is_congested", "_open_limit_bytes", "is_paused", "unchecked_bytes", "windows")
 
     def __init__(self, limits: GatewayLimits, now: float) -> None:
         super().__init__(limits, now)
-        self._is_congested = self._is_bulk_congested = False
+        self.windows = (Window(), Window())
+        self.unchecked_bytes = 0
+        self.is_paused = self._is_congested = self._is_bulk_congested = False
+        self.result_limit_bytes = self._open_limit_bytes = min(self.result_limit_bytes, BULK_BYTES)
 
     def congest(self, lanes: Collection[int]) -> None:
         """These lanes to the next hop are congested now."""
         self._is_congested = self.is_full = INTERACTIVE in lanes
         self._is_bulk_congested = BULK in lanes
+        self.admit_results()
+
+    def admit_results(self) -> None:
+        """Let new results into the queue only while the interactive lane takes them. Call it when its window has changed."""
+        self.result_limit_bytes = self._open_limit_bytes if self._may_leave(0) else 0
 
     def fits(self, size: int) -> bool:
-        return (size <= BULK_BYTES or not self._is_bulk_congested) and super().fits(size)
+        if size < LARGE_CALL_BYTES:
+            return self._has_room(size)
+        return self._may_leave(size) and self.windows[size > BULK_BYTES].has_room(self.bytes) and super().fits(size)
 
     def take(self, limit_bytes: int, now: float) -> list[bytes]:
         taken = super().take(limit_bytes, now)
         if self._is_congested:
             self.is_full = True
         return taken
+
+    def _may_leave(self, size: int) -> bool:
+        is_bulk = size > BULK_BYTES
+        is_congested = self._is_bulk_congested if is_bulk else self._is_congested
+        return not is_congested and not self.is_paused and self.windows[is_bulk].has_room()
 
 
 class RemoteGateway(Peer):

@@ -12,10 +12,23 @@ from msgspec import Struct
 
 from majula.rpc.services import Providers, Service, provider_key
 from majula.wire.frames import call_tail
-from majula.wire.headers import Call
+from majula.wire.headers import Call, Fault
 
 # Plans of one client. A plan is some 600 bytes; programs that call more functions than this in turn decode their headers again.
 PLANS_LIMIT = 256
+
+
+class History(Struct, frozen=True):
+    """The earlier attempts of a call.
+
+    tried: `provider_key` of each provider that has had its turn.
+    fault: for the caller, if no other provider takes the call.
+    may_have_run: one of them was lost with the call.
+    """
+
+    tried: frozenset[str] = frozenset()
+    fault: Fault | None = None
+    may_have_run: bool = False
 
 
 class Attempt(Struct, frozen=True):
@@ -25,6 +38,7 @@ class Attempt(Struct, frozen=True):
     provider, key: the client that has the call, and its `provider_key`.
     may_repeat: the handler may run twice.
     tail: in a plan, the header's bytes after the number in the frame to the provider.
+    history: of a call that other providers had before.
     """
 
     header: Call
@@ -32,6 +46,7 @@ class Attempt(Struct, frozen=True):
     key: str
     may_repeat: bool
     tail: bytes = b""
+    history: History = History()
 
 
 class CallPlan:

@@ -96,6 +96,7 @@ class Session:
         ready_at: loop time until which its connection is not read, because it has sent too much.
         askable: the connection, if it can ask for a sign of life; set by the transport.
         on_answer: called when the client answers a ping.
+        knows_hold, held_until: whether it may be sent HOLD, and the loop time at which the last one ends.
     """
 
     __slots__ = (
@@ -107,10 +108,12 @@ class Session:
         "ended_by",
         "functions",
         "grants",
+        "held_until",
         "identity",
         "is_claimed",
         "is_dirty",
         "is_open",
+        "knows_hold",
         "meter",
         "name",
         "node",
@@ -159,6 +162,8 @@ class Session:
         # Whether the client itself numbers, acknowledges and orders private messages (`majula.flow`), or this gateway does it.
         # The transport sets it after the handshake.
         self.speaks_flows = False
+        self.knows_hold = False
+        self.held_until = 0.0
         self.node = ""  # of its client, if that is another node
         self.askable: Askable | None = None
         self.on_answer: Callable[[], None] | None = None

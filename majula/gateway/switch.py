@@ -52,6 +52,7 @@ from majula.wire.frames import (
     frame_span,
 )
 from majula.wire.headers import (
+    HOLD_MS,
     JSON,
     PROTOCOL_VERSION,
     Publish,
@@ -120,8 +121,8 @@ class Switch:
             if socket
         )
         self._local_tables = local_tables
-        self.egress = Egress(self.limits)
         self.chores = Chores()
+        self.egress = Egress(self.limits, chores=self.chores, wake=wake or _sleep_on)
         self.publishing = Publishing(role=role, egress=self.egress, peers=self.peers, mesh=self.mesh)
         self._ended: list[Session] = []
         self._last_number = 0
@@ -272,6 +273,7 @@ class Switch:
             "pending_calls": limits.pending_calls,
             "queue_bytes": limits.queue_bytes,
             "queue_messages": limits.queue_messages,
+            "hold_ms": HOLD_MS,
         }
         return encode_frame(Welcome(PROTOCOL_VERSION, self.node_id, session.client_id, session.secret, self.role, allowed))
 
@@ -379,6 +381,8 @@ class Switch:
         if self.chores.are_due:
             self.messages.turn(now)
             self.session_changes.look_up_retained()
+        if egress.overflows.shrunk:
+            egress.overflows.release(now)
         while egress.overrun:
             overrun, egress.overrun = egress.overrun, []
             for session in overrun:
@@ -407,7 +411,14 @@ class Switch:
     def has_waiting(self) -> bool:
         """Whether `take_dirty` has something to return."""
         egress = self.egress
-        if egress.dirty or egress.dirty_peers or egress.overrun or self._ended or self.mesh.dirty_links:
+        if (
+            egress.dirty
+            or egress.dirty_peers
+            or egress.overrun
+            or self._ended
+            or self.mesh.dirty_links
+            or egress.overflows.shrunk
+        ):
             return True
         return self.chores.are_due and self._has_chores()
 
@@ -431,6 +442,7 @@ class Switch:
         """When `on_timer` has something to do; inf: never."""
         return min(
             self.calls.next_deadline(),
+            self.egress.overflows.renew_at,
             self.local_requests.next_deadline(),
             self.messages.next_deadline(),
             self.mesh.next_deadline(),
@@ -442,6 +454,7 @@ class Switch:
         """A deadline has come."""
         self.chores.are_due = True
         self.calls.on_timer(now)
+        self.egress.overflows.renew(now)
         self.local_requests.on_timer(now)
         self.messages.on_timer(now)
         self.mesh.on_timer(now)
@@ -470,7 +483,7 @@ class Switch:
         if slow:
             found["slow_client_names"] = " ".join(sorted(slow)[:8])
         found |= self.accounts.statistics() | self.rates.statistics()
-        found |= self.load.statistics()
+        found |= self.load.statistics() | self.egress.overflows.statistics()
         found |= self.routes.statistics() | self.calls.statistics() | self.group_requests.statistics()
         found |= self.mesh.statistics() | self.mesh_ingress.statistics() | self.incoming_requests.statistics()
         return found | self.session_changes.statistics() | self.messages.statistics()

@@ -69,7 +69,6 @@ class Choice:
         *,
         provider: str = "",
         node: str = "",
-        without: str = "",
         is_usable: Callable[[Service], bool] | None = None,
     ) -> Service | None:
         """The provider for a call; None: there is none. Call `started` when the call was sent.
@@ -78,14 +77,11 @@ class Choice:
             providers: of the function (`Services.providers`).
             provider: the wanted one; empty: any. If several nodes have a provider of this name, one of them is chosen.
             node: where the provider has to be; empty: anywhere.
-            without: `provider_key` of a provider that has just failed and is not to be chosen again.
-            is_usable: returns whether a provider can be reached now; None: all can.
+            is_usable: returns whether a provider may be chosen; None: all can.
         """
         if not (provider or node):
             if len(providers) == 1:
                 (only,) = providers.values()
-                if without and provider_key(only.provider, only.node) == without:
-                    return None
                 return only if is_usable is None or is_usable(only) else None
             near, far, least_possible = providers.near_and_far()
         elif not node and provider not in providers.far:
@@ -101,9 +97,9 @@ class Choice:
             least_possible = 0
         best = least = None
         if near:
-            best, least = self._nearest(near, least_possible, without, is_usable)
+            best, least = self._nearest(near, least_possible, is_usable)
         if far and (least is None or least > NODE_CALLS):
-            other, calls = self._least_far(far, without, is_usable)
+            other, calls = self._least_far(far, is_usable)
             if best is None or least is None or (calls is not None and calls < least):
                 return other
         return best
@@ -126,7 +122,7 @@ class Choice:
     # --- inside
 
     def _nearest(
-        self, candidates: Sequence[Service], least_possible: int, without: str, is_usable: Callable[[Service], bool] | None
+        self, candidates: Sequence[Service], least_possible: int, is_usable: Callable[[Service], bool] | None
     ) -> tuple[Service | None, int | None]:
         """The best provider on this node, and its weight."""
         count = len(candidates)
@@ -137,7 +133,7 @@ class Choice:
         for _ in range(min(count, COMPARED)):
             candidate = candidates[at]
             calls = outstanding.get(candidate.provider, 0) + (candidate.gateway != role)
-            if (best is None or calls < least) and candidate.provider != without and (is_usable is None or is_usable(candidate)):
+            if (best is None or calls < least) and (is_usable is None or is_usable(candidate)):
                 best, best_at, least = candidate, at, calls
                 if calls <= least_possible:
                     break
@@ -148,7 +144,7 @@ class Choice:
         return best, least
 
     def _least_far(
-        self, candidates: Sequence[Service], without: str, is_usable: Callable[[Service], bool] | None
+        self, candidates: Sequence[Service], is_usable: Callable[[Service], bool] | None
     ) -> tuple[Service | None, int | None]:
         """The best provider on other nodes, and its weight."""
         count = len(candidates)
@@ -160,7 +156,7 @@ class Choice:
             candidate = candidates[at]
             key = provider_key(candidate.provider, candidate.node)
             distance = self._distance(candidate.node)
-            if distance is not None and key != without:
+            if distance is not None:
                 calls = self._outstanding.get(key, 0) + int((NODE_CALLS + distance.cost) * (1.0 + distance.load))
                 if (best is None or calls < least) and (is_usable is None or is_usable(candidate)):
                     best, best_at, least = candidate, at, calls

@@ -226,6 +226,8 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
             "Calls that ended without a result, by the code of the caller's error; `other`: a provider's own code.", "code"
         ),
         "calls_repeated_total": _count("Calls that were repeated at another provider."),
+        "overflow_bytes": Metric("Bytes of results and large calls that wait beside the queues of clients and gateways."),
+        "dropped_results_total": _count("Results that were dropped because too many waited; their callers got `provider_lost`."),
         "stray_results_total": _count("Responses to calls that had ended already."),
         "functions": Metric("Functions that clients have registered."),
         "retained": Metric("Retained values that are known."),

@@ -351,6 +351,26 @@ class Receipt(Header, frozen=True, array_like=True, tag=21):
     via: str = ""
 
 
+HOLD_MS = 3_000
+"""The longest time of a HOLD. A gateway renews it for as long as its cause lasts."""
+
+
+class Hold(Header, frozen=True, array_like=True, tag=22):
+    """G>C to a provider: keep the results for this caller, who is behind. C>G, without fields: this client knows HOLD.
+
+    source, source_node: the caller, as in its CALLs; the node is never empty.
+    hold_ms: for how long; 0 ends the hold.
+    is_for_path: the path to the caller's gateway is behind. This hold and that of the caller's gateway end separately.
+    provider: its client id, for its gateway.
+    """
+
+    source: str = ""
+    source_node: str = ""
+    hold_ms: int = 0
+    is_for_path: bool = False
+    provider: str = ""
+
+
 AnyHeader = (
     Hello
     | Welcome
@@ -373,6 +393,7 @@ AnyHeader = (
     | Bye
     | Send
     | Receipt
+    | Hold
 )
 
 

@@ -429,7 +429,9 @@ class TestCalls:
         caller.send(Call(6, "f"), bytes(200_000))
         mesh.settle()
         assert len(serves.headers()) == (1 if lane == BULK else 2)
-        assert [(one.call, one.fault.code) for one in caller.headers()] == [(6, "overloaded")] * (lane == BULK)
+        mesh["a"].switches[0].mesh.congested("link:test", "b", False, lane)
+        mesh.settle()
+        assert (len(serves.headers()), caller.headers()) == (1 if lane == BULK else 0, [])
 
     def test_a_call_from_a_node_of_which_the_table_does_not_know_yet_waits_for_it(self) -> None:
         mesh = Mesh(2)
@@ -467,11 +469,11 @@ class TestCalls:
 
     def test_a_call_that_finds_no_room_to_wait_is_refused_once_its_node_is_known(self) -> None:
         mesh = Mesh(2)
-        provider(mesh["b"])
-        caller = mesh["a"].client("c")
+        _, caller = provider(mesh["b"]), mesh["a"].client("c")
         mesh["b"].switches[0].apply_forwarding({}, ["a"], mesh["b"].now)
         for number in range(1, 7):
             caller.send(Call(number, "f"), bytes(1_000_000))
+        mesh.advance(2.0)  # the last one has waited for the window
         mesh.connect("b", "a")
         mesh.settle()
         faults = {header.call: header.fault.code for header in caller.headers() if isinstance(header, Result) and header.fault}

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import msgspec
+import pytest
 
 from majula.wire.frames import PREFIX_BYTES
-from majula.wire.headers import JSON, Call, Error, Receipt, Request, Result, Send
+from majula.wire.headers import JSON, Call, Error, Fault, Receipt, Request, Result, Send
 from majula.wire.mesh import INTERACTIVE, encode_forward_header, forward_frame, life
 
 from .mesh_world import Mesh
@@ -33,13 +34,33 @@ def test_a_call_for_which_a_link_on_the_way_has_no_room_is_overloaded_at_once() 
     assert fault(caller) == "overloaded"
 
 
-def test_an_answer_for_which_a_link_on_the_way_has_no_room_is_lost_at_once() -> None:
+def test_an_answer_for_which_a_link_on_the_way_has_no_room_is_sent_again() -> None:
     mesh = Mesh(2)
     serves, caller = provider(mesh["b"]), mesh["a"].client("c")
     caller.send(Call(5, "f"))
     call = called(serves).call
     returned(mesh, "b", lambda: serves.send(Result(call, 1), b"result"))
+    mesh.advance(0.25)
+    assert caller.only() == (Result(5, 1), b"result")
+
+
+@pytest.mark.parametrize("failure", [None, Fault("remote_error")])
+def test_an_answer_that_comes_back_four_times_is_lost(failure: Fault | None) -> None:
+    mesh = Mesh(2)
+    serves, caller = provider(mesh["b"]), mesh["a"].client("c")
+    caller.send(Call(5, "f"))
+    call = called(serves).call
+    returned(mesh, "b", lambda: serves.send(Result(call, 1, failure)))
+    for _ in range(3):
+        returned(mesh, "b", lambda: mesh.advance(0.25))
     assert fault(caller) == "provider_lost"
+
+
+def test_a_call_that_comes_back_goes_to_another_provider() -> None:
+    mesh = Mesh(3)
+    workers, caller = [provider(mesh["b"]), provider(mesh["c"])], mesh["a"].client("c")
+    returned(mesh, "a", lambda: caller.send(Call(5, "f")))
+    assert (sum(len(worker.frames()) for worker in workers), caller.frames()) == (1, [])
 
 
 def test_what_a_former_start_of_the_gateway_had_sent_ends_no_call() -> None:

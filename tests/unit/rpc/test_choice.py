@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -54,8 +55,8 @@ def test_provider_with_the_least_outstanding_calls_is_picked() -> None:
 
 def test_provider_that_has_just_failed_is_left_out() -> None:
     choice = Choice()
-    assert {name_of(choice.pick(providers("a", "b"), without="a")) for _ in range(4)} == {"b"}
-    assert choice.pick(providers("a"), without="a") is None
+    assert {name_of(choice.pick(providers("a", "b"), is_usable=lambda one: one.provider != "a")) for _ in range(4)} == {"b"}
+    assert choice.pick(providers("a"), is_usable=lambda one: one.provider != "a") is None
 
 
 def test_provider_that_cannot_be_reached_is_left_out() -> None:
@@ -123,8 +124,8 @@ def choosing(busy: dict[str, int] | None = None, **nodes: tuple[float, float]) -
     return choice
 
 
-def picked(choice: Choice, providers: Providers, **how: str) -> str | None:
-    service = choice.pick(providers, **how)  # type: ignore[arg-type] # `is_usable` is not among them
+def picked(choice: Choice, providers: Providers, **how: Any) -> str | None:
+    service = choice.pick(providers, **how)
     return None if service is None else provider_key(service.provider, service.node).replace("\n", "@")
 
 
@@ -179,8 +180,8 @@ def test_providers_of_one_name_on_two_nodes_are_two() -> None:
     assert picked(choice, providers, node="n1") == "ann"
     assert picked(choice, providers, provider="ann", node="n2") == "ann@n2"
     assert picked(choice, providers, provider="ann") == "ann", "the nearer one"
-    assert picked(choice, providers, without="ann") == "ann@n2"
-    assert picked(choice, providers, without="ann\nn2") == "ann"
+    assert picked(choice, providers, is_usable=lambda one: one.node == "n2") == "ann@n2"
+    assert picked(choice, providers, is_usable=lambda one: not one.node) == "ann"
 
 
 def test_named_node_without_a_provider_is_nobody() -> None:
