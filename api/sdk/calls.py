@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable
 from copy import copy
 from math import inf
@@ -63,6 +64,8 @@ class Retry(Struct, frozen=True):
 
 
 _MAX_TAILS = 1_024
+# So many times the limit of open calls may wait for room. Each has a task of the program, which holds its arguments anyway.
+_WAITING_FACTOR = 4
 
 MAX_TIMEOUT_S = 3_600.0
 REQUEST_S = 30.0
@@ -94,6 +97,10 @@ class OpenCalls(Generic[W]):
 
     def __len__(self) -> int:
         return len(self._open)
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._open) >= self.limit
 
     def open(self, waiter: W, deadline: float) -> int:
         """A number for a new call.
@@ -203,11 +210,11 @@ _Waiter = asyncio.Future[Any]
 
 
 class _Waiting:
-    """A call that waits for a connection."""
+    """A call that waits for a connection, or for room."""
 
     __slots__ = ("deadline", "send")
 
-    def __init__(self, deadline: float, send: Callable[[float], None]) -> None:
+    def __init__(self, deadline: float, send: Callable[[float], int]) -> None:
         self.deadline, self.send = deadline, send
 
 
@@ -223,6 +230,7 @@ class Caller:
     Attributes:
         is_open: whether the session is open; if not, calls wait for it.
         sweep_at: when `sweep` is due, loop time.
+        waiting_calls: those that wait for a connection, for room in the outbox, or for the end of an open call.
     """
 
     def __init__(self, *, outbox: Outbox, send: Callable[[bytes], None], set_timer: Callable[[], None], encode: Encode) -> None:
@@ -234,7 +242,8 @@ class Caller:
         self._encode = encode
         self._open: OpenCalls[_Waiter] = OpenCalls()
         self._frames = CallFrames()
-        self._waiting: dict[_Waiter, _Waiting] = {}
+        self.waiting_calls: OrderedDict[_Waiter, _Waiting] = OrderedDict()
+        self._is_scheduled = False
 
     @property
     def sent(self) -> int:
@@ -243,8 +252,8 @@ class Caller:
 
     @property
     def waiting(self) -> int:
-        """Number of calls that wait for a connection."""
-        return len(self._waiting)
+        """Number of calls that are not sent yet."""
+        return len(self.waiting_calls)
 
     def start(
         self,
@@ -261,10 +270,12 @@ class Caller:
     ) -> int:
         """Send a call, or keep it until there is a connection. Returns its number, 0 for a call that waits.
 
+        A call that a task awaits also waits for room. A `Call` does not, as nothing would slow the loop that starts them.
+
         Raises:
             InvalidRequest, TooLarge: the call cannot be sent.
             LimitReached: too many calls are open.
-            Overloaded: the outbox is full.
+            Overloaded: the outbox is full, and this is a `Call`.
         """
         encoding, body = self._encode(arguments)
         self._outbox.check_size(body)
@@ -273,22 +284,62 @@ class Caller:
             if self.sweep_at == inf:
                 self.sweep_at = now + SWEEP_S
                 self._set_timer()
-            timeout_ms = max(1, round(timeout_s * 1e3))
-            return self._write(future, deadline, body, (function, encoding, timeout_ms, provider, node, idempotent), headers)
-        if len(self._waiting) >= self._open.limit:
-            raise LimitReached(f"{len(self._waiting)} calls wait for a connection", limit="pending_calls")
+            if not self.waiting_calls or isinstance(future, Call):
+                fields = (function, encoding, max(1, round(timeout_s * 1e3)), provider, node, idempotent)
+                try:
+                    if number := self._write(future, deadline, body, fields, headers):
+                        return number
+                except LimitReached:
+                    if isinstance(future, Call):
+                        raise
+                if isinstance(future, Call):
+                    raise Overloaded("the buffer of this client is full", retry_after_s=0.01)
+            if len(self.waiting_calls) >= _WAITING_FACTOR * self._open.limit:
+                raise LimitReached(f"{len(self.waiting_calls)} calls of this client wait to be sent", limit="pending_calls")
+        elif len(self.waiting_calls) >= self._open.limit:
+            raise LimitReached(f"{len(self.waiting_calls)} calls wait for a connection", limit="pending_calls")
 
-        def send(at: float) -> None:
+        def send(at: float) -> int:
             left_ms = max(1, round((deadline - at) * 1e3))
-            self._write(future, deadline, body, (function, encoding, left_ms, provider, node, idempotent), headers)
+            return self._write(future, deadline, body, (function, encoding, left_ms, provider, node, idempotent), headers)
 
-        self._waiting[future] = _Waiting(deadline, send)
+        self.waiting_calls[future] = _Waiting(deadline, send)
         if deadline < self.sweep_at:
             self.sweep_at = deadline
             self._set_timer()
         return 0
 
+    def schedule_waiting(self) -> None:
+        """There may be room: send waiting calls in the next turn of the loop."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            loop = next(iter(self.waiting_calls)).get_loop()
+            loop.call_soon(lambda: self._send_waiting(loop.time()))
+
+    def _send_waiting(self, now: float) -> None:
+        self._is_scheduled = False
+        while self.is_open and self.waiting_calls and not self._open.is_full:
+            future, call = next(iter(self.waiting_calls.items()))
+            try:
+                if future.done():
+                    pass
+                elif call.deadline <= now:
+                    future.set_exception(self._not_sent())
+                elif not call.send(now):
+                    break
+            except MajulaError as error:
+                future.set_exception(error)
+            del self.waiting_calls[future]
+        if self._open and now + SWEEP_S < self.sweep_at:
+            self.sweep_at = now + SWEEP_S
+            self._set_timer()
+
+    def _not_sent(self) -> DeadlineExceeded:
+        missing = "room for this call" if self.is_open else "connection to the node"
+        return DeadlineExceeded(f"there was no {missing} in time; the call was not sent")
+
     def _write(self, future: _Waiter, deadline: float, body: bytes, fields: CallFields, headers: dict[str, str] | None) -> int:
+        """Returns the number of the call; 0: the outbox is full."""
         number = self._open.open(future, deadline)
         try:
             frame = self._frames.frame(number, body, fields, headers)
@@ -299,11 +350,11 @@ class Caller:
             self._open.close(number)
             raise
         self._open.close(number)
-        raise Overloaded("the buffer of this client is full", retry_after_s=0.01)
+        return 0
 
     def give_up(self, future: _Waiter, number: int) -> None:
         """The caller was cancelled: cancel the call at the provider, too."""
-        if self._waiting.pop(future, None) is not None:
+        if self.waiting_calls.pop(future, None) is not None:
             return
         number = number or self._open.number_of(future)
         if self._open.close(number) is not None:
@@ -329,29 +380,19 @@ class Caller:
         """A session is open: send the calls that waited for it."""
         self.is_open = True
         self._open.limit = limit
-        waiting, self._waiting = self._waiting, {}
-        for future, call in waiting.items():
-            if future.done():
-                continue
-            try:
-                call.send(now)
-            except MajulaError as error:
-                future.set_exception(error)
-        if self._open:
-            self.sweep_at = now + SWEEP_S
-            self._set_timer()
+        self._send_waiting(now)
 
     def end_session(self, error: MajulaError, *, for_good: bool) -> None:
         """The session is over: fail the calls that were sent, and with `for_good` also those that wait for a connection."""
         self.is_open = False
         futures = self._open.lost()
         if for_good:
-            futures += self._waiting
-            self._waiting.clear()
+            futures += self.waiting_calls
+            self.waiting_calls.clear()
         for future in futures:
             if not future.done():
                 future.set_exception(copy(error))  # a copy for each, because raising adds a traceback
-        if not self._waiting:
+        if not self.waiting_calls:
             self.sweep_at = inf
 
     def sweep(self, now: float) -> None:
@@ -359,8 +400,10 @@ class Caller:
         for future in self._open.expired(now):
             if not future.done():
                 future.set_exception(DeadlineExceeded("no answer from the gateway in time; whether the handler ran is unknown"))
-        for future in [future for future, call in self._waiting.items() if call.deadline <= now]:
-            del self._waiting[future]
+        for future in [future for future, call in self.waiting_calls.items() if call.deadline <= now]:
+            del self.waiting_calls[future]
             if not future.done():
-                future.set_exception(DeadlineExceeded("there was no connection to the node in time; the call was not sent"))
-        self.sweep_at = now + SWEEP_S if self._open or self._waiting else inf
+                future.set_exception(self._not_sent())
+        if self.waiting_calls:
+            self.schedule_waiting()
+        self.sweep_at = now + SWEEP_S if self._open or self.waiting_calls else inf

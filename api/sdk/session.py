@@ -17,14 +17,16 @@ from typing import Any, Literal, assert_never, cast
 from majula import __version__
 from majula.api.sdk import blocking, events, forks
 from majula.api.sdk.address import Address
+from majula.api.sdk.answers import LIMIT_BYTES, Answers
 from majula.api.sdk.callbacks import Tasks, end_program, is_usable, wait_for_tasks
 from majula.api.sdk.calls import Caller, check_timeout
 from majula.api.sdk.consumer import Consumer
 from majula.api.sdk.flows import Flows
+from majula.api.sdk.functions import Function
 from majula.api.sdk.interests import Interests, Route
 from majula.api.sdk.message import Message
 from majula.api.sdk.middleware import Chain, Middleware
-from majula.api.sdk.outbox import BUFFER_BYTES, Outbox
+from majula.api.sdk.outbox import BUFFER_BYTES, RUN_BYTES, Outbox
 from majula.api.sdk.payloads import Codec, encoder
 from majula.api.sdk.provider import Provider
 from majula.api.sdk.session_core import Phase, SessionCore
@@ -35,6 +37,7 @@ from majula.api.sdk.trust import Secret, Trust
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolError
 from majula.wire import headers as wire
 from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, decode_header, encode_frame, split_run, unpack_length
+from majula.wire.reserved import registered_name
 
 _log = logging.getLogger("majula.sdk")
 
@@ -69,6 +72,7 @@ class Session:
     ) -> None:
         self._addresses = addresses
         self._wait = wait
+        self._concurrency = concurrency
         self._encoding = encoding
         self._token = Secret(token) if isinstance(token, str) else token
         self._trust = trust
@@ -85,9 +89,9 @@ class Session:
         self._unconnected = weakref.finalize(self, report_lost, self._outbox, was_connected=False)
         self._caller = Caller(outbox=self._outbox, send=self._send, set_timer=self._set_timer, encode=self._encode)
         self._interests: Interests[Subscription] = Interests()
-        self._provider = Provider(
-            send=self._answer, spawn=self.spawn, concurrency=concurrency, encode=self._encode, on_end=self._end_if_drained
-        )
+        self._answers = Answers(find=self._find_function, write=self._write_result, on_idle=self._end_if_drained)
+        self._provider = Provider(send=self._answers.send, spawn=self.spawn, concurrency=concurrency, encode=self._encode, on_end=self._end_if_drained)
+        self._answers.begin = self._provider.receive
         self._flows = Flows(random=self._random, spawn=self.spawn, schedule_flush=self._schedule_flush, flush=self._flush)
         self._tunnels: set[tuple[str, str]] = set()  # name and port of each open one, with the node that listens
         self._consumers: set[Consumer] = set()  # the running workers of stores
@@ -144,7 +148,7 @@ class Session:
         await self._request(lambda ticket: events.SendRequest(wire.Ping(), ticket, loop.time() + check_timeout(timeout_s)))
 
     async def close(self) -> None:
-        """End the session for good: write published messages, fail open calls with ConnectionLost, cancel handlers.
+        """End the session for good: write published messages and results, fail open calls with ConnectionLost, cancel handlers.
 
         An async callback may finish the message that it works on, for 2 s at most. The log says what is cut off. `drain` finishes
         everything before.
@@ -156,6 +160,8 @@ class Session:
         try:
             busy = [task for one in (*self._interests, self._flows) if (task := one.end()) is not None]
             await wait_for_tasks(busy, timeout_s=CLOSE_S)
+            if self._answers:
+                await self._answers.close(CLOSE_S)
             self._flush()
             if self._is_open and self._outbox.waiting_bytes:
                 with contextlib.suppress(TimeoutError):
@@ -228,7 +234,7 @@ class Session:
                 private_messages=self._flows.inbox.unhandled,
                 unacknowledged_messages=self._flows.unacknowledged,
                 open_calls=self._caller.sent + self._caller.waiting,
-                running_calls=self._provider.running,
+                running_calls=self._provider.running + len(self._answers),
             )
         self._step(events.Close())
         self._provider.close()
@@ -296,11 +302,32 @@ class Session:
             self._sent_bytes += len(frame)
             connection.write(frame)  # greeting, restoring, leaving: the outbox waits for the next session
 
-    def _answer(self, frame: bytes) -> None:
-        """A result of this client's provider."""
-        self._send(frame)
+    def _write_result(self, frame: bytes) -> bool:
+        """Write a result of this client's provider. False: the connection is full. Results leave the reserve to other frames."""
+        connection = self._connection
+        if connection is None:
+            return True  # the session ends in a moment
+        if connection.paused:
+            return False
+        if self._is_open and len(frame) < RUN_BYTES and self._outbox.put(frame):
+            return True
+        self._flush()
+        self._sent_bytes += len(frame)
+        connection.write(frame)
         if not self._is_open:
             self._end_if_drained()
+        return True
+
+    def _find_function(self, name: str) -> Function | None:
+        functions = self._provider.functions
+        return functions.get(name) or functions.get(registered_name(name))
+
+    async def _finish_calls(self, function: Function) -> None:
+        """Return when all calls of this function that have come are answered, except one that is waiting here."""
+        await self._provider.finish(function)
+        while self._answers.waits_for(function.name):
+            await self._answers.wait_for_move()
+            await self._provider.finish(function)
 
     def _break(self, reason: str) -> None:
         """Abort the connection. The session learns it in the next turn of the loop, so this is safe to call from anywhere."""
@@ -324,13 +351,17 @@ class Session:
         self._outbox.end_session()
         self._flows.suspend()
         self._provider.end_session()
+        self._answers.end_session()
         self._caller.end_session(error, for_good=self._core.phase is Phase.CLOSED)
         self._release_publishers()  # publishers try again: they find room, or get the error
 
     def _resume(self, welcome: wire.Welcome) -> None:
         limits, now = welcome.limits, self._running_loop().time()
         self._outbox.message_bytes = self._provider.message_bytes = limits.get("message_bytes", 1 << 20)
-        self._provider.client_id, self._provider.node_id = welcome.client_id, welcome.node_id
+        self._provider.node_id = self._answers.node_id = welcome.node_id
+        self._answers.may_exceed_limit = self._concurrency * self._provider.message_bytes > LIMIT_BYTES
+        if "hold_ms" in limits:
+            self._send(encode_frame(wire.Hold()))
         self._flows.resume(welcome.client_id, welcome.node_id, run_bytes=self._outbox.message_bytes, now=now)
         self._is_open = True
         if self._ready is not None and not self._ready.done():
@@ -389,7 +420,7 @@ class Session:
 
     def _end_if_drained(self) -> None:
         """While leaving a gateway: end the connection after the last open call."""
-        if self._core.phase is Phase.LEAVING and not self._caller.sent and not self._provider.running:
+        if self._core.phase is Phase.LEAVING and not (self._caller.sent or self._provider.running or self._answers):
             self._running_loop().call_soon(self._step, events.Drained())
 
     def _schedule_flush(self) -> None:
@@ -414,6 +445,8 @@ class Session:
             connection.write(data)
         if self._room is not None:
             self._release_publishers()
+        if self._caller.waiting_calls:
+            self._caller.schedule_waiting()
 
     def _release_publishers(self) -> None:
         if self._room is not None:
@@ -428,6 +461,7 @@ class Session:
         self._core.heard(self._loop.time())
         self._received_bytes += len(chunk)
         routes = self._interests.routes
+        self._answers.new_turn()
         self._is_reading = True
         try:
             for start, body, end in spans:
@@ -451,6 +485,8 @@ class Session:
             self._step(events.Lost(reason))
 
     def writable(self) -> None:
+        if self._answers:
+            self._answers.resume()  # first, or a busy publisher would fill the connection again each time
         self._flush()
 
     def _receive_frame(self, head: bytes, chunk: bytes, body: int, end: int) -> None:
@@ -461,7 +497,7 @@ class Session:
             if not self._is_open:
                 self._end_if_drained()
         elif kind is wire.Call:
-            self._provider.receive(cast(wire.Call, header), chunk[body:end])
+            self._answers.receive(cast(wire.Call, header), chunk[body:end])
         elif kind is wire.Publish:
             self._deliver(self._interests.route(head, cast(wire.Publish, header)), chunk, body, end)
         elif kind is wire.Send:
@@ -472,7 +508,10 @@ class Session:
             if receipt.code:
                 self._set_timer()  # for the next try, which is earlier than a timeout
         elif kind is wire.Cancel:
+            self._answers.cancel(cast(wire.Cancel, header).call)
             self._provider.cancel(cast(wire.Cancel, header).call)
+        elif kind is wire.Hold:
+            self._answers.hold(cast(wire.Hold, header))
         elif kind is wire.Pong:
             number, pinged_at = self._pinged
             if cast(wire.Pong, header).number == number:
