@@ -15,7 +15,7 @@ from aiohttp import web
 
 from majula.api.http.request_session import CALL_SUBMITTED, asker_of, attach_for
 from majula.api.http.responses import internal_error, json_answer
-from majula.errors import Cancelled, LimitReached, MajulaError, NotFound, Overloaded, from_code
+from majula.errors import Cancelled, LimitReached, MajulaError, NotFound, Overloaded, ProviderLost, from_code
 from majula.gateway.exchange import Exchange
 from majula.gateway.operations import FetchRequest, GiveUpRequest
 from majula.gateway.transport import GatewayContext
@@ -100,8 +100,8 @@ class StartedCalls:
                     result = to_json_or_base64(header.encoding, body) or b"null"
                     if self._bytes >= _RESULT_BYTES:  # many calls were answered at once
                         reason = "the function was carried out, but its result was dropped: too many results wait to be fetched"
-                        self._context.switch.egress.failed_calls.count(Overloaded.code)
-                        self._settle(call, CallLine(call.name, "failed", None, Overloaded(reason, limit="calls").to_dict()))
+                        self._context.switch.egress.failed_calls.count(ProviderLost.code)
+                        self._settle(call, CallLine(call.name, "failed", None, ProviderLost(reason, limit="calls").to_dict()))
                         return
                     call.bytes = len(result)
                     self._bytes += call.bytes

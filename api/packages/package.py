@@ -89,6 +89,7 @@ class Naming(msgspec.Struct):
     secret: str = ""
     flows: bool = False
     msgpack: bool = False
+    hold: bool = False
 
 
 _encode = msgspec.json.Encoder().encode

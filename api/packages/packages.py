@@ -457,6 +457,8 @@ class Packages:
             raise Conflict(f"this session has the client id {self._client_id!r} already", client_id=self._client_id)
         if named.msgpack and self._batches:
             self._payload_of, self._text_of = from_exact_json, to_exact_json
+        if named.hold and self._batches:
+            taken.frames.append(encode_frame(headers.Hold()))
         if package.id:
             result = {"client_id": self._client_id, "secret": self._secret, "node_id": self._node_id}
             more = {"msgpack": True} if self._text_of is to_exact_json else {}
@@ -522,6 +524,9 @@ class Packages:
             case headers.Slow():
                 fields = {"method": "SLOW", "dropped_messages": header.dropped_messages, "dropped_bytes": header.dropped_bytes}
                 return [_encode(fields)]
+            case headers.Hold():
+                caller = {"source": header.source, "source_node": header.source_node}
+                return [_encode({"method": "HOLD", **caller, "hold_ms": header.hold_ms, "is_for_path": header.is_for_path})]
             case headers.Reconnect():
                 return [_encode({"method": "RECONNECT", "after_ms": header.after_ms, "reason": header.reason})]
             case _:

@@ -16,7 +16,8 @@ and go to:
 - `interests`, which finds the subscriptions of a publication, and `subscription`, which hands over each `message`.
 - `provider`, which runs the functions that this program offers; `functions` derives their description from their signatures.
   `signatures` resolves their annotations, `conversion` converts values to these types.
-  `incoming` tells a handler about its call. `streams` runs the generators among them.
+  `incoming` tells a handler about its call. `streams` runs the generators among them. `answers` keeps results that cannot be
+  written yet, and the calls behind them.
 - `flows`, which numbers, acknowledges and orders private messages by `majula.flow`; `inbox` keeps them for the program.
 
 `callbacks` has the rules for the program's own code: what happens when it raises, and how its tasks end. `blocking` names a

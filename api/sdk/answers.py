@@ -72,20 +72,19 @@ class Answers:
     """Stands between the session and its `Provider`.
 
     Args:
-        find: returns the function that a name stands for now.
         write: writes a result. False: the connection is full, and `resume` follows when it has room.
         on_idle: called when nothing waits any more.
 
     Attributes:
         node_id: of the gateway.
         may_exceed_limit: the results of `concurrency` calls can be more than `LIMIT_BYTES`.
+        find: returns the function that a call would run now; None: it runs none.
         begin: gives a call to the provider; with its function if it has waited, as the name may be withdrawn by then.
     """
 
     def __init__(
         self,
         *,
-        find: Callable[[str], Function | None],
         write: Callable[[bytes], bool],
         on_idle: Callable[[], None],
     ) -> None:
@@ -93,7 +92,8 @@ class Answers:
         self.may_exceed_limit = False
         self._room_bytes = _TURN_BYTES  # what is left of this turn of the loop
         self.begin: Callable[[Call, bytes, Function | None], None]
-        self._find, self._write, self._on_idle = find, write, on_idle
+        self.find: Callable[[Call], Function | None]
+        self._write, self._on_idle = write, on_idle
         self._open: dict[int, Call] = {}  # calls whose result is not written yet
         self._lines: OrderedDict[_CallerKey, _Line] = OrderedDict()  # in the order of their turns
         self._bytes = self._call_bytes = 0
@@ -115,7 +115,7 @@ class Answers:
         if (
             self._room_bytes > 0
             and (not self._lines or self._may_begin_new(header))
-            and (len(self._open) <= _AHEAD_OF_THREADS or self._claim_thread(header, self._find(header.function)))
+            and (len(self._open) <= _AHEAD_OF_THREADS or self._claim_thread(header, self.find(header)))
         ):
             self._room_bytes -= _BEGIN_BYTES
             self.begin(header, body, None)
@@ -124,7 +124,7 @@ class Answers:
         if self._call_bytes >= LIMIT_BYTES or self._is_closing:
             self.send(encode_frame(Result(header.call, 0, _CLOSING if self._is_closing else _FULL)))
             return
-        self._line_of(header, 0).calls[header.call] = (body, self._find(header.function), monotonic())
+        self._line_of(header, 0).calls[header.call] = (body, self.find(header), monotonic())
         self._bytes += len(body) + _ENTRY_BYTES
         self._call_bytes += len(body) + _ENTRY_BYTES
         self._schedule()
@@ -276,7 +276,7 @@ class Answers:
 
     def _claim_thread(self, header: Call, function: Function | None) -> bool:
         """False: the function runs in threads, and enough calls of this caller wait for them."""
-        threads = getattr(function.call, "threads", 0) if function is not None and self.may_exceed_limit else 0
+        threads = function.threads if function is not None and self.may_exceed_limit else 0
         if threads:
             begun = self._in_threads.setdefault(self._key(header), set())
             if len(begun) >= threads + _AHEAD_OF_THREADS:

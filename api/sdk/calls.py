@@ -246,6 +246,11 @@ class Caller:
         self._is_scheduled = False
 
     @property
+    def limit(self) -> int:
+        """Number of calls that may be open."""
+        return self._open.limit
+
+    @property
     def sent(self) -> int:
         """Number of calls that wait for their answer."""
         return len(self._open)

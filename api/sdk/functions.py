@@ -43,6 +43,7 @@ class Function(msgspec.Struct, frozen=True):
     whole_keys: the fields of that parameter's type, if one of them is named like the parameter.
     required: parameters without a default.
     context: of the code that offered it. Each call runs in a copy.
+    threads: how many threads run such functions, in the synchronous client; else 0.
     bound: parameters that a partial has filled; a caller cannot set them.
     """
 
@@ -60,6 +61,7 @@ class Function(msgspec.Struct, frozen=True):
     converters: dict[str, Callable[[Any], Any] | None]
     takes_encoded: bool
     context: Context = msgspec.field(default_factory=lasting_context)
+    threads: int = 0
     convert_others: Callable[[Any], Any] | None = None
     whole_by_name: bool = False
     whole_keys: frozenset[str] = frozenset()
@@ -195,6 +197,7 @@ def describe(call: Callable[..., Any], *, name: str = "", note: str = "", idempo
         takes_any=bool(others),
         converters=converters if any(converters.values()) else {},
         takes_encoded=takes_encoded,
+        threads=getattr(call, "majula_threads", 0),
         convert_others=converters.get(others),
         whole_by_name=whole_by_name,
         whole_keys=whole_keys if whole in whole_keys else frozenset(),

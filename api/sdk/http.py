@@ -203,9 +203,8 @@ class HttpConnection:
         self._secret = {SECRET_HEADER: opened.secret}
         if opened.msgpack:
             self._packages.knows_msgpack = True
-            await self._post(
-                [msgspec.json.encode({"method": "REGISTER_CLIENT", "args": {"client_id": opened.client, "msgpack": True}})]
-            )
+            named = {"client_id": opened.client, "msgpack": True, "hold": True}
+            await self._post([msgspec.json.encode({"method": "REGISTER_CLIENT", "args": named})])
         limits = {"message_bytes": self._message_bytes}
         gateway = self._url.partition("://")[2]
         self._reading = self._loop.create_task(self._read(), name="majula http read")

@@ -78,6 +78,8 @@ class _Package(msgspec.Struct):
     source: str = ""
     source_node: str = ""
     timeout_ms: int = 10_000  # older gateways do not send it
+    hold_ms: int = 0
+    is_for_path: bool = False
     packages: list[msgspec.Raw] | None = None
 
 
@@ -226,7 +228,7 @@ class JsonPackages:
                 return [_encode(asked | {"args": self._text(header.encoding, body)})]
             case headers.Hello():
                 named = {"client_id": header.client_id or self._name, "secret": header.secret, "flows": True, "msgpack": True}
-                return [_encode({"method": "REGISTER_CLIENT", "id": _HELLO, "args": named})]
+                return [_encode({"method": "REGISTER_CLIENT", "id": _HELLO, "args": named | {"hold": True}})]
             case headers.Ping():
                 return [_encode({"method": "HEARTBEAT", "id": f"{_PING}{header.number}"})]
             case headers.Bye():
@@ -334,6 +336,8 @@ class JsonPackages:
                 return encode_frame(headers.Error(request, package.code, str(message), package.detail, method))
             case "SLOW":
                 return encode_frame(headers.Slow(package.dropped_messages, package.dropped_bytes))
+            case "HOLD":
+                return encode_frame(headers.Hold(package.source, package.source_node, package.hold_ms, package.is_for_path))
             case "RECONNECT":
                 return encode_frame(headers.Reconnect(package.after_ms, package.reason))
             case _:

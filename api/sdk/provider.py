@@ -97,12 +97,23 @@ class Provider:
         """Number of calls without a result yet, and of streams."""
         return len(self._open) + len(self._streams.tasks)
 
-    def receive(self, header: Call, body: bytes) -> None:
-        """A CALL came. An invalid one is answered with an error, and never raises here."""
-        if header.headers is not None and STREAM in header.headers and not is_opening(header):
+    def find(self, header: Call) -> Function | None:
+        """The function that a call would run. None: there is none, or the call belongs to a stream that is open."""
+        if _follows_stream(header):
+            return None
+        return self.functions.get(header.function) or self.functions.get(registered_name(header.function))
+
+    def receive(self, header: Call, body: bytes, function: Function | None = None) -> None:
+        """A CALL came. An invalid one is answered with an error, and never raises here.
+
+        Args:
+            function: of a call that has waited. It runs also if it was withdrawn since, unless its stream could not be read.
+        """
+        if header.headers is not None and _follows_stream(header):
             self._streams.follow(header)
             return
-        function = self.functions.get(header.function) or self.functions.get(registered_name(header.function))
+        if function is None or is_generator(function.call):
+            function = self.functions.get(header.function) or self.functions.get(registered_name(header.function))
         if function is None:
             self.send_fault(header.call, Fault(NoProvider.code, f"this client does not offer {header.function}", NOT_BEGUN))
         elif len(self._open) + len(self._streams.tasks) >= self._concurrency and self._lasts(function):
@@ -337,6 +348,10 @@ class Provider:
     def _refuse_for_load(self, number: int, kind: str) -> None:
         text = f"the provider is running {self._concurrency} calls already"
         self.send_fault(number, Fault(Overloaded.code, text, kind, RETRY_AFTER_S))
+
+
+def _follows_stream(header: Call) -> bool:
+    return header.headers is not None and STREAM in header.headers and not is_opening(header)
 
 
 def _text(error: BaseException) -> str:

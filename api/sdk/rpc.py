@@ -20,8 +20,8 @@ from majula.api.sdk.session import Session
 from majula.api.sdk.session_core import Phase, desired_key
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.streams import HEADER as STREAM
-from majula.api.streams import LONGEST_S, Batch, read_parts
-from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, RemoteError
+from majula.api.streams import HOLD, LONGEST_S, Batch, read_parts
+from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, LimitReached, MajulaError, RemoteError
 from majula.wire import headers as wire
 from majula.wire.values import Encoded
 
@@ -341,7 +341,7 @@ class Rpc(Session):
                 async with asyncio.timeout(timeout_s):
                     with suppress(ConnectionLost):  # then no calls come or run any more
                         await self.unregister(name)
-                    await self._provider.finish(offered)
+                    await self._finish_calls(offered)
             except TimeoutError:
                 raise DeadlineExceeded(f"calls of {name} still run after {timeout_s:g} s") from None
 
@@ -378,6 +378,9 @@ class Rpc(Session):
             self._check_not_closed()
             if first is not None and not self._is_open:
                 raise ConnectionLost("the connection to the node ended before the stream")
+            is_hold = word.startswith(HOLD)
+            if is_hold and 2 * len(self._held) >= self._caller.limit:  # the others are for their pulls
+                raise LimitReached(f"{len(self._held)} streams of this client are open", limit="pending_calls")
             future = EncodedResult(loop=loop)
             number = self._caller.start(
                 future,
@@ -391,6 +394,9 @@ class Rpc(Session):
                 headers={**(headers or {}), STREAM: word} if first is None else {STREAM: word},
             )
             future.add_done_callback(lambda _: self._give_up(future, number) if future.cancelled() else None)
+            if is_hold:
+                self._held.add(future)
+                future.add_done_callback(self._held.discard)
             self._flush()  # the reader may now compute, or die
             return future
 

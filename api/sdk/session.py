@@ -37,7 +37,6 @@ from majula.api.sdk.trust import Secret, Trust
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolError
 from majula.wire import headers as wire
 from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, decode_header, encode_frame, split_run, unpack_length
-from majula.wire.reserved import registered_name
 
 _log = logging.getLogger("majula.sdk")
 
@@ -89,11 +88,14 @@ class Session:
         self._unconnected = weakref.finalize(self, report_lost, self._outbox, was_connected=False)
         self._caller = Caller(outbox=self._outbox, send=self._send, set_timer=self._set_timer, encode=self._encode)
         self._interests: Interests[Subscription] = Interests()
-        self._answers = Answers(find=self._find_function, write=self._write_result, on_idle=self._end_if_drained)
-        self._provider = Provider(send=self._answers.send, spawn=self.spawn, concurrency=concurrency, encode=self._encode, on_end=self._end_if_drained)
-        self._answers.begin = self._provider.receive
+        self._answers = Answers(write=self._write_result, on_idle=self._end_if_drained)
+        self._provider = Provider(
+            send=self._answers.send, spawn=self.spawn, concurrency=concurrency, encode=self._encode, on_end=self._end_if_drained
+        )
+        self._answers.find, self._answers.begin = self._provider.find, self._provider.receive
         self._flows = Flows(random=self._random, spawn=self.spawn, schedule_flush=self._schedule_flush, flush=self._flush)
         self._tunnels: set[tuple[str, str]] = set()  # name and port of each open one, with the node that listens
+        self._held: set[asyncio.Future[Any]] = set()  # the call that holds each stream which this client reads
         self._consumers: set[Consumer] = set()  # the running workers of stores
         self._room: asyncio.Future[None] | None = None  # publishers wait for it while the outbox is full
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -318,10 +320,6 @@ class Session:
             self._end_if_drained()
         return True
 
-    def _find_function(self, name: str) -> Function | None:
-        functions = self._provider.functions
-        return functions.get(name) or functions.get(registered_name(name))
-
     async def _finish_calls(self, function: Function) -> None:
         """Return when all calls of this function that have come are answered, except one that is waiting here."""
         await self._provider.finish(function)
@@ -358,6 +356,7 @@ class Session:
     def _resume(self, welcome: wire.Welcome) -> None:
         limits, now = welcome.limits, self._running_loop().time()
         self._outbox.message_bytes = self._provider.message_bytes = limits.get("message_bytes", 1 << 20)
+        self._provider.client_id = welcome.client_id
         self._provider.node_id = self._answers.node_id = welcome.node_id
         self._answers.may_exceed_limit = self._concurrency * self._provider.message_bytes > LIMIT_BYTES
         if "hold_ms" in limits:

@@ -62,6 +62,7 @@ class LoopThread:
         blocking.leave_out(self._loop)
         self._pid = os.getpid()
         self._is_stopping = False
+        self._threads = threads
         self._gate = threading.Lock()  # no work may reach a stopping loop, which would never finish it
         self._thread = threading.Thread(target=self._run_as_greenlet if self._is_greenlet else self._run, name=name, daemon=True)
         self._workers = Pool(f"{name} callbacks", threads=threads)
@@ -123,6 +124,7 @@ class LoopThread:
                 raise error
             return items_from_thread(lambda: value) if isinstance(value, Iterator) else value
 
+        vars(run)["majula_threads"] = self._threads  # for `describe`
         return run
 
     def in_runs(self, callback: Callable[[Message], Any]) -> RunCallback:
