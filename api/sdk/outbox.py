@@ -43,7 +43,8 @@ class Outbox:
     """The bounded buffer between the program and its connection. Messages wait here while there is no connection.
 
     Args:
-        limit_bytes: size of the buffer. When it is full, `add` and `put` refuse; nothing is dropped.
+        limit_bytes: size of the buffer. When it is full, `add` and `put` refuse; nothing is dropped. One *large* frame, of more
+            than half this size, waits beside the buffer. So any allowed message passes, and leaves the room to the others.
         encode: encodes a payload.
     """
 
@@ -57,6 +58,8 @@ class Outbox:
         self._pieces: list[bytes] = []
         self._bound: list[int] = []  # indexes of the pieces that are valid in this session only
         self._ready_bytes = 0  # in _pieces
+        self._large_bytes = 0  # of the frame that waits beside the buffer
+        self._is_large_bound = False
         self._known_heads: dict[_Key, bytes] = {}
         self._batch: list[bytes] = []  # payloads
         self._heads: list[bytes] = []  # of each run in the batch
@@ -129,13 +132,16 @@ class Outbox:
             reserve: for answers that a peer waits for; the limit is doubled.
             at_once: flush now, because the caller waits for this frame alone.
         """
-        if self.waiting_bytes + len(frame) > self._limit_bytes << reserve:
+        size = len(frame)
+        if 2 * size > self._limit_bytes >= 0 and not self._large_bytes:
+            self._large_bytes, self._is_large_bound = size, True
+        elif self.waiting_bytes - self._large_bytes + size > self._limit_bytes << reserve:
             return False
         if self._batch:
             self._close_batch()
         self._bound.append(len(self._pieces))
         self._pieces.append(frame)
-        self._ready_bytes += len(frame)
+        self._ready_bytes += size
         if at_once or len(self._bound) >= FRAMES_AT_ONCE:
             self._flush()
         elif not self._is_scheduled:
@@ -155,7 +161,7 @@ class Outbox:
         data = pieces[0] if len(pieces) == 1 else b"".join(pieces)
         pieces.clear()
         self._bound.clear()
-        self._ready_bytes = 0
+        self._ready_bytes = self._large_bytes = 0
         return data
 
     def end_session(self) -> None:
@@ -166,6 +172,8 @@ class Outbox:
             self._ready_bytes -= len(self._pieces[index])
             del self._pieces[index]
         self._bound.clear()
+        if self._is_large_bound:
+            self._large_bytes = 0
         self._is_scheduled = bool(self._pieces)
 
     def close(self) -> None:
@@ -178,9 +186,8 @@ class Outbox:
         """Queue a message for which no batch has room. The limits are checked here; the room of the new batch is within all."""
         size = 4 + len(data)
         self.check_size(data)
-        if self.waiting_bytes + size > self._limit_bytes:
-            if not self.waiting_bytes and self._limit_bytes >= 0:
-                raise TooLarge(f"a message of {len(data)} bytes does not fit this client's buffer", limit_bytes=self._limit_bytes)
+        is_large = 2 * size > self._limit_bytes >= 0 and not self._large_bytes
+        if not is_large and self.waiting_bytes - self._large_bytes + size > self._limit_bytes:
             return REFUSED
         head = self._known_heads.get(key) or self._make_head(topic, key)
         verdict: Added = QUEUED
@@ -190,7 +197,10 @@ class Outbox:
                 self._flush()
                 verdict = FLUSHED
         self._key, self._heads, self._starts, self._batch = key, [head], [0], [data]
-        self._granted_bytes = max(size, min(RUN_BYTES, 4 + self.message_bytes, self._limit_bytes - self._ready_bytes))
+        if is_large:
+            self._large_bytes, self._is_large_bound = size, False
+        free_bytes = self._limit_bytes + self._large_bytes - self._ready_bytes
+        self._granted_bytes = max(size, min(RUN_BYTES, 4 + self.message_bytes, free_bytes))
         self._room_bytes = self._granted_bytes - size
         if not self._is_scheduled:
             self._is_scheduled = True

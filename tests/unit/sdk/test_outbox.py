@@ -112,9 +112,11 @@ def test_at_the_mark_a_message_is_refused_and_nothing_is_lost() -> None:
 
 def test_an_answer_may_use_the_reserve_beyond_the_mark() -> None:
     owner = Owner(limit_bytes=1_000, writes=False)
-    owner.outbox.add("t", b"x" * 990)
-    frame = encode_frame(Cancel(1), b"y" * 500)
+    owner.outbox.add("t", b"x" * 490)
+    owner.outbox.add("t", b"x" * 490)
+    frame = encode_frame(Cancel(1), b"y" * 400)
     assert not owner.outbox.put(frame)
+    assert owner.outbox.put(frame, reserve=True)
     assert owner.outbox.put(frame, reserve=True)
     assert not owner.outbox.put(frame, reserve=True)
 
@@ -159,9 +161,26 @@ def test_a_message_over_the_gateways_limit_is_refused_here() -> None:
         owner.outbox.add("t", b"x" * 101)
 
 
-def test_a_message_that_never_fits_the_buffer_is_too_large_not_refused() -> None:
-    with pytest.raises(TooLarge):
-        Owner(limit_bytes=100).outbox.add("t", b"x" * 101)
+@pytest.mark.parametrize("size", [990, 5_000])
+@pytest.mark.parametrize("is_call", [False, True])
+def test_one_large_frame_waits_beside_the_buffer_and_leaves_the_room_to_others(size: int, is_call: bool) -> None:
+    outbox = Owner(limit_bytes=1_000, writes=False).outbox
+
+    def queue(size: int) -> bool:
+        return outbox.put(encode_frame(Cancel(1), bytes(size))) if is_call else outbox.add("t", bytes(size)) != REFUSED
+
+    for _ in range(2):
+        assert [queue(one) for one in (400, size, size, 400, 400)] == [True, True, False, True, False]
+        assert len(outbox.take()) > size + 800
+
+
+def test_a_large_call_of_a_lost_session_leaves_its_place_to_the_next() -> None:
+    outbox, frame = Owner(limit_bytes=1_000, writes=False).outbox, encode_frame(Cancel(1), bytes(5_000))
+    assert outbox.put(frame)
+    outbox.end_session()
+    assert outbox.add("t", bytes(5_000)) == QUEUED
+    outbox.end_session()
+    assert not outbox.put(frame)
 
 
 def test_a_run_is_never_over_what_the_gateway_takes_as_one_message() -> None:
