@@ -174,6 +174,9 @@ class TopicManagerActor(MajulaActor):
                 self.send(sender, Retained(number=message.number, code="limit_reached"))
                 return
             self._change(changes)
+            if self._order.stays_here(message.topic):
+                self.send(sender, Retained(number=message.number, code="too_large"))
+                return
         self._tokens += 1
         self._settling[self._tokens] = (sender, message.number)
         self._step(self._tables.confirm(RETAINED, self._tokens, now, timeout_s=SETTLE_S))

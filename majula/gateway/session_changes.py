@@ -16,6 +16,7 @@ from majula.errors import (
     LimitReached,
     NotFound,
     Overloaded,
+    TooLarge,
     Unavailable,
     from_code,
 )
@@ -41,6 +42,7 @@ from majula.wire.headers import (
     Unsubscribe,
     check_name,
 )
+from majula.wire.sizes import SHARED_BYTES
 
 CONFIRM_S = 5.0
 """How long a request waits until every gateway has confirmed. A control actor is back within 4 s after any failure."""
@@ -188,7 +190,10 @@ class SessionChanges:
         if found is None or not found[0].is_open:
             return
         session, request = found
-        if code:
+        if code == TooLarge.code:
+            text = f"the message was published, but retained only at this node: others take at most {SHARED_BYTES} bytes"
+            self._egress.refuse(session, request, "PUBLISH", TooLarge(text, limit_bytes=SHARED_BYTES), now)
+        elif code:
             self._egress.refuse(session, request, "PUBLISH", from_code(code, "the message was published but not retained"), now)
         elif request:
             self._egress.answer(session, encode_frame(Ack(request, "accepted")), now)

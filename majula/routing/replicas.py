@@ -11,6 +11,9 @@ obsolete. So a node that was away and continues at the floor learns of all remov
 way, the entries of an earlier start of the router stay valid until the new one has announced everything (until then its
 floor is 0).
 
+*Long values* fit into no part. They are cut into pieces, which are entries of the table `pieces`; older nodes ignore it. Each
+piece begins with the digest of the value and the number of pieces. A replica has the value when all its pieces agree.
+
 *Acknowledgements.* A version of `node.X` is acknowledged when every reachable node has acknowledged the part of the log
 that contains it. If somebody waits, the part asks for acknowledgements. Each table has one such request under way; versions
 that come in the meantime share the next one.
@@ -20,6 +23,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from hashlib import blake2b
 from math import inf
 from typing import Final
 
@@ -30,6 +34,7 @@ from majula import roles
 from majula.messages.base import DECODE_ERRORS
 from majula.routing.announcements import NOWHERE, Position
 from majula.tables.effects import CompleteVersion
+from majula.wire.sizes import SHARED_BYTES
 
 REPLICATED: Final[Mapping[str, str]] = {
     "interest": roles.TOPIC_MANAGER,
@@ -43,7 +48,11 @@ REPLICATED: Final[Mapping[str, str]] = {
 
 PART_BYTES: Final = 256 * 1024
 ENTRY_BYTES: Final = 272 * 1024
-"""Longer values are not replicated, but counted: they would not fit into an announcement."""
+"""Longer values are cut into pieces, up to `SHARED_BYTES` of them in all. Further ones are not replicated, but counted."""
+_PIECES: Final = "pieces"
+_KEY_CHARACTERS: Final = 1_024  # of a long value; each piece repeats it
+_DIGEST_BYTES: Final = 15
+_STAMP_BYTES: Final = _DIGEST_BYTES + 1  # the last byte is the number of pieces
 SLACK_BYTES: Final = 64 * 1024
 # Counted for each part in addition to its entries, so that empty ones, which only ask for acknowledgements, do not pile up.
 PART_OVERHEAD: Final = 128
@@ -73,6 +82,10 @@ def _size(key: str, value: bytes | None) -> int:
     return len(key) + (len(value) if value is not None else 0) + 16
 
 
+def _piece_at(table: str, key: str, number: int) -> tuple[str, str]:
+    return _PIECES, f"{number} {table} {key}"
+
+
 class Part(Struct, frozen=True):
     """A part of this node's log, to be announced."""
 
@@ -94,13 +107,33 @@ class StateLog:
         self._where: dict[tuple[str, str], tuple[int, bytes]] = {}
         self._parts: OrderedDict[int, tuple[int, dict[tuple[str, str], None]]] = OrderedDict()
         self._log_bytes = self._live_bytes = 0
+        self._long: dict[tuple[str, str], int] = {}  # sizes of the values in pieces
 
     def put(self, table: str, key: str, value: bytes | None) -> None:
         """Set a key, or remove it (None). The change goes into the next part."""
-        if value is not None and len(key) + len(value) > ENTRY_BYTES:
-            self.too_large += 1
-            value = None
         at = (table, key)
+        if value is None or len(key) + len(value) <= ENTRY_BYTES:
+            self._set(at, value)
+            if at in self._long:
+                self._cut(at, b"")
+            return
+        fits = sum(self._long.values()) - self._long.get(at, 0) + len(value) <= SHARED_BYTES and len(key) <= _KEY_CHARACTERS
+        self.too_large += not fits
+        self._cut(at, value if fits else b"")
+        self._set(at, None)
+
+    def _cut(self, at: tuple[str, str], value: bytes) -> None:
+        """Replace the pieces of a key by those of this value; empty: remove them."""
+        before, starts = self._long.pop(at, 0), range(0, len(value), PART_BYTES)
+        stamp = blake2b(value, digest_size=_DIGEST_BYTES).digest() + bytes((len(starts),))
+        for number, start in enumerate(starts):
+            self._set(_piece_at(*at, number), stamp + value[start : start + PART_BYTES])
+        for number in range(len(starts), -(-before // PART_BYTES)):
+            self._set(_piece_at(*at, number), None)
+        if value:
+            self._long[at] = len(value)
+
+    def _set(self, at: tuple[str, str], value: bytes | None) -> None:
         if value is None and at not in self._where:
             self._pending.pop(at, None)  # it is in no part, so no other node has to learn of its removal
         else:
@@ -190,26 +223,24 @@ class StateLog:
 class Replica:
     """The replicated log of another node, since one start of that node."""
 
-    __slots__ = ("_entries", "boot_epoch")
+    __slots__ = ("_entries", "_joined", "boot_epoch")
 
     def __init__(self, boot_epoch: int) -> None:
         self.boot_epoch = boot_epoch
         self._entries: OrderedDict[tuple[str, str], tuple[Position, bytes]] = OrderedDict()
+        self._joined: dict[tuple[str, str], bytes] = {}  # long values; each hides a short one of its key
 
     def apply(self, position: Position, floor: int, entries: Iterable[Entry]) -> Iterator[Entry]:
         """Apply the next part. Yields what it changes. Entries of tables that this version does not know are ignored."""
         for table, key, value in entries:
             at = (table, key)
-            if table not in REPLICATED:
-                continue
-            if value is None:
-                if self._entries.pop(at, None) is not None:
-                    yield table, key, None
+            if table not in REPLICATED and table != _PIECES:
                 continue
             old = self._entries.pop(at, None)
-            self._entries[at] = (position, value)
-            if old is None or old[1] != value:
-                yield table, key, value
+            if value is not None:
+                self._entries[at] = (position, value)
+            if value != (old[1] if old else None):
+                yield from self._changed(at, value)
         if floor:
             least = (position[0], floor)
             while self._entries:
@@ -217,14 +248,45 @@ class Replica:
                 if self._entries[at][0] >= least:
                     break
                 del self._entries[at]
-                yield *at, None
+                yield from self._changed(at, None)
 
     def items(self) -> Iterator[tuple[str, str, bytes]]:
         for (table, key), (_, value) in self._entries.items():
+            if table != _PIECES and (table, key) not in self._joined:
+                yield table, key, value
+        for (table, key), value in self._joined.items():
             yield table, key, value
 
     def __len__(self) -> int:
         return len(self._entries)
+
+    def _changed(self, at: tuple[str, str], value: bytes | None) -> Iterator[Entry]:
+        """What a changed entry or piece changes in the tables."""
+        if at[0] != _PIECES:
+            if value is not None:
+                self._joined.pop(at, None)
+            if at not in self._joined:
+                yield *at, value
+            return
+        number, _, name = at[1].partition(" ")
+        table, _, key = name.partition(" ")
+        if value is None:
+            if number == "0" and self._joined.pop((table, key), None) is not None:
+                short = self._entries.get((table, key))
+                yield table, key, short[1] if short else None
+        elif table in REPLICATED and (joined := self._join(table, key, value[:_STAMP_BYTES])):
+            self._joined[table, key] = joined
+            yield table, key, joined
+
+    def _join(self, table: str, key: str, stamp: bytes) -> bytes:
+        """The value whose pieces begin with this stamp; empty: some are missing."""
+        pieces: list[memoryview] = []
+        for number in range(stamp[-1] if stamp else 0):
+            found = self._entries.get(_piece_at(table, key, number))
+            if found is None or not found[1].startswith(stamp):
+                return b""
+            pieces.append(memoryview(found[1])[_STAMP_BYTES:])
+        return b"".join(pieces)
 
 
 class Acknowledgements:

@@ -49,6 +49,7 @@ from majula.topics.retained import REMOVAL, RETAINED_BYTES, RetainedValue
 from majula.wire.frames import PREFIX_BYTES, FrameReader, count_run, decode_header
 from majula.wire.headers import RETAINED as RETAINED_FLAG
 from majula.wire.headers import Publish
+from majula.wire.sizes import SHARED_BYTES
 
 NODE_RETAINED = "node.retained"
 MESH_RETAINED = "mesh.retained"
@@ -264,6 +265,10 @@ class RetainedOrder:
         """Size of a topic's stored value in bytes; 0: it has none."""
         record = self._records.get(topic)
         return 0 if record is None or record.order[2] else len(record.order[3])
+
+    def stays_here(self, topic: str) -> bool:
+        """Whether other nodes are reachable, and the topic's value is too large to be sent to them."""
+        return bool(self._nodes) and self.size_of(topic) > SHARED_BYTES
 
     @property
     def size_bytes(self) -> int:

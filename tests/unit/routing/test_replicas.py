@@ -17,6 +17,7 @@ from majula.routing.replicas import (
     decode_part,
 )
 from majula.tables.effects import CompleteVersion
+from majula.wire.sizes import SHARED_BYTES
 
 Content = dict[tuple[str, str], bytes]
 
@@ -106,14 +107,33 @@ def test_parts_are_no_larger_than_announced() -> None:
     assert len(parts) >= 8
 
 
-def test_value_that_fits_into_no_part_is_counted_and_its_old_one_removed() -> None:
+def test_value_over_the_limit_of_long_values_is_counted_and_its_old_one_removed() -> None:
     log, replica = StateLog(), Replica(1)
     log.put("retained", "k", b"small")
     follow(replica, log)
-    log.put("retained", "k", bytes(ENTRY_BYTES + 1))
+    log.put("retained", "k", bytes(SHARED_BYTES + 1))
     follow(replica, log)
     assert log.too_large == 1
     assert read(replica) == {}
+
+
+@settings(max_examples=40, deadline=None)
+@given(st.lists(st.tuples(st.sampled_from(["a", "b c"]), st.sampled_from([0, 1, ENTRY_BYTES, 3 * PART_BYTES]), st.booleans())))
+def test_long_values_arrive_whole_however_they_replace_each_other(changes: list[tuple[str, int, bool]]) -> None:
+    log, replica = StateLog(), Replica(1)
+    log.is_complete = True
+    content: dict[tuple[str, str], bytes | None] = {}
+    told: dict[tuple[str, str], bytes | None] = {}
+    for number, (key, size, is_flushed) in enumerate(changes):
+        value = content["retained", key] = bytes((number % 3,)) * size or None
+        log.put("retained", key, value)
+        if is_flushed:
+            for part in log.take_parts(is_forced=False):
+                assert len(part.payload) < ENTRY_BYTES
+                changed = replica.apply((1, part.sequence), part.floor, decode_part(part.payload) or [])
+                told |= {(table, key): value for table, key, value in changed}
+            expected = {at: value for at, value in content.items() if value}
+            assert read(replica) == {at: value for at, value in told.items() if value} == expected
 
 
 def test_what_a_former_life_said_holds_until_the_new_one_has_said_everything() -> None:
