@@ -48,6 +48,7 @@ from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
 from majula.tables import Changed, Effect, TableExchange
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import Routing
+from majula.wire.sizes import MAX_MESSAGE_BYTES
 
 _log = logging.getLogger(__name__)
 
@@ -84,7 +85,7 @@ class LinkActor(MajulaActor):
             role=self.role,
             sealer=Sealer(self._keys, secrets.token_bytes),
             seal_error=SealError,
-            limit_bytes=frame_limit(config.message_bytes),
+            limit_bytes=frame_limit(MAX_MESSAGE_BYTES),
             has_role=lambda role: role in self.roles(),
         )
         self._connections = Connections(config, self._forwarder)
@@ -318,7 +319,7 @@ class LinkActor(MajulaActor):
             send_queue=SendQueue(**self._queue_limits()),
             heartbeat_s=config.heartbeat_s,
             silence_s=config.silence_s,
-            message_bytes=config.message_bytes,
+            message_bytes=MAX_MESSAGE_BYTES,
             now=now,
         )
         connection = sock.connection = Connection(

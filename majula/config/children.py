@@ -306,6 +306,19 @@ def _router(config: NodeConfig, identity: IdentitySettings | None, boot_epoch: i
     )
 
 
+def busy_s(config: NodeConfig) -> float:
+    """How much longer than with the default limit one message may occupy a gateway. 64 MiB by HTTP take 1.2 s of CPU; this
+    allows six times as much, for a busy machine."""
+    message_bytes = max(entry.limits.message_bytes for entry in config.majula_servers)
+    return max(0, message_bytes - (1 << 20)) / (8 << 20)
+
+
+def _dead_after_s(configured_s: float, config: NodeConfig) -> float:
+    """A link sends no heartbeat while its process works on a message. In a process of its own it only copies and encrypts."""
+    is_alone = isolation_of(config, roles.DATA_SUPERVISOR, SHARED) == "process"
+    return configured_s + busy_s(config) / (4 if is_alone else 1)
+
+
 def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> LinkSettings:
     options, tls = channel.options, channel.tcp.tls
     return LinkSettings(
@@ -321,7 +334,7 @@ def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot
         weight=channel.weight,
         connections=channel.connections,
         heartbeat_s=channel.heartbeat_s,
-        dead_after_s=channel.dead_after_s,
+        dead_after_s=_dead_after_s(channel.dead_after_s, config),
         inactive_seconds=options.inactive_seconds,
         frame_size=options.frame_size,
         send_queue_size=options.send_queue_size,
@@ -332,7 +345,6 @@ def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot
         key_file=tls.key_file if isinstance(tls, Tls) else "",
         advertise=config.mesh.advertise,
         reports_traffic=config.mesh.auto_connect == "traffic",
-        message_bytes=_message_bytes(config),
     )
 
 
@@ -347,11 +359,10 @@ def _auto(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> Li
         type="auto",
         identity=identity,
         heartbeat_s=mesh.heartbeat_s,
-        dead_after_s=mesh.dead_after_s,
+        dead_after_s=_dead_after_s(mesh.dead_after_s, config),
         tls="off" if is_clear else "on",
         reports_traffic=mesh.auto_connect == "traffic",
         advertise=mesh.advertise,
-        message_bytes=_message_bytes(config),
     )
 
 
@@ -444,10 +455,6 @@ def _own_ports(config: NodeConfig) -> tuple[OwnPort, ...]:
     if config.signaling_server.enabled and config.signaling_server.local_port:
         found.append(OwnPort("udp", "", config.signaling_server.local_port))
     return tuple(found)
-
-
-def _message_bytes(config: NodeConfig) -> int:
-    return max(entry.limits.message_bytes for entry in config.majula_servers)
 
 
 def _sockets(channel: Channel, config: NodeConfig) -> dict[str, tuple[str, int]]:

@@ -19,6 +19,7 @@ from majula.config.stores_schema import Store
 from majula.config.tunnel_schema import Tunnel
 from majula.config.values import GIB, KIB, MIB, meta, split_address
 from majula.identity.settings import NODE_S
+from majula.wire.sizes import MAX_MESSAGE_BYTES
 
 
 class SlowConsumer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -44,9 +45,9 @@ class SlowConsumer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Limits of one client and of one gateway. A client that reaches a limit gets an error that names it."""
 
-    message_bytes: Annotated[int, meta("Largest payload of a message.", "size", ge=1 * KIB, le=64 * MIB, applies="to_new")] = (
-        1 * MIB
-    )
+    message_bytes: Annotated[
+        int, meta("Largest payload of a message.", "size", ge=1 * KIB, le=MAX_MESSAGE_BYTES, applies="to_new")
+    ] = 1 * MIB
     subscriptions_per_client: Annotated[int, meta("Most subscriptions of one client.", ge=1, le=1_000_000)] = 10_000
     registrations_per_client: Annotated[int, meta("Most functions that one client provides.", ge=1, le=100_000)] = 1_000
     pending_calls_per_client: Annotated[int, meta("Most calls of one client that wait for a result.", ge=1, le=1_000_000)] = 4_096
@@ -287,7 +288,8 @@ class Channel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     dead_after_s: Annotated[
         float,
         meta(
-            "Silence after which a peer is lost: at least two heartbeats. A shorter `inactive_seconds` overrides it.",
+            "Silence after which a peer is lost: at least two heartbeats. A shorter `inactive_seconds` overrides it."
+            " A `limits.message_bytes` over 1 MiB adds to it: 2 s at 64 MiB, or 8 s if links share a gateway's process.",
             "duration",
             ge=0.02,
             le=600,

@@ -81,7 +81,7 @@ class LinkProtocol:
         local, authenticator, known: see `Handshake`.
         send_queue: frames that wait for the peer on this connection.
         heartbeat_s: seconds between heartbeats. silence_s: seconds of silence after which the peer is considered dead.
-        message_bytes: the largest message.
+        message_bytes: the largest message of any node. The gateways at both ends of its path apply their own limits.
         now: monotonic seconds.
     """
 
@@ -146,6 +146,8 @@ class LinkProtocol:
             match header:
                 case Beat():
                     self.heartbeat.receive(header, now, round(now_wall_s * 1e3))
+                case Routing() if end - start > frame_limit(ROUTING_BYTES):
+                    self.end("protocol", f"a frame of {end - start} bytes is too long for a router", now)
                 case Routing():
                     self.events.append(RouterFrame(chunk[body:end]))
                 case Addresses():

@@ -59,7 +59,6 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     tls: `off` only where both ends are on loopback.
     cert_file, key_file: of a server channel; empty: made from the node's key.
     advertise: addresses `host:port` at which this node accepts links, sent to peers.
-    message_bytes: largest message of this node's gateways; the frame limit follows from it.
     identity: keys and trust of this node.
     boot_epoch: number of this start of the node.
     """
@@ -87,7 +86,6 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     cert_file: str = ""
     key_file: str = ""
     advertise: tuple[str, ...] = ()
-    message_bytes: int = 1 << 20
     reports_traffic: bool = False  # to the router, for `auto_connect: traffic`
     signaling: SignalingClientSettings | None = None
 

@@ -23,7 +23,7 @@ import msgspec
 from majula import __version__, roles
 from majula.config import Gateway, LoadedConfig, NodeConfig
 from majula.config.actor import ConfigActorSettings, config_settings
-from majula.config.children import SHARED, VARYING, children_of, isolation_of, listening_of
+from majula.config.children import SHARED, VARYING, busy_s, children_of, isolation_of, listening_of
 from majula.config.derive import gateway_role, settings_of
 from majula.messages.base import Role
 from majula.messages.config import Listening, Settings
@@ -140,6 +140,7 @@ def make_plan(
     served[0] = msgspec.structs.replace(served[0], isolation=isolation_of(config, roles.DATA_SUPERVISOR, SHARED))
     is_compact = config.processes == "compact"
     pings = _COMPACT_PINGS if is_compact else PingSettings()
+    pings = msgspec.structs.replace(pings, misses=pings.misses + int(busy_s(config) / pings.interval_s))
     supervisors = [
         _supervisor(role, stays, varying, pings, _SUPERVISORS_HOST if is_compact else "process")
         for role, stays in ((roles.CONTROL_SUPERVISOR, decided), (roles.DATA_SUPERVISOR, tuple(served)))

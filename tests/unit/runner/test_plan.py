@@ -122,6 +122,18 @@ def linked() -> NodeConfig:
     return NodeConfig(node_id="n1", majula_servers=(gateway(),), channels=channels)
 
 
+def test_a_node_with_a_high_limit_for_messages_gives_its_roles_and_links_time_for_them() -> None:
+    def patience(message_bytes: int) -> tuple[int, float]:
+        servers = (gateway(limits=Limits(message_bytes=message_bytes)),)
+        plan = make_plan(msgspec.structs.replace(linked(), majula_servers=servers))
+        return plan.root.pings.misses, msgspec.msgpack.decode(below(plan, "supervisor:data")[-1].config)["dead_after_s"]
+
+    (misses, dead_after_s), usual = patience(64 << 20), patience(1 << 20)
+    assert patience(4_096) == usual
+    assert misses > usual[0] + 10
+    assert dead_after_s > usual[1] + 1
+
+
 def test_links_start_after_the_gateways_and_stop_before_them() -> None:
     found = below(make_plan(linked()), "supervisor:data")
     assert [child.role for child in found] == ["gateway:18080", "tunnel", "proxy_manager", "transfer", "link:east", "link:west"]
