@@ -13,7 +13,7 @@ import msgspec
 
 from majula.api.sdk.inbox import Inbox
 from majula.api.sdk.message import messages_of
-from majula.errors import InvalidRequest, Overloaded
+from majula.errors import InvalidRequest, Overloaded, TooLarge
 from majula.flow import MAX_TTL_S, RUN_BYTES, Arrived, Receiver, Sender, Verdict
 from majula.wire.frames import MESSAGE_PREFIX_BYTES, encode_frame, split_run
 from majula.wire.headers import Encoding, Receipt, Send
@@ -247,10 +247,17 @@ class Flows:
     # --- the connection
 
     def resume(self, client_id: str, node_id: str, *, run_bytes: int, now: float) -> None:
-        """A session is open, perhaps with another gateway: send again what has no receipt."""
+        """A session is open, perhaps with another gateway: send again what has no receipt. run_bytes: its `message_bytes`."""
         self._client_id, self._node_id = client_id, node_id
         self._sender.run_bytes = min(RUN_BYTES, run_bytes + MESSAGE_PREFIX_BYTES)
+        self._sender.refuse_above(run_bytes)
+        for queue in self.waiting.values():
+            for waiting in queue:
+                if len(waiting.data) > run_bytes and not waiting.taken.done():
+                    waiting.future.set_result(TooLarge.code)
+                    waiting.taken.set_result(None)
         self._sender.resume(now)
+        self._resolve(now)
         self._receiver.announce(now)
         self._schedule()
 

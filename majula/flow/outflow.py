@@ -17,7 +17,7 @@ client has had the id at that node for 5 s.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from itertools import islice
 from math import inf
 from typing import Literal
@@ -46,6 +46,9 @@ TIMEOUT_MOST_S = 2.0
 REFUSED_FIRST_S = 0.05
 """Pause after the first refusal. By then all gateways know a new client, and a reconnecting one is back."""
 
+LARGE_BYTES_PER_S = 2 << 20
+"""A message that is larger than its flow's buffer has the time that it takes at this rate, before it is retransmitted."""
+
 NO_ROUTE = frozenset({"no_route", "no_such_node"})
 
 SEVERAL = "\n"
@@ -68,8 +71,8 @@ class Verdict(msgspec.Struct, frozen=True):
 
 
 class Entry(msgspec.Struct, gc=False):
-    """One message. `size`: its bytes with headers. `is_held`: the receiver has it, after a gap. `is_over`: it has its verdict,
-    and keeps its place until the messages before it have theirs."""
+    """One message. `size`: its bytes with headers; 0: it waits beside the buffer. `is_held`: the receiver has it, after a gap.
+    `is_over`: it has its verdict, and keeps its place until the messages before it have theirs."""
 
     data: bytes
     size: int
@@ -109,6 +112,7 @@ class Outflow:
         "entries",
         "expires_at",
         "is_halted",
+        "large",
         "node",
         "number",
         "place",
@@ -125,6 +129,7 @@ class Outflow:
         self.entries: deque[Entry] = deque()  # with the sequences from `base` on
         self.bytes = 0
         self.is_halted = False  # after a refusal nothing is transmitted until the retry
+        self.large = 0  # sequence of the last message that waited beside the buffer
         self.wakes_at = inf  # used by `Sender`: when its timer calls this flow
         self._limits = limits
         self._cursor = 1
@@ -144,6 +149,11 @@ class Outflow:
     def following(self) -> int:
         """The number of the next new message."""
         return self.base + len(self.entries)
+
+    @property
+    def large_bytes(self) -> int:
+        """The size of the message that waits beside the buffer; 0: none does."""
+        return len(self.entries[self.large - self.base].data) if self.large >= self.base else 0
 
     def deadline(self, *, is_connected: bool) -> float:
         """When `on_timer` has something to do."""
@@ -200,7 +210,7 @@ class Outflow:
             if self._sampled_at == inf:
                 self._sampled_to, self._sampled_at = self._cursor - 1, now
             self._transmitted = self._cursor
-        if self._retry_at == inf:
+        if self._retry_at == inf or first == self.large:
             self._retry_at = now + self._timeout_s() * jitter
         ttl_ms = max(1, int((deadline - now) * 1000.0))
         header = Send(
@@ -229,7 +239,8 @@ class Outflow:
 
     def _timeout_s(self) -> float:
         usual_s = self._rtt.timeout_s(unmeasured_s=TIMEOUT_FIRST_S)
-        return min(TIMEOUT_MOST_S, max(TIMEOUT_LEAST_S, usual_s) * 2.0 ** min(self._backoff, 8))
+        timeout_s = min(TIMEOUT_MOST_S, max(TIMEOUT_LEAST_S, usual_s) * 2.0 ** min(self._backoff, 8))
+        return timeout_s + self.large_bytes / LARGE_BYTES_PER_S if self.large >= self.base else timeout_s
 
     # --- from the receiver
 
@@ -306,6 +317,17 @@ class Outflow:
         self._skip_over()
         self._retry_at = inf
         self.is_halted = False
+        return tickets
+
+    def give_up(self, sequences: Iterable[int]) -> list[Hashable]:
+        """These messages are too large. Returns their tickets. The others of their runs are transmitted again."""
+        tickets: list[Hashable] = []
+        waiting = [self.entries[at - self.base] for at in sequences if self.base <= at < self.following]
+        if any(not entry.is_over for entry in waiting):
+            for entry in waiting:
+                self._settle(entry, tickets)
+            self._skip_over()
+            self._go_back()
         return tickets
 
     # --- time

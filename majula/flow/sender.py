@@ -7,7 +7,7 @@ from collections.abc import Hashable
 from math import inf
 from random import Random
 
-from majula.errors import InvalidRequest, Overloaded
+from majula.errors import InvalidRequest, Overloaded, TooLarge
 from majula.flow.limits import MAX_NUMBER, MAX_TTL_S, FlowLimits, headers_size
 from majula.flow.outflow import NO_ROUTE, RUN_BYTES, SEVERAL, Entry, Outflow, State, Verdict
 from majula.wire.frames import MESSAGE_PREFIX_BYTES
@@ -47,6 +47,7 @@ class Sender:
         self._via = via
         self._is_connected = is_connected
         self._last: Outflow | None = None  # of the last message
+        self._large: Outflow | None = None  # of the last message that waited beside the buffer
         self._flows: dict[_Key, Outflow] = {}  # in the order of their last use
         self._numbers: dict[int, Outflow] = {}
         self._ready: dict[Outflow, None] = {}
@@ -92,6 +93,8 @@ class Sender:
         size = len(data) + MESSAGE_PREFIX_BYTES
         if headers:
             size += headers_size(headers)
+        if size > self._flow_bytes and (self._large is None or not self._large.large_bytes):
+            size = 0  # one such message waits beside the buffer, and leaves the room to the others
         total = self._bytes + size
         if (
             flow is None
@@ -105,6 +108,8 @@ class Sender:
         deadline = now + ttl_s
         flow.entries.append(Entry(data, size, encoding, headers, now, deadline, ticket))
         flow.bytes += size
+        if not size:
+            self._large, flow.large = flow, flow.base + waiting
         if deadline < flow.expires_at:
             flow.expires_at = deadline
             if deadline < flow.wakes_at:
@@ -160,6 +165,8 @@ class Sender:
             self._tell(flow.end(), "no_route", receipt.code, tuple(receipt.source_node.split(SEVERAL)))
         elif receipt.code in PASSING:
             flow.refuse(receipt, now, self._jitter())
+        elif receipt.code == TooLarge.code:
+            self._tell(flow.give_up([receipt.up_to]), "refused", receipt.code)
         else:
             self._tell(flow.end(), "refused", receipt.code)
         self._bytes += flow.bytes - before
@@ -187,10 +194,18 @@ class Sender:
                 self._ready[flow] = None
                 self._plan(flow)
 
+    def refuse_above(self, message_bytes: int) -> None:
+        """Give up the waiting messages over this limit: their gateway would close the connection."""
+        for flow in self._flows.values():
+            before = flow.bytes
+            over = [sequence for sequence, entry in enumerate(flow.entries, flow.base) if len(entry.data) > message_bytes]
+            self._tell(flow.give_up(over), "refused", TooLarge.code)
+            self._bytes += flow.bytes - before
+
     def close(self) -> list[Hashable]:
         """End all flows. Returns the tickets that get no verdict."""
         tickets = [entry.ticket for flow in self._flows.values() for entry in flow.entries if not entry.is_over]
-        self._last = None
+        self._last = self._large = None
         self._flows.clear()
         self._numbers.clear()
         self._ready.clear()

@@ -40,7 +40,7 @@ from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
 from majula.routing.readers import READING
 from majula.tables.mesh import far_role, split_far_role
-from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, count_run, encode_frame, frame_body, read_header
+from majula.wire.frames import Span, count_run, encode_frame, frame_body, frame_span, read_header, split_run
 from majula.wire.headers import Receipt, Request, Send, check_name
 
 TTL_LIMIT_MS = 3_600_000
@@ -134,9 +134,7 @@ class PrivateMessages:
                 # The flow gets the code, and the client an ERROR with the missing scope.
                 self._refuse(header, frame, PermissionDenied.code, now)
                 raise
-        if end - body > MESSAGE_PREFIX_BYTES + self._limits.message_bytes:
-            self._refuse(header, frame, TooLarge.code, now)
-        else:
+        if end - body <= self._limits.message_bytes or not self._refuse_too_large(header, frame, now):
             self.route(header, frame, now)
 
     def receipt(self, session: Session, chunk: bytes, span: Span, now: float) -> None:
@@ -330,11 +328,9 @@ class PrivateMessages:
             raise ProtocolError("this SEND names another sending or receiving node")
         if rights.send is not None and not rights.send.allows("send", header.target):
             self._refuse(header, frame, PermissionDenied.code, now)
-        elif len(frame_body(frame)) > MESSAGE_PREFIX_BYTES + self._limits.message_bytes:
-            self._refuse(header, frame, TooLarge.code, now)
         elif not is_name(header.target):
             self._refuse(header, frame, InvalidRequest.code, now)
-        else:
+        elif len(frame) <= self._limits.message_bytes or not self._refuse_too_large(header, frame, now):
             self.route(header, frame, now)
 
     def receipt_from_node(self, node: str, header: Receipt, frame: bytes, now: float) -> None:
@@ -437,6 +433,16 @@ class PrivateMessages:
             self._chores.are_due = True
             self._sweep_at = now + _SWEEP_S
         return self.inboxes.receive(session, header, frame, now, is_copy=is_copy)
+
+    def _refuse_too_large(self, header: Send, frame: bytes, now: float) -> bool:
+        """Refuse a run that has a message over the limit, and name that message. False: it has none. The sender's own gateway may
+        allow longer runs than this one."""
+        for sequence, message in enumerate(split_run(frame, frame_span(frame)[1], len(frame)), header.sequence):
+            if len(message) > self._limits.message_bytes:
+                self._refused += 1
+                self.send_receipt(refusal(header, sequence, TooLarge.code), now)
+                return True
+        return False
 
     def _refuse(self, header: Send, frame: bytes, code: str, now: float) -> None:
         """Tell the flow's sender why this run was refused. An empty run needs no answer."""

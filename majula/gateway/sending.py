@@ -31,6 +31,7 @@ from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, Ack, Encoding, Error, Receipt, Reply, Request, Send, check_name
+from majula.wire.sizes import too_large
 
 # A client that reconnects is back within a second. A caller that waits 2 s must learn that no client has the id.
 _UNKNOWN_S = 1.5
@@ -322,7 +323,7 @@ class Sending:
             encoding, data = MSGPACK, bytes(_body_of_msgpack(body).message) if body else b"\xc0"
             data = data or b"\xc0"
         if len(data) > self._limits.message_bytes:
-            raise TooLarge("this message is over the limit", limit_bytes=self._limits.message_bytes)
+            raise too_large("the message", len(data), self._limits.message_bytes)
         return encoding, data
 
     def _wait(

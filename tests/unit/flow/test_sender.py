@@ -367,6 +367,7 @@ def test_flow_holds_so_many_messages_and_no_more() -> None:
 def test_flow_holds_so_many_bytes_and_no_more_but_one_message_of_any_size() -> None:
     ann = sender(limits=FlowLimits(bytes=100))
     ann.send("bob", b"x" * 1_000, 0.0)
+    ann.send("bob", b"x" * 96, 0.0)
     with pytest.raises(Overloaded):
         ann.send("bob", b"", 0.0)
 
