@@ -30,7 +30,7 @@ class StoreFunctions:
     """Each method raises only MajulaError.
 
     Args:
-        message_bytes: the limit of an answer.
+        message_bytes: the limit of a payload.
         bury: appends a message to the store of dead letters.
     Attributes:
         health: knows the outcome of each append and fetch.

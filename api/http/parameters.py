@@ -28,6 +28,7 @@ from majula.operations import PATTERN, Operation
 from majula.proxy import operations as proxy
 from majula.wire import jsontext
 from majula.wire.headers import check_name
+from majula.wire.sizes import package_limit
 
 _MAX_FIELDS = 1000
 _FORM = "application/x-www-form-urlencoded"
@@ -139,12 +140,13 @@ async def _read_body(request: web.BaseRequest, limits: GatewayLimits) -> bytes:
 
 
 def body_limit(limits: GatewayLimits) -> int:
-    """The largest body: one message and its other parameters."""
-    return limits.message_bytes + 65_536
+    """The largest body: one message in base64, and its other parameters."""
+    return package_limit(limits.message_bytes)
 
 
 def _too_large(limits: GatewayLimits) -> TooLarge:
-    return TooLarge(f"a body is at most {body_limit(limits)} bytes", limit_bytes=body_limit(limits))
+    limit = body_limit(limits)
+    return TooLarge(f"a body is at most {limit} bytes, and a message {limits.message_bytes}", limit_bytes=limit)
 
 
 def _unpacked(body: bytes, encoding: str, limits: GatewayLimits) -> bytes:

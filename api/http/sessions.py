@@ -91,6 +91,7 @@ class HttpSession:
             node_id=self._context.node_id,
             nesting=self._context.settings.limits.nesting,
             speaks_flows=self._speaks_flows,
+            message_bytes=self._context.settings.limits.message_bytes,
         )
 
     def receive(self, packages: tuple[dict[str, object], ...]) -> None:
@@ -298,7 +299,10 @@ async def open_session(context: GatewayContext, http: web.Request, request: Sess
     """`POST /majula/v1/sessions`."""
     session = await http.app[SESSIONS].open(http, request)
     owner = session.session
-    answer = SessionOpenAnswer(session.name, owner.client_id, context.node_id, owner.secret, session.idle_s, msgpack=True)
+    limit = context.settings.limits.message_bytes
+    answer = SessionOpenAnswer(
+        session.name, owner.client_id, context.node_id, owner.secret, session.idle_s, msgpack=True, message_bytes=limit
+    )
     return json_answer(answer, 201, location=f"/majula/v1/sessions/{session.name}")
 
 

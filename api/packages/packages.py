@@ -103,7 +103,7 @@ class Packages:
         batches: the client negotiated `majula.v1.json`.
         client_id: of its session. REGISTER_CLIENT with another one is refused.
         secret, node_id: for the answer to REGISTER_CLIENT.
-        nesting: the largest depth of JSON.
+        nesting: the largest depth of JSON. message_bytes: the largest payload, and so the largest run.
         speaks_flows: the client runs flows of private messages itself.
         count_refused_call: gets the code of each call that is refused here, and so never becomes a frame.
     """
@@ -116,6 +116,7 @@ class Packages:
         secret: str = "",
         node_id: str = "",
         nesting: int = 64,
+        message_bytes: int = 1 << 20,
         speaks_flows: bool = False,
         count_refused_call: Callable[[str], None] | None = None,
     ) -> None:
@@ -126,6 +127,8 @@ class Packages:
         self._secret = secret
         self._node_id = node_id
         self._nesting = nesting
+        self._message_bytes = message_bytes
+        self._run_bytes = min(RUN_BYTES, message_bytes)
         self._number = 0
         self._open: dict[int, _Open] = {}  # by the number in the frame
         self._incoming: dict[int, str] = {}  # calls to this client: number -> function
@@ -168,7 +171,7 @@ class Packages:
 
     def receive(self, text: bytes) -> Taken:
         """Translate a text. Errors in it become answers; nothing raises."""
-        taken = Taken(read_published(text, self._payload_of, nesting=self._nesting), [])
+        taken = Taken(read_published(text, self._payload_of, nesting=self._nesting, run_bytes=self._run_bytes), [])
         if taken.frames:
             return taken
         package = self._read(text, taken)
@@ -215,13 +218,13 @@ class Packages:
                 continue
             if one.method == "PUBLISH" and not (one.ack or one.headers or one.id or one.retain or one.queue):
                 encoding, message = self._payload_of(bytes(one.args) or b"{}")
-                if one.topic != topic or head is None or encoding != head.encoding or size + len(message) > RUN_BYTES:
+                if one.topic != topic or head is None or encoding != head.encoding or size + len(message) > self._run_bytes:
                     if head is not None:
                         self._flush_run(head, run, taken)
                     run, size = [], 0
                     topic, head = one.topic, headers.Publish(one.topic, encoding)
                 run.append(message)
-                size += len(message)
+                size += 4 + len(message)
                 continue
             if head is not None:
                 self._flush_run(head, run, taken)
@@ -461,7 +464,8 @@ class Packages:
             taken.frames.append(encode_frame(headers.Hold()))
         if package.id:
             result = {"client_id": self._client_id, "secret": self._secret, "node_id": self._node_id}
-            more = {"msgpack": True} if self._text_of is to_exact_json else {}
+            exact = {"msgpack": True, "limits": {"message_bytes": self._message_bytes}}
+            more = exact if self._text_of is to_exact_json else {}
             taken.answers.append(_encode({"method": "ACK", "id": package.id, "result": result | more}))
 
     def _heartbeat(self, package: Package, taken: Taken) -> None:

@@ -48,7 +48,7 @@ _decode_published = msgspec.json.Decoder(_Batch[Literal["PUBLISH"]]).decode
 _decode_delivered = msgspec.json.Decoder(_Batch[Literal["SUB_RESULT"]]).decode
 
 
-def read_published(text: bytes, payload_of: PayloadOf, *, nesting: int) -> list[bytes]:
+def read_published(text: bytes, payload_of: PayloadOf, *, nesting: int, run_bytes: int = RUN_BYTES) -> list[bytes]:
     """The frames for a client's BATCH of PUBLISH without options; empty: the text is something else, or may be invalid."""
     packages = _plain_packages(text, _decode_published)
     if not 0 < len(packages) <= MAX_BATCH:
@@ -58,7 +58,7 @@ def read_published(text: bytes, payload_of: PayloadOf, *, nesting: int) -> list[
     if text.count(b'"') - payloads.count(b'"') != 2 * (3 + 5 * len(packages)):
         return []
     # In the text, the objects of the batch and of a package are two more levels.
-    return _frames(packages, payload_of) if jsontext.is_strict(payloads, nesting=nesting - 2) else []
+    return _frames(packages, payload_of, run_bytes) if jsontext.is_strict(payloads, nesting=nesting - 2) else []
 
 
 def read_delivered(text: bytes, payload_of: PayloadOf) -> list[bytes]:
@@ -76,18 +76,18 @@ def _plain_packages(text: bytes, decode: Callable[[bytes], _Batch[_Method]]) -> 
         return []
 
 
-def _frames(packages: list[_Plain[_Method]], payload_of: PayloadOf) -> list[bytes]:
+def _frames(packages: list[_Plain[_Method]], payload_of: PayloadOf, run_bytes: int = RUN_BYTES) -> list[bytes]:
     heads: list[bytes] = []
     starts: list[int] = []
     messages: list[bytes] = []
     run_topic, run_encoding, size = "", -1, 0
     for one in packages:
         encoding, message = payload_of(bytes(one.args))
-        size += len(message)
-        if one.topic != run_topic or encoding != run_encoding or size > RUN_BYTES:
+        size += 4 + len(message)
+        if one.topic != run_topic or encoding != run_encoding or size > run_bytes:
             if len(one.topic) > _CACHED_LENGTH:
                 return []
-            run_topic, run_encoding, size = one.topic, encoding, len(message)
+            run_topic, run_encoding, size = one.topic, encoding, 4 + len(message)
             heads.append(_head(run_topic, encoding))
             starts.append(len(messages))
         messages.append(message)

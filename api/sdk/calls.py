@@ -25,6 +25,7 @@ from majula.errors import (
     Overloaded,
     ProviderLost,
     RemoteError,
+    TooLarge,
     from_code,
 )
 from majula.wire.frames import call_frame, call_tail, encode_frame
@@ -164,10 +165,16 @@ def _make_tail(fields: CallFields, headers: dict[str, str] | None = None) -> byt
     return call_tail(CallHeader(0, *fields, headers=headers))
 
 
+class ResultTooLarge(TooLarge, RemoteError):
+    """The handler has run, and its result is over the limit. Earlier releases raised RemoteError of the type `TooLarge`."""
+
+
 def error_of_fault(fault: Fault, encoding: Encoding = 0, body: bytes = b"") -> MajulaError:
     """The exception for the caller. RemoteError stands only for exceptions of the handler itself."""
     if fault.code == RemoteError.code:
         return RemoteError(fault.message, type=fault.type or "Exception")
+    if fault.code == TooLarge.code and fault.type == TooLarge.__name__:
+        return ResultTooLarge(fault.message, type=fault.type)
     detail: dict[str, object] = {"retry_after_s": fault.retry_after_s} if fault.retry_after_s else {}
     if fault.type in ENDINGS:
         detail["outcome"] = fault.type
@@ -283,7 +290,7 @@ class Caller:
             Overloaded: the outbox is full, and this is a `Call`.
         """
         encoding, body = self._encode(arguments)
-        self._outbox.check_size(body)
+        self._outbox.check_size(body, function)
         deadline = now + check_timeout(timeout_s)
         if self.is_open:
             if self.sweep_at == inf:
@@ -305,6 +312,7 @@ class Caller:
             raise LimitReached(f"{len(self.waiting_calls)} calls wait for a connection", limit="pending_calls")
 
         def send(at: float) -> int:
+            self._outbox.check_size(body, function)  # against the limit of the new gateway
             left_ms = max(1, round((deadline - at) * 1e3))
             return self._write(future, deadline, body, (function, encoding, left_ms, provider, node, idempotent), headers)
 

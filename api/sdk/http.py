@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from io import BytesIO
 from typing import Any
 
 import aiohttp
@@ -39,7 +40,7 @@ class EventReader:
     def __init__(self, *, limit_bytes: int) -> None:
         self.last_id = ""
         self._limit_bytes = limit_bytes
-        self._rest = b""
+        self._rest = bytearray()
 
     def feed(self, chunk: bytes) -> list[bytes]:
         """The data of the events that `chunk` completes, without comments.
@@ -49,13 +50,13 @@ class EventReader:
         """
         # Search only the new part for the end of the event, and one byte before it, where half of the end may be.
         looked = max(0, len(self._rest) - 1)
-        text = self._rest + chunk if self._rest else chunk
-        if text.find(b"\n\n", looked) < 0:
-            self._rest = text
-            if len(text) > self._limit_bytes:
+        self._rest += chunk
+        if self._rest.find(b"\n\n", looked) < 0:
+            if len(self._rest) > self._limit_bytes:
                 raise ProtocolError(f"an event is longer than {self._limit_bytes} bytes")
             return []
-        *events, self._rest = text.split(b"\n\n")
+        *events, rest = bytes(self._rest).split(b"\n\n")
+        self._rest = bytearray(rest)
         found: list[bytes] = []
         for event in events:
             data: list[bytes] = []
@@ -71,7 +72,7 @@ class EventReader:
 
     def forget(self) -> None:
         """The stream broke: drop an incomplete event, which comes again."""
-        self._rest = b""
+        self._rest.clear()
 
 
 _log = logging.getLogger("majula.sdk")
@@ -90,7 +91,7 @@ STREAM_ATTEMPTS = 4
 POST_ATTEMPTS = 10
 _PAUSE_S = 0.1
 _LONGEST_PAUSE_S = 5.0
-_ENVELOPE_BYTES = 1_024
+_SLOWEST_BYTES_PER_S = 100_000  # a request has this much time for its body, beside `ANSWER_S`
 _DEFAULT_MESSAGE_BYTES = 1 << 20
 _BODY_SLACK_BYTES = 65_536
 _TOO_MANY = 429
@@ -105,7 +106,7 @@ class HttpConnection:
         http: has the headers of all requests; closed at the end.
         url: of the gateway, without a path.
         tls: aiohttp's arguments `ssl` and `server_hostname` for each request.
-        limit_bytes: of one package.
+        limit_bytes: of one message, at a gateway that states none when it opens the session.
     """
 
     def __init__(
@@ -205,6 +206,9 @@ class HttpConnection:
             self._packages.knows_msgpack = True
             named = {"client_id": opened.client, "msgpack": True, "hold": True}
             await self._post([msgspec.json.encode({"method": "REGISTER_CLIENT", "args": named})])
+        if opened.message_bytes:
+            self._message_bytes = opened.message_bytes
+            self._packages.limit_bytes = 0  # such a gateway takes every allowed message in base64
         limits = {"message_bytes": self._message_bytes}
         gateway = self._url.partition("://")[2]
         self._reading = self._loop.create_task(self._read(), name="majula http read")
@@ -233,9 +237,10 @@ class HttpConnection:
         """
         if body is not None:
             headers = headers | {"Content-Type": "application/json"}
-        timeout = aiohttp.ClientTimeout(total=ANSWER_S)
+        timeout = aiohttp.ClientTimeout(total=ANSWER_S + len(body or b"") / _SLOWEST_BYTES_PER_S)
+        data = BytesIO(body) if body and len(body) > WRITE_HIGH_BYTES else body  # written in parts, between other work
         async with self._http.request(
-            method, self._url + path, data=body, headers=headers, timeout=timeout, allow_redirects=False, **self._tls
+            method, self._url + path, data=data, headers=headers, timeout=timeout, allow_redirects=False, **self._tls
         ) as response:
             found = await response.read()
             if response.status < 300:

@@ -49,8 +49,7 @@ class NativeConnection(asyncio.Protocol):
             is_http = data.startswith(b"HTTP/")
             self._fail("this is an HTTP port: use ws:// or http://" if is_http else f"the gateway sent an invalid frame: {error}")
             return
-        if spans:
-            self._receiver.frames_received(chunk, spans)
+        self._receiver.frames_received(chunk if spans else b"", spans)  # a part of a long frame shows that the gateway is alive
 
     def pause_writing(self) -> None:
         self.paused = True

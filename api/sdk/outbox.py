@@ -14,8 +14,9 @@ from majula.api.sdk.interests import warn_publisher
 from majula.api.sdk.payloads import Encode, check_headers
 from majula.errors import TooLarge
 from majula.topics.names import check_topic
-from majula.wire.frames import PREFIX_BYTES, encode_header, pack_runs
+from majula.wire.frames import PREFIX_BYTES, encode_header, find_frames, pack_runs, split_run
 from majula.wire.headers import RAW, RETAIN, Encoding, Publish
+from majula.wire.sizes import MAX_MESSAGE_BYTES, call_limit, too_large
 from majula.wire.values import encode_value
 
 BUFFER_BYTES = 8 << 20
@@ -50,7 +51,7 @@ class Outbox:
 
     def __init__(self, *, limit_bytes: int, encode: Encode = encode_value) -> None:
         self._limit_bytes = limit_bytes
-        self.message_bytes = 1 << 20
+        self.message_bytes = MAX_MESSAGE_BYTES  # until a gateway states its limit
         self._schedule_flush: Callable[[], None] = _wait
         self._flush: Callable[[], None] = _wait
         self._encode = encode
@@ -117,13 +118,45 @@ class Outbox:
         self._batch.append(data)
         return QUEUED
 
-    def check_size(self, data: bytes) -> None:
+    def check_size(self, data: bytes, function: str = "") -> None:
         """Raises:
-        TooLarge: a payload over `message_bytes`.
+        TooLarge: a payload over `message_bytes`, or arguments over the limit of their function.
         """
-        limit = self.message_bytes
-        if len(data) > limit:
-            raise TooLarge(f"a message of {len(data)} bytes is over the limit of {limit}", limit_bytes=limit)
+        if len(data) > self.message_bytes and len(data) > call_limit(function, self.message_bytes):
+            raise too_large("the message", len(data), self.message_bytes)
+
+    def apply_limit(self, message_bytes: int) -> list[TooLarge]:
+        """Take the limit of a new session, before any frame of it is queued. Returns an error for each waiting message that is
+        over the limit and was removed. Longer runs are split, because a gateway refuses a run as a whole."""
+        is_lower, self.message_bytes = message_bytes < self.message_bytes, message_bytes
+        if not is_lower:
+            return []
+        self.end_session()
+        data = b"".join(self._pieces)
+        self._pieces.clear()
+        refused: list[TooLarge] = []
+        for start, body, end in find_frames(data, 0, len(data)):
+            if end - body <= 4 + message_bytes:
+                self._pieces.append(data[start:end])
+                continue
+            for message in split_run(data, body, end):
+                if len(message) > message_bytes:
+                    refused.append(too_large("the message", len(message), message_bytes))
+                else:
+                    self._pieces += pack_runs([data[start + PREFIX_BYTES : body]], [0], [message])
+        self.published -= len(refused)
+        self._ready_bytes = sum(map(len, self._pieces))
+        if self._large_bytes > 4 + message_bytes:
+            self._large_bytes = 0
+        return refused
+
+    def has_room(self, size: int) -> bool:
+        """Whether a message of this size would be queued now."""
+        return self._is_large(size) or self.waiting_bytes - self._large_bytes + size <= self._limit_bytes
+
+    def _is_large(self, size: int) -> bool:
+        """Whether a frame of this size would wait beside the buffer."""
+        return 2 * size > self._limit_bytes >= 0 and not self._large_bytes
 
     def put(self, frame: bytes, *, reserve: bool = False, at_once: bool = False) -> bool:
         """Queue one frame of the current session; False: no room, nothing was queued.
@@ -186,8 +219,7 @@ class Outbox:
         """Queue a message for which no batch has room. The limits are checked here; the room of the new batch is within all."""
         size = 4 + len(data)
         self.check_size(data)
-        is_large = 2 * size > self._limit_bytes >= 0 and not self._large_bytes
-        if not is_large and self.waiting_bytes - self._large_bytes + size > self._limit_bytes:
+        if not self.has_room(size):
             return REFUSED
         head = self._known_heads.get(key) or self._make_head(topic, key)
         verdict: Added = QUEUED
@@ -197,7 +229,7 @@ class Outbox:
                 self._flush()
                 verdict = FLUSHED
         self._key, self._heads, self._starts, self._batch = key, [head], [0], [data]
-        if is_large:
+        if self._is_large(size):
             self._large_bytes, self._is_large_bound = size, False
         free_bytes = self._limit_bytes + self._large_bytes - self._ready_bytes
         self._granted_bytes = max(size, min(RUN_BYTES, 4 + self.message_bytes, free_bytes))

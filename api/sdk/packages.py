@@ -35,6 +35,7 @@ class _Welcomed(msgspec.Struct):
     secret: str = ""
     node_id: str = ""
     msgpack: bool = False
+    limits: dict[str, int] = {}
 
 
 class _Failure(msgspec.Struct):
@@ -124,7 +125,7 @@ class JsonPackages:
         self.knows_msgpack = False
         self._gateway = gateway
         self._name = name
-        self._limit_bytes = limit_bytes
+        self.limit_bytes = limit_bytes
         self._serving: dict[int, str] = {}  # function of each call that this client is answering, for RETURN_RESULT
 
     # --- to the gateway
@@ -154,7 +155,7 @@ class JsonPackages:
 
     def _translate(self, frames: list[bytes]) -> Iterator[tuple[list[bytes], bool]]:
         """Packages in order, and whether they need a text of their own."""
-        may_refuse = self._limit_bytes or not self.knows_msgpack  # a refusal concerns one frame
+        may_refuse = self.limit_bytes or not self.knows_msgpack  # a refusal concerns one frame
         for are_publications, neighbours in groupby(frames, is_publication):
             if are_publications and not may_refuse:
                 yield [b"".join((start, text, b"}")) for start, text in _writer.parts(neighbours, to_exact_json)], False
@@ -165,15 +166,18 @@ class JsonPackages:
                     self._check_sizes(rendered)
                 except MajulaError as error:
                     self.refused.append(_refusal(header, error))
-                    continue
+                    if not isinstance(header, headers.Result):
+                        continue
+                    fault = Fault(error.code, error.message, type(error).__name__)  # or the caller would wait for its deadline
+                    rendered = self._render(headers.Result(header.call, JSON, fault), b"")
                 # The gateway answers HEARTBEAT before the rest of its text. Sent alone, it proves that all before it was read.
                 yield rendered, isinstance(header, headers.Ping | headers.Hello)
 
     def _check_sizes(self, packages: list[bytes]) -> None:
         longest = max(map(len, packages), default=0)
-        if self._limit_bytes and longest > self._limit_bytes:
+        if self.limit_bytes and longest > self.limit_bytes:
             raise TooLarge(
-                f"as JSON this has {longest} bytes, more than the {self._limit_bytes} of a package", limit_bytes=self._limit_bytes
+                f"as JSON this has {longest} bytes, more than the {self.limit_bytes} of a package", limit_bytes=self.limit_bytes
             )
 
     def _render(self, header: Header, body: bytes) -> list[bytes]:
@@ -218,7 +222,7 @@ class JsonPackages:
                 return [_encode({"method": "CANCEL", "invokeid": header.call})]
             case headers.Send():
                 # A flow cannot skip a message, so nothing is refused here.
-                text = to_exact_json if self.knows_msgpack else to_json_or_base64
+                text = self._exact_text if self.knows_msgpack else to_json_or_base64
                 return _sends(header, [text(header.encoding, message) for message in split_run(body)])
             case headers.Receipt():
                 return [_receipt(header)]
@@ -239,7 +243,10 @@ class JsonPackages:
                 raise NotBuilt(f"{type(header).__name__.upper()} has no JSON package; use msgpack or the native port")
 
     def _text(self, encoding: Encoding, payload: bytes) -> msgspec.Raw:
-        return msgspec.Raw(to_exact_json(encoding, payload)) if self.knows_msgpack else to_json(encoding, payload)
+        return msgspec.Raw(self._exact_text(encoding, payload)) if self.knows_msgpack else to_json(encoding, payload)
+
+    def _exact_text(self, encoding: Encoding, payload: bytes) -> bytes:
+        return to_exact_json(encoding, payload, avoid_base64=self.limit_bytes > 0)
 
     def _publications(self, header: headers.Publish, body: bytes) -> list[bytes]:
         start = _publication_start(header)
@@ -357,7 +364,9 @@ class JsonPackages:
         if package.id == _HELLO:
             named = msgspec.json.decode(package.result, type=_Welcomed) if package.result else _Welcomed()
             self.knows_msgpack = named.msgpack
-            welcome = headers.Welcome(headers.PROTOCOL_VERSION, named.node_id, named.client_id, named.secret, self._gateway)
+            welcome = headers.Welcome(
+                headers.PROTOCOL_VERSION, named.node_id, named.client_id, named.secret, self._gateway, named.limits
+            )
             return encode_frame(welcome)
         number = package.id.removeprefix(_PING)
         is_ours = number.isascii() and number.isdigit() and len(number) < 20

@@ -227,6 +227,8 @@ def _outcome(state: str, client: str, node: str, ttl_s: float) -> str:
             raise NoSuchNode(f"no node {node!r} can be reached from here", node=node)
         case "expired":
             raise Expired(f"{client!r} has not acknowledged the message in {ttl_s:g} s", client=client)
+        case TooLarge.code:
+            raise TooLarge(f"the message to {client!r} is over limits.message_bytes of a gateway on its way", client=client)
         case str() if state == UNKNOWN:
             raise ConnectionLost("the client was closed before the message was acknowledged")
         case _:

@@ -21,12 +21,13 @@ from majula.api.sdk.contexts import within
 from majula.api.sdk.functions import Function
 from majula.api.sdk.incoming import arrival
 from majula.api.sdk.payloads import Encode, decode_payload, encode_refusal_data, unwrap_bytes
-from majula.api.sdk.streams import Streams, is_opening
+from majula.api.sdk.streams import Oversized, Streams, is_opening
 from majula.api.streams import HEADER as STREAM
 from majula.errors import CallRefused, InvalidRequest, MajulaError, NoProvider, NotNow, Overloaded, RemoteError, TooLarge
 from majula.wire.frames import encode_frame, result_frame
 from majula.wire.headers import JSON, NOT_BEGUN, RAW, Call, Encoding, Fault, Result
 from majula.wire.reserved import registered_name
+from majula.wire.sizes import call_limit
 from majula.wire.values import Encoded
 
 _log = logging.getLogger("majula.sdk")
@@ -294,9 +295,8 @@ class Provider:
             else:
                 self._raised(number, function, error)
             return
-        if len(body) > self.message_bytes:
-            large = TooLarge(f"the result has {len(body)} bytes, {self.message_bytes} are allowed")
-            self._raised(number, function, large)
+        if len(body) > self.message_bytes and len(body) > call_limit(function.name, self.message_bytes):
+            self._raised(number, function, Oversized("the result", len(body), self.message_bytes))
             return
         self.served += 1
         self.send_result(number, encoding, body)
@@ -328,6 +328,9 @@ class Provider:
             return Fault(InvalidRequest.code, _text(error)), self._refusal_data(function, error.data)
         if isinstance(error, Refusal):
             return error.fault, self._refusal_data(function, error.data)
+        if isinstance(error, Oversized):
+            _log.warning("result.too_large function=%s error=%s", function.name, error)
+            return Fault(TooLarge.code, str(error), TooLarge.__name__), b""
         level = logging.INFO if isinstance(error, SystemExit | KeyboardInterrupt) else logging.ERROR
         _log.log(level, "handler.failed function=%s error=%s", function.name, type(error).__name__, exc_info=error)
         return Fault(RemoteError.code, _text(error), type(error).__name__), b""

@@ -355,7 +355,9 @@ class Session:
 
     def _resume(self, welcome: wire.Welcome) -> None:
         limits, now = welcome.limits, self._running_loop().time()
-        self._outbox.message_bytes = self._provider.message_bytes = limits.get("message_bytes", 1 << 20)
+        self._provider.message_bytes = limits.get("message_bytes", 1 << 20)
+        for refusal in self._outbox.apply_limit(self._provider.message_bytes):
+            self._reports.refusal(refusal, "PUBLISH", now)
         self._provider.client_id = welcome.client_id
         self._provider.node_id = self._answers.node_id = welcome.node_id
         self._answers.may_exceed_limit = self._concurrency * self._provider.message_bytes > LIMIT_BYTES

@@ -17,8 +17,9 @@ from majula.api.sdk.callbacks import ends_task
 from majula.api.sdk.functions import Function
 from majula.api.sdk.incoming import Arrival, arrival
 from majula.api.streams import HEADER, HOLD, OPEN, PULL, Batch
-from majula.errors import Cancelled, InvalidRequest, ProviderLost, TooLarge
+from majula.errors import Cancelled, InvalidRequest, ProviderLost
 from majula.wire.headers import MSGPACK, Call, Encoding, Fault
+from majula.wire.sizes import too_large
 from majula.wire.values import decode_value, encode_value
 
 _log = logging.getLogger("majula.sdk")
@@ -44,6 +45,13 @@ _NOTHING = encode_value(None)
 
 _Key = tuple[str, str, str, str]
 """Client id and node of the caller, the function, and the stream's id. Only calls that have all four reach a stream."""
+
+
+class Oversized(Exception):
+    """A result or item is over the limit. Its caller gets `too_large`, unlike for a `TooLarge` that escapes from the handler."""
+
+    def __init__(self, what: str, size: int, limit_bytes: int) -> None:
+        super().__init__(too_large(what, size, limit_bytes).message)
 
 
 class Owner(Protocol):
@@ -225,7 +233,7 @@ class _Stream:
             size = len(data) + _ITEM_BYTES
             if size > limit:
                 if len(data) > allowed:
-                    raise TooLarge(f"an item has {len(data)} bytes, {allowed} are allowed")
+                    raise Oversized("an item", len(data), allowed)
                 await self._send_alone(encoding, data)
                 continue
             if self._bytes + size > limit:

@@ -227,5 +227,7 @@ class Topics(Session):
         self._outbox.check_size(data)
         header = wire.Publish(topic, encoding, RETAIN if retain else 0, headers=headers or None)
         deadline = self._running_loop().time() + REQUEST_S
+        while self._is_open and not self._outbox.has_room(len(data)):
+            await self._wait_for_room()
         await self._request(lambda ticket: events.SendRequest(header, ticket, deadline, encode_run([data])))
         self._acknowledged += 1

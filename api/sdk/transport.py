@@ -13,9 +13,11 @@ from majula.api.sdk.address import Address
 from majula.api.sdk.trust import Distrusted, Secret, Trust, unknown_certificate
 from majula.errors import ConnectionLost, MajulaError
 from majula.wire.frames import Span
+from majula.wire.sizes import MAX_MESSAGE_BYTES, package_limit
 
-READ_LIMIT_BYTES = 64 << 20
-"""Largest frame that a client accepts: above any sensible `message_bytes`, and a limit if a stranger answers at the address."""
+READ_LIMIT_BYTES = package_limit(MAX_MESSAGE_BYTES) + (1 << 20)
+"""Largest frame or text that a client accepts: the largest message of any node as JSON, and the small ones in its batch. It is a
+limit if a stranger answers at the address."""
 
 CONNECT_S = 5.0
 TRYING_S = 1.0

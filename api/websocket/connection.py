@@ -487,6 +487,7 @@ def _dialect(opening: Opening, context: GatewayContext) -> Dialect:
     return JsonDialect(
         batches=opening.dialect == "json",
         nesting=context.settings.limits.nesting,
+        message_bytes=context.settings.limits.message_bytes,
         count_refused_call=context.switch.calls.count_refused,
     )
 

@@ -67,13 +67,21 @@ class JsonDialect:
 
     Args:
         batches: several packages in a message (`majula.v1.json`).
-        nesting, count_refused_call: see `Packages`.
+        nesting, message_bytes, count_refused_call: see `Packages`.
     """
 
-    def __init__(self, *, batches: bool, nesting: int, count_refused_call: Callable[[str], None] | None = None) -> None:
+    def __init__(
+        self,
+        *,
+        batches: bool,
+        nesting: int,
+        message_bytes: int = 1 << 20,
+        count_refused_call: Callable[[str], None] | None = None,
+    ) -> None:
         self.speaks_flows = False
         self._batches = batches
         self._nesting = nesting
+        self._message_bytes = message_bytes
         self._count_refused_call = count_refused_call
         self._packages = Packages(batches=batches, client_id="", nesting=nesting)
 
@@ -84,6 +92,7 @@ class JsonDialect:
             secret=secret,
             node_id=node_id,
             nesting=self._nesting,
+            message_bytes=self._message_bytes,
             speaks_flows=self.speaks_flows,
             count_refused_call=self._count_refused_call,
         )

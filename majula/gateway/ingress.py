@@ -13,7 +13,8 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from majula.auth import Grants
-from majula.errors import InvalidRequest, MajulaError, ProtocolError, TooLarge
+from majula.errors import InvalidRequest, MajulaError, ProtocolError
+from majula.flow.operations import BROADCAST, SEND
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS, check_frame
 from majula.gateway.session import Session
 from majula.messages.base import Role
@@ -55,6 +56,7 @@ from majula.wire.headers import (
     Unregister,
     Unsubscribe,
 )
+from majula.wire.sizes import call_limit, too_large
 
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
@@ -219,7 +221,7 @@ class ClientIngress:
         if session.grants is not None:
             self._check_publish(session, session.grants, header, header_bytes)
         if end - body > MESSAGE_PREFIX_BYTES + self._limits.message_bytes:
-            raise TooLarge("this message is over the limit", limit_bytes=self._limits.message_bytes)
+            raise too_large("the message", end - body - MESSAGE_PREFIX_BYTES, self._limits.message_bytes)
         if body == end:
             raise InvalidRequest("a PUBLISH holds at least one message")
         if header.request:
@@ -250,11 +252,20 @@ class ClientIngress:
         else:
             self._dispatch(session, header, chunk[span[1] : span[2]], now)
 
+    def _check_long(self, session: Session, header: Header, size: int) -> None:
+        """Only the calls of stores and their results may be over `message_bytes`, and requests whose message `sending` checks."""
+        if isinstance(header, Request) and header.operation in (SEND.name, BROADCAST.name):
+            return
+        limit = self._limits.message_bytes
+        functions = [header.function] if isinstance(header, Call) else session.functions if isinstance(header, Result) else []
+        if all(size > call_limit(function, limit) for function in functions):
+            raise too_large("the payload", size, limit)
+
     def _dispatch(self, session: Session, header: Header, body: bytes, now: float) -> None:
         if isinstance(header, Call) and header.call > 0:
             self._calls.started += 1  # before the checks, as `_refuse` counts it as failed
         if len(body) > MESSAGE_PREFIX_BYTES + self._limits.message_bytes:
-            raise TooLarge("this payload is over the limit", limit_bytes=self._limits.message_bytes)
+            self._check_long(session, header, len(body))
         if session.grants is not None:
             check_frame(session.grants, header)
         match header:

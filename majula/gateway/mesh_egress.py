@@ -228,7 +228,10 @@ class MeshEgress:
             self.dropped_messages += messages
             return
         size = queue.bytes + len(frame)
-        if size > _QUEUE_FACTOR * self._limits.queue_bytes and queue.waiting:
+        limit = _QUEUE_FACTOR * self._limits.queue_bytes
+        if size > limit and 2 * len(frame) > limit and not queue.large_bytes:
+            queue.large_bytes = len(frame)
+        if size - queue.large_bytes > limit:
             if not queue.was_slow:
                 queue.was_slow = True
                 self.slow.append(queue)
@@ -519,6 +522,8 @@ class MeshEgress:
             packed.append(forward_frame(flags=INTERACTIVE | TOPIC, sequence=self._topics, rest=route.rest, body=b"".join(run)))
             size += run_bytes
         del waiting[:at]
+        if queue.bytes < queue.large_bytes:
+            queue.large_bytes = 0
         return size
 
     def _reroute(self) -> None:
@@ -530,7 +535,7 @@ class MeshEgress:
         planned: dict[MeshRoute, None] = {}
         left = [(queue, queue.waiting) for queue in queues]
         for queue in queues:
-            queue.waiting, queue.bytes = [], 0
+            queue.waiting, queue.bytes, queue.large_bytes = [], 0, 0
             queue.link.queues.pop(queue, None)  # a link that has gone takes no batch, which would remove it
         for _, waiting in left:
             for route, frame in waiting:

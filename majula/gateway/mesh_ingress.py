@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 from majula import roles
 from majula.auth import Grants
 from majula.auth.remote_policy import Rights
-from majula.errors import MajulaError, PermissionDenied, ProtocolError, TooLarge, Unavailable
+from majula.errors import MajulaError, PermissionDenied, ProtocolError, Unavailable
 from majula.gateway.mesh_returned import ReturnedForwards
 from majula.gateway.peers import RemoteGateway
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS, how_to_allow
@@ -54,6 +54,7 @@ from majula.wire.mesh import (
     decode_mark,
     read_forward,
 )
+from majula.wire.sizes import call_limit, too_large
 
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
@@ -463,10 +464,8 @@ class MeshIngress:
             error = PermissionDenied(
                 f"node {self._node_id!r} does not allow this: {how_to_allow(peer.node, scope)}", scope=f"call:{header.function}"
             )
-        elif len(body) > self._limits.message_bytes:
-            error = TooLarge(
-                f"the arguments are larger than node {self._node_id!r} accepts", limit_bytes=self._limits.message_bytes
-            )
+        elif len(body) > call_limit(header.function, self._limits.message_bytes):
+            error = too_large(f"at node {self._node_id!r} the call", len(body), self._limits.message_bytes)
         if error is not None:
             self._egress.fail(peer, header.call, error, now)
         else:

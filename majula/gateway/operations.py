@@ -25,7 +25,7 @@ class SessionOpenRequest(msgspec.Struct, frozen=True):
 
 class SessionOpenAnswer(msgspec.Struct, frozen=True):
     """session: its name in the paths. secret: for the header `Majula-Session` of every request to it; it also takes the client id
-    over. msgpack: the gateway knows `args.msgpack` of REGISTER_CLIENT."""
+    over. msgpack: the gateway knows `args.msgpack` of REGISTER_CLIENT. message_bytes: the largest payload."""
 
     session: str
     client: str
@@ -33,6 +33,7 @@ class SessionOpenAnswer(msgspec.Struct, frozen=True):
     secret: str
     idle_s: float
     msgpack: bool = False
+    message_bytes: int = 0
 
 
 class SessionRequest(msgspec.Struct, frozen=True):

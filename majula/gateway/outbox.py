@@ -4,6 +4,7 @@ The switch puts whole frames in; the transport takes them out as fast as the cli
 newest publications are dropped, and a SLOW frame tells the client at the place of the gap. Control frames (answers) have a
 reserve beyond these limits, because each request must be answered. A client that lets the reserve fill up too is disconnected.
 Results take only a small part of the queue. The others wait in its `overflow`, and so do large calls without room.
+One *large* frame, of more than half the queue, does not count. So any allowed message passes, and leaves the room to the others.
 
     try_put    a publication: False if it was dropped
     fits       whether a call has room
@@ -58,6 +59,8 @@ class Outbox:
         "_dropped_bytes",
         "_dropped_messages",
         "_frames",
+        "_large_bytes",
+        "_large_until",
         "_limit_bytes",
         "_limit_messages",
         "_marks",
@@ -92,6 +95,7 @@ class Outbox:
         self._frames: list[bytes] = []
         self._counts: list[int] = []  # messages in each of `_frames`
         self._limit_bytes = limits.queue_bytes
+        self._large_bytes = self._large_until = 0  # the frame that does not count, and `taken` when it has left
         self._limit_messages = limits.queue_messages
         self._age_s = limits.queue_age_s
         self._reserve_bytes = limits.queue_bytes + _RESERVE_MESSAGES * limits.message_bytes
@@ -130,9 +134,11 @@ class Outbox:
             self._mark(now)
         size = self.bytes + len(frame)
         count = self.messages + messages
-        # An empty queue accepts any frame, whatever the limits are.
-        if (size > self._limit_bytes or count > self._limit_messages) and self._frames:
-            return self._drop(frame, messages)
+        if size > self._limit_bytes or count > self._limit_messages:
+            # An empty queue accepts any frame, whatever the limits are.
+            if self._frames and (count > self._limit_messages or self._counted(len(frame)) > self._limit_bytes):
+                return self._drop(frame, messages)
+            self._note_large(len(frame))
         if self.is_full:  # `_mark` has found that the oldest frame is too old
             return self._drop(frame, messages)
         self.bytes = size
@@ -148,15 +154,17 @@ class Outbox:
         return self._has_room(size)
 
     def _has_room(self, size: int) -> bool:
-        return not self.is_full and (self.bytes + size <= self._limit_bytes or not self._frames)
+        return not self.is_full and (self.bytes + size <= self._limit_bytes or self._counted(size) <= self._limit_bytes)
 
     def put(self, frame: bytes, now: float) -> bool:
         """Put in a control frame. False: the reserve is full too, so disconnect the client."""
         if now >= self._next_mark_at:
             self._mark(now)
         size = self.bytes + len(frame)
-        if size > self._reserve_bytes and self._frames:
-            return False
+        if size > self._limit_bytes:
+            if self._counted(len(frame)) > self._reserve_bytes:
+                return False
+            self._note_large(len(frame))
         self.bytes = size
         self._frames.append(frame)
         self._counts.append(0)
@@ -246,6 +254,17 @@ class Outbox:
             self._total_dropped_bytes + self._dropped_bytes,
             self.is_full,
         )
+
+    def _counted(self, size: int) -> int:
+        """The bytes in the queue with one more frame, without the large frame."""
+        if self.taken < self._large_until:
+            return self.bytes - self._large_bytes + size
+        return self.bytes if 2 * size > self._limit_bytes else self.bytes + size
+
+    def _note_large(self, size: int) -> None:
+        """A frame is about to be put in."""
+        if self.taken >= self._large_until and 2 * size > self._limit_bytes:
+            self._large_bytes, self._large_until = size, self.taken + len(self._frames) + 1
 
     def _drop(self, frame: bytes, messages: int) -> bool:
         self.is_full = True

@@ -41,14 +41,15 @@ def first_line(sender: str) -> int:
 
 
 class _Line:
-    """cut: bytes of the first frame that have left as pieces. bytes: what has not left. ahead: the line that goes first."""
+    """cut: bytes of the first frame that have left as pieces. bytes: what has not left. ahead: the line that goes first.
+    large: bytes of one frame over the mark, which does not count against the frames behind it."""
 
-    __slots__ = ("ahead", "bytes", "cut", "frames", "number")
+    __slots__ = ("ahead", "bytes", "cut", "frames", "large", "number")
 
     def __init__(self, number: int, ahead: _Line | None) -> None:
         self.number, self.ahead = number, ahead
         self.frames: deque[bytes] = deque()
-        self.bytes = self.cut = 0
+        self.bytes = self.cut = self.large = 0
 
 
 class SendQueue:
@@ -110,7 +111,7 @@ class SendQueue:
         if line.bytes >= self._mark_bytes or len(frames) >= self._mark_frames:
             self.congested.add(number)
             marks = TOPIC_MARKS if flags & TOPIC else OTHER_MARKS
-            if self.bytes >= marks * self._mark_bytes or self.frames >= marks * self._mark_frames:
+            if self.bytes - min(line.large, line.bytes) >= marks * self._mark_bytes or self.frames >= marks * self._mark_frames:
                 if flags & TOPIC:
                     self.dropped_topic += 1
                 else:
@@ -123,6 +124,8 @@ class SendQueue:
         self.bytes += size
         self.frames += 1
         line.bytes += size
+        if size > self._mark_bytes and not line.large:
+            line.large = size
         frames.append(frame)
         return True
 
@@ -181,6 +184,8 @@ class SendQueue:
             if not line.cut:
                 frames.popleft()
         count -= len(frames)
+        if not frames:
+            line.large = 0
         line.bytes -= size
         self.bytes -= size
         self.frames -= count

@@ -12,6 +12,7 @@ from majula.nats.subjects import check_subject
 from majula.store.engine import Delivery, Record
 from majula.store.operations import DEAD, FetchedMessage, NewMessage
 from majula.wire.headers import JSON, RAW, Encoding
+from majula.wire.sizes import STORE_ENVELOPE_BYTES
 from majula.wire.values import decode_value, encode_value
 
 ID_BYTES: Final = 128
@@ -26,7 +27,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 def record_bytes(store: str, message_bytes: int) -> int:
     """The largest record of a store: it fits the answer of a fetch, also as a dead letter."""
-    return message_bytes - _FRAMING_BYTES - (0 if store.endswith(DEAD) else _DEAD_BYTES)
+    return message_bytes + STORE_ENVELOPE_BYTES - _FRAMING_BYTES - (0 if store.endswith(DEAD) else _DEAD_BYTES)
 
 
 def fetch_limits(limit: int, message_bytes: int) -> tuple[int, int]:
@@ -49,7 +50,9 @@ def record_of(message: NewMessage, limit_bytes: int) -> Record:
     record = Record(check_subject(message.topic), encoding, data, message.headers or None, message.id)
     size = len(_encode(record))
     if size > limit_bytes:
-        raise TooLarge(f"the message has {size} bytes with topic, headers and id; a store takes {limit_bytes}")
+        raise TooLarge(
+            f"the message has {size} bytes with topic, headers and id; a store takes {limit_bytes}", limit_bytes=limit_bytes
+        )
     return record
 
 

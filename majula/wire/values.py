@@ -134,16 +134,18 @@ def refusal_detail(fault: Fault, encoding: Encoding, body: bytes) -> dict[str, o
 BASE64, _MSGPACK = b'{"base64":"', b'{"msgpack":"'
 
 _LARGE_BYTES = 65_536
-"""From this size on, base64 is avoided where JSON carries the same value: it takes a third more of a request's limit."""
+"""From this size on, `avoid_base64` applies."""
 
 
-def to_exact_json(encoding: Encoding, data: bytes) -> bytes:
+def to_exact_json(encoding: Encoding, data: bytes, *, avoid_base64: bool = False) -> bytes:
     """The payload as JSON text, from which `from_exact_json` makes the same value.
 
     JSON changes nested bytes, NaN, times, and keys that are no text. So msgpack becomes `{"msgpack": "<base64>"}`, which is also
-    three times as fast as a translation.
+    three times as fast as a translation, and keeps the size that a gateway compares with its limit.
+
+    avoid_base64: use JSON where it carries the same value, for an older gateway whose requests have no room for base64.
     """
-    if encoding == MSGPACK and len(data) < _LARGE_BYTES:
+    if encoding == MSGPACK and (len(data) < _LARGE_BYTES or not avoid_base64):
         return b'%b%b"}' % (_MSGPACK, base64.b64encode(data))
     try:
         if encoding != MSGPACK:

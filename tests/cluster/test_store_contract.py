@@ -11,6 +11,7 @@ import majula
 from majula import NewMessage
 from majula.errors import Conflict, InvalidRequest, LimitReached, TooLarge
 from majula.testing import SyncNode
+from majula.wire.sizes import STORE_ENVELOPE_BYTES
 from tests.nats_servers import NatsServers
 
 PATIENCE_S = 40
@@ -237,7 +238,7 @@ async def test_invalid_request_is_refused_whole_and_the_store_goes_on(client, en
 
 
 async def test_largest_message_can_be_fetched_also_as_a_dead_letter(client, engine):
-    store, size = client.store(f"large-{engine}"), 65_536 - 730
+    store, size = client.store(f"large-{engine}"), 65_536 + STORE_ENVELOPE_BYTES - 730
     with pytest.raises(TooLarge):
         await store.append("t", bytes(size + 100))
     for _ in range(2):

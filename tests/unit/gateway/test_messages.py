@@ -86,12 +86,12 @@ def test_other_nodes_cannot_be_reached(pair: tuple[Client, Client]) -> None:
 def test_receiver_whose_queue_is_full_is_told_as_overloaded() -> None:
     node = Node(limits=GatewayLimits(queue_bytes=1_000))
     ann, bob = node.client("ann"), node.client("bob", reads=False)
-    ann.send(*send("bob", b"x" * 900))
-    ann.send(*send("bob", b"x" * 900, sequence=2))
+    for sequence in (1, 2, 3):
+        ann.send(*send("bob", b"x" * 400, sequence=sequence))
     (receipt,) = ann.headers()
     assert isinstance(receipt, Receipt)
-    assert (receipt.up_to, receipt.code) == (2, "overloaded")
-    assert len(bob.frames()) == 1
+    assert (receipt.up_to, receipt.code) == (3, "overloaded")
+    assert len(bob.frames()) == 2
 
 
 def test_message_over_the_limit_is_given_up_by_its_code() -> None:

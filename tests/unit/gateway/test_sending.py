@@ -451,12 +451,12 @@ def test_stream_without_room_is_told_what_it_has_lost_and_goes_on() -> None:
     ann, bob = node.client("ann"), node.client("bob")
     stream = reader(node, "bob", reads=False)
     for sequence in range(1, 6):
-        ann.send(Send("bob", "", 77, sequence, 1, 5_000, JSON), encode_run([b'"%b"' % (b"x" * 600)]))
+        ann.send(Send("bob", "", 77, sequence, 1, 5_000, JSON), encode_run([b'"%b"' % (b"x" * 400)]))
     assert len(bob.frames()) == 5
     found = stream.frames()
     ann.send(Send("bob", "", 77, 6, 1, 5_000, JSON), encode_run([b'"last"']))
-    assert [header.dropped_messages for header, _ in found if isinstance(header, Slow)] == [4]
-    assert len([header for header, _ in found if isinstance(header, Send)]) == 1
+    assert [header.dropped_messages for header, _ in found if isinstance(header, Slow)] == [3]
+    assert len([header for header, _ in found if isinstance(header, Send)]) == 2
     assert messages(stream) == ["last"]
 
 

@@ -69,10 +69,11 @@ async def test_the_client_id_is_taken_over_after_the_session_was_lost(served: Se
         assert await client.call("echo", {"a": 1}, provider="init") == {"echo": {"a": 1}}
 
 
-async def test_what_is_too_large_as_json_is_refused_here_and_the_session_goes_on(served: Served) -> None:
+async def test_the_limit_of_a_message_applies_to_its_bytes_and_not_to_their_base64(served: Served) -> None:
     async with connect(f"http://127.0.0.1:{served.port}") as client:
-        with pytest.raises(TooLarge, match="JSON"):
-            await client.publish("t", bytes(1_000_000), ack=True)
+        await client.publish("t", bytes(1 << 20), ack=True)
+        with pytest.raises(TooLarge):
+            await client.publish("t", bytes((1 << 20) + 1), ack=True)
         assert await client.call("echo", {"a": 1}, provider="init") == {"echo": {"a": 1}}
 
 

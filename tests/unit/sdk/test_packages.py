@@ -165,7 +165,7 @@ def test_the_answer_to_the_greeting_is_a_welcome() -> None:
     gateway = Packages(batches=True, client_id="me", secret="s", node_id="n1")
     (text,) = packages().render(*join_frames([encode_frame(headers.Hello(1, "me"))]))
     (answer,) = gateway.receive(text).answers
-    assert opened(*packages().receive(answer)) == [(headers.Welcome(1, "n1", "me", "s", "g:1"), b"")]
+    assert opened(*packages().receive(answer)) == [(headers.Welcome(1, "n1", "me", "s", "g:1", {"message_bytes": 1 << 20}), b"")]
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ from majula.errors import (
     ConnectionLost,
     DeadlineExceeded,
     InvalidRequest,
+    LimitReached,
     MajulaError,
     NoProvider,
     Overloaded,
@@ -52,8 +53,9 @@ class Rig:
 
     async def endless(self, size: int = 0):
         try:
-            for self.made in itertools.count(1):
-                yield bytes(size) if size else self.made
+            for number in itertools.count(1):
+                self.made = number
+                yield bytes(size) if size else number
         finally:
             self.closed.set()
 
@@ -137,7 +139,7 @@ async def test_an_item_may_have_all_of_message_bytes_and_a_larger_one_fails_afte
     sizes = [MIB, 1, 200_000, 200_000, 300_000, 0, MIB]
     await rig.provider.register("sized", lambda: (bytes(size) for size in (*sizes, MIB + 1)))
     items, error = await read(rig.caller.stream("sized"))
-    assert list(map(len, items)) == sizes and str(MIB) in error.message
+    assert list(map(len, items)) == sizes and error.code == "too_large" and str(MIB) in error.message
 
 
 async def test_an_item_is_sent_as_it_was_when_it_was_yielded(rig):
@@ -265,6 +267,14 @@ async def test_a_stream_counts_as_one_running_call(rig):
     with pytest.raises(Overloaded):
         await anext(rig.caller.stream("one"))
     assert [await anext(stream) for _ in range(100)] == list(range(2, 102))
+
+
+async def test_streams_leave_room_for_their_pulls_among_the_open_calls_of_their_caller(rig):
+    rig.caller._caller._open.limit = 4
+    streams = [rig.caller.stream("endless") for _ in range(3)]
+    assert [await anext(stream) for stream in streams] == [1, 1, 1]
+    assert isinstance((await read(streams[2]))[1], LimitReached)
+    assert [await anext(streams[0]) for _ in range(100)] == list(range(2, 102))
 
 
 async def test_a_provider_that_drains_finishes_its_streams_and_begins_none(rig):
