@@ -300,7 +300,7 @@ class Outflow:
             if now >= self._away_since + self._limits.unknown_s:
                 self.place = ""
         if self._has_no_route():
-            self.expires_at = min(self.expires_at, self.entries[0].queued_at + self._limits.unknown_s)
+            self.expires_at = min(self.expires_at, self.entries[0].queued_at + self._unknown_s())
         if not self.is_halted:
             self.is_halted = True
             self._cursor = self.base
@@ -357,7 +357,7 @@ class Outflow:
     def _expire(self, now: float, expired: list[Hashable], unrouted: list[Hashable]) -> None:
         is_unrouted = self._has_no_route()
         late = unrouted if is_unrouted else expired
-        unknown_s = self._limits.unknown_s if is_unrouted else inf
+        unknown_s = self._unknown_s() if is_unrouted else inf
         base = self.base
         next_at = inf
         for entry in self.entries:
@@ -373,6 +373,10 @@ class Outflow:
         self._skip_over()
         if self.base > base and self._transmitted > self.base:
             self._noticed = -1
+
+    def _unknown_s(self) -> float:
+        """The first frames are refused while the gateway searches the receiver. A large one delays the second attempt."""
+        return self._limits.unknown_s + self.large_bytes / LARGE_BYTES_PER_S
 
     def _has_no_route(self) -> bool:
         return self.code in NO_ROUTE and not self._is_known

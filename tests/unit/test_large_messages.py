@@ -56,3 +56,12 @@ def test_a_large_private_message_is_not_retransmitted_while_it_may_be_under_way(
     assert not sender.frames(3.0)
     sender.on_timer(5.0)
     assert len(sender.frames(5.0)) == 2
+
+
+def test_a_large_private_message_gets_a_second_attempt_after_the_search_for_its_receiver() -> None:
+    sender = Sender(random=Random(1))
+    flow, sequence = sender.send("b", bytes(3 * LARGE_BYTES_PER_S), 0.0, ticket=1)
+    sender.frames(0.0)
+    sender.receive(Receipt("a", "", flow, sequence, code="no_route"), 6.0)
+    sender.on_timer(7.0)
+    assert (sender.verdicts(), len(sender.frames(7.0))) == ([], 1)
