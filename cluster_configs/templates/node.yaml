@@ -161,7 +161,8 @@ majula_servers:
 ##     Time between heartbeats. If the two ends of a link differ in it, or in `dead_after_s`, the longer time
 ##     applies. Duration, 0.01 to 60. Default: `mesh.heartbeat_s`.
 #    heartbeat_s: 0.33s
-##     Silence after which a peer is lost: at least two heartbeats. A shorter `inactive_seconds` overrides it.
+##     Silence after which a peer is lost: at least two heartbeats. A shorter `inactive_seconds` overrides it. A
+##     `limits.message_bytes` over 1 MiB adds to it: 2 s at 64 MiB, or 8 s if links share a gateway's process.
 ##     Duration, 0.02 to 600. Default: `mesh.dead_after_s`.
 #    dead_after_s: 1s
 ##     Settings of `protocol: tcp`.
