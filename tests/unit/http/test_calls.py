@@ -164,7 +164,7 @@ async def test_result_for_which_there_is_no_room_is_told_as_lost_not_as_open(
     assert (await line(web, first, wait_s=10))["result"] == "x" * 20
     found = await line(web, second, wait_s=10)
     assert (found["state"], found["error"]["code"]) == ("failed", "provider_lost")
-    assert counted_calls(served.gateway.switch) == (2, {"overloaded": 1})
+    assert counted_calls(served.gateway.switch) == (2, {"provider_lost": 1})
 
 
 @pytest.mark.parametrize("wait_s", ["61", "-1", "x", "nan", "inf"])
