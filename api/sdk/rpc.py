@@ -122,8 +122,9 @@ class Rpc(Session):
             RemoteError: the handler raised an exception, whose type and message the error has; or the result does not fit `type`.
             ProviderLost: the provider disconnected before it answered.
             ConnectionLost: the connection broke before the answer; whether the handler ran is unknown.
-            Overloaded: the provider, or this client's buffer, is full.
-            LimitReached: this client has too many open calls.
+            Overloaded: every provider is full.
+            LimitReached: too many calls of this client are open or wait for room.
+            TooLarge: the arguments or the result are over the node's `message_bytes`.
         Promise: docs/promises.md, P9 to P11. Wire: docs/protocol.md, frames CALL, RESULT, CANCEL.
         """
         loop = self._running_loop()

@@ -27,7 +27,7 @@ _log = logging.getLogger("majula.sdk")
 BATCH_BYTES = 256 << 10
 """A larger item travels alone, so that it may have all of `message_bytes`."""
 
-FIRST_ITEMS, BATCH_ITEMS = 16, 1_024
+FIRST_ITEMS, BATCH_ITEMS = 16, 4_096
 """A batch that is taken full doubles the next, so that a generator runs far ahead only of a reader who has read much."""
 
 HOLD_S = 30.0
