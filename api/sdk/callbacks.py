@@ -164,8 +164,9 @@ def callers() -> set[asyncio.Task[Any] | None]:
 def lasting_context() -> Context:
     """A copy of the present context for code that runs later. It is no part of the handler or callback that runs now."""
     context = copy_context()
-    context.run(arrival.set, None)
-    context.run(callback_task.set, None)
+    for variable in (arrival, callback_task):
+        if variable.get() is not None:  # else the context may stay empty, which is faster
+            context.run(variable.set, None)
     return context
 
 

@@ -299,7 +299,7 @@ class Provider:
             self._raised(number, function, Oversized("the result", len(body), self.message_bytes))
             return
         self.served += 1
-        self.send_result(number, encoding, body)
+        self._send(result_frame(number, encoding, body))
 
     def _stream(self, function: Function, items: Iterator[Any] | AsyncIterator[Any]) -> None:
         arrived = arrival.get()

@@ -247,24 +247,11 @@ class Subscription:
         if self._admit is not None:
             messages = self._convert(messages, _admitted, self._admit)
         if self._is_direct:
-            callback, fresh_context = self._callback, self._context.copy
-            assert callback is not None
-            for message in messages:
-                if self._ended:
-                    return
-                context = fresh_context()
-                try:
-                    if (result := context.run(callback, message)) is not None and is_left(result):
-                        self._is_direct = False
-                        self._start(self._go_on(callback, message, result, context))
-                        messages = messages[[one is message for one in messages].index(True) + 1 :]  # these wait
-                        break
-                except (SystemExit, KeyboardInterrupt):
-                    raise
-                except BaseException as error:
-                    context.run(self._failed, message, error)
-            else:
+            shared = self._context.copy()
+            left = shared.run(self._call_directly, messages, shared)
+            if not left:
                 return
+            messages = left
         room = self._max_queued - len(self._queue)
         if len(messages) > room or self._queued_bytes > MAX_QUEUED_BYTES:
             room = max(room, 0) if self._queued_bytes <= MAX_QUEUED_BYTES else 0
@@ -282,6 +269,28 @@ class Subscription:
         self._error = self._error or error
         self._wake()
         return self._consumer
+
+    def _call_directly(self, messages: list[Message], shared: Context) -> list[Message] | None:
+        """Call a plain callback. Returns the messages that must wait, because it has left something to await.
+
+        This runs in `shared`. While that has no variable it is as good as a fresh copy, which costs a tenth of a delivery.
+        """
+        callback, context = self._callback, shared
+        assert callback is not None
+        for message in messages:
+            if self._ended:
+                break
+            try:
+                result = (context := self._context.copy()).run(callback, message) if shared else callback(message)
+                if result is not None and is_left(result):
+                    self._is_direct = False
+                    self._start(self._go_on(callback, message, result, context))
+                    return messages[[one is message for one in messages].index(True) + 1 :]
+            except (SystemExit, KeyboardInterrupt):
+                raise
+            except BaseException as error:
+                context.copy().run(self._failed, message, error)
+        return None
 
     def _start(self, consuming: Coroutine[Any, Any, None]) -> None:
         self._consumer = self._owner.spawn(consuming, name=f"majula subscription {self.topic}")

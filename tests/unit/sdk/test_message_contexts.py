@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import queue
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from dataclasses import dataclass
 
 import pytest
@@ -70,6 +70,14 @@ async def test_a_callback_sees_the_variables_of_its_subscription_and_none_of_the
     await client.subscribe("t", look_and_set(seen)[kind])
     await publish_three(client)
     assert await three(seen) == ["subscriber"] * 3
+
+
+@each_kind
+async def test_the_same_holds_if_the_program_had_set_no_variable(clients, kind):
+    client, seen = await clients.connect(), asyncio.Queue()
+    await asyncio.create_task(client.subscribe("t", look_and_set(seen)[kind]), context=Context())
+    await publish_three(client)
+    assert await three(seen) == ["nobody"] * 3
 
 
 @each_kind
