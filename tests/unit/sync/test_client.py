@@ -142,7 +142,7 @@ async def test_what_a_callback_raises_is_told_and_the_next_message_comes(gateway
     def program() -> None:
         got: list[float] = []
         told: list[tuple[object, str]] = []
-        done = threading.Event()
+        done, was_told = threading.Event(), threading.Event()
 
         def take(message: majula.Message) -> None:
             got.append(1 / message.payload)
@@ -151,13 +151,13 @@ async def test_what_a_callback_raises_is_told_and_the_next_message_comes(gateway
 
         def on_error(message: majula.Message, error: Exception) -> None:
             told.append((message.payload, type(error).__name__))
+            was_told.set()
 
         with majula.sync.connect(gateway.address) as client:
             subscription = client.subscribe("t", take, on_error=on_error)
             for number in (2, 0, 4, 5):
                 client.publish("t", number)
-            assert done.wait(30)
-            client.flush()
+            assert done.wait(30) and was_told.wait(30)
             assert subscription.failures == 1
         assert (got, told) == ([0.5, 0.25, 0.2], [(0, "ZeroDivisionError")])
 
