@@ -74,6 +74,8 @@ class Provider:
         on_end: Callable[[], None] = lambda: None,
     ) -> None:
         self.functions: dict[str, Function] = {}
+        self.leaving: dict[str, Function] = {}
+        """Those that are being unregistered. They take calls, but begin no stream, which could not be read to its end."""
         self.message_bytes = 1 << 20
         self.client_id = self.node_id = ""
         self.served = self.failed = 0
@@ -87,6 +89,7 @@ class Provider:
         self._streams = Streams(self, spawn)
         self._queue: deque[_Job] = deque()
         self._open: dict[int, tuple[Function, asyncio.Task[None] | None]] = {}  # without a task: waits in the queue
+        self._openings: set[int] = set()  # calls of readers of streams: a handler in `_open` may still return an iterator
         self._call_ended: asyncio.Future[None] | None = None  # `finish` waits for it
         self._idle: list[asyncio.Future[None]] = []
         self._workers = 0
@@ -110,18 +113,21 @@ class Provider:
         Args:
             function: of a call that has waited. It runs also if it was withdrawn since, unless its stream could not be read.
         """
-        if header.headers is not None and _follows_stream(header):
+        opens = header.headers is not None and STREAM in header.headers
+        if opens and not is_opening(header):
             self._streams.follow(header)
             return
-        if function is None or is_generator(function.call):
+        if function is None or opens:
             function = self.functions.get(header.function) or self.functions.get(registered_name(header.function))
-        if function is None:
+        if function is None or (opens and self.leaving.get(function.name) is function):
             self.send_fault(header.call, Fault(NoProvider.code, f"this client does not offer {header.function}", NOT_BEGUN))
         elif len(self._open) + len(self._streams.tasks) >= self._concurrency and self._lasts(function):
             self._refuse_for_load(header.call, NOT_BEGUN)
         else:
             context = function.context.copy()
             context.run(self._begin, function, header, body, context)
+            if opens:
+                self._openings = self._open.keys() & {*self._openings, header.call}
 
     def cancel(self, number: int) -> None:
         """The caller cancelled: its handler gets CancelledError, or never starts."""
@@ -144,7 +150,8 @@ class Provider:
 
     def is_needed(self, name: str) -> bool:
         """Whether a function has to stay registered for its streams: their readers go on calling it."""
-        return any(function.name == name for function in self._streams.tasks.values())
+        opening = (self._open[number][0] for number in self._open.keys() & self._openings)
+        return any(function.name == name for function in (*opening, *self._streams.tasks.values()))
 
     async def finish(self, function: Function | None = None) -> None:
         """Return when no call or stream of this function runs, except one that is waiting here. None: of any function."""

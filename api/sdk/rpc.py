@@ -11,7 +11,6 @@ from typing import Any, TypeVar, overload
 from msgspec.structs import replace
 
 from majula.api.sdk import events
-from majula.api.sdk.callbacks import is_generator
 from majula.api.sdk.calls import REQUEST_S, Call, EncodedResult, Retry, check_timeout
 from majula.api.sdk.functions import Function, describe
 from majula.api.sdk.middleware import OpenStep, Passed
@@ -314,18 +313,18 @@ class Rpc(Session):
         """Stop offering a function. Running calls and streams go on. An unknown name is ignored."""
         loop = self._running_loop()
         offered = self._provider.functions.get(name)
-        if offered is not None and (is_generator(offered.call) or self._provider.is_needed(name)):
-            del self._provider.functions[name]  # at once, so that no stream begins which could not be read to its end
-            if self._provider.is_needed(name):
-                self.spawn(self._unregister_after_streams(name), name="majula unregister")
-                return
-        if offered is not None:
+        if offered is not None and self._provider.is_needed(name):
+            del self._provider.functions[name]
+            self.spawn(self._unregister_after_streams(name), name="majula unregister")
+        elif offered is not None:
             deadline = loop.time() + check_timeout(timeout_s)
+            self._provider.leaving[name] = offered
             try:
                 await self._request(lambda ticket: events.RemoveDesired(("function", name), ticket, deadline))
             finally:  # calls that were under way came before the answer
-                if self._provider.functions.get(name) is offered:
-                    del self._provider.functions[name]
+                for table in (self._provider.functions, self._provider.leaving):
+                    if table.get(name) is offered:
+                        del table[name]
 
     async def drain_function(self, name: str, *, timeout_s: float = DRAIN_S) -> None:
         """Stop offering a function, and return when its running calls are answered. An unknown name is ignored.

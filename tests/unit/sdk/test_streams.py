@@ -287,6 +287,40 @@ async def test_a_provider_that_drains_finishes_its_streams_and_begins_none(rig):
     await draining
 
 
+async def test_a_drain_finishes_the_stream_of_a_handler_that_has_not_returned_its_iterator_yet(rig):
+    begun, go = asyncio.Event(), asyncio.Event()
+
+    async def rows():
+        begun.set()
+        await go.wait()
+        return count(100)
+
+    await rig.provider.register("rows", rows)
+    reading = asyncio.create_task(read(rig.caller.stream("rows")))
+    await begun.wait()
+    await rig.provider.unregister("rows")
+    draining = asyncio.create_task(rig.provider.drain())
+    go.set()
+    assert await reading == (list(range(100)), None)
+    await draining
+
+
+async def test_no_stream_begins_while_its_function_is_being_unregistered(rig, monkeypatch):
+    request, go = rig.provider._request, asyncio.Event()
+
+    async def under_way(*arguments):
+        await go.wait()
+        return await request(*arguments)
+
+    await rig.provider.register("rows", lambda: count(100))
+    monkeypatch.setattr(rig.provider, "_request", under_way)
+    leaving = asyncio.create_task(rig.provider.unregister("rows"))
+    with pytest.raises(NoProvider):
+        await anext(rig.caller.stream("rows"))
+    go.set()
+    await leaving
+
+
 async def test_an_unregistered_function_leaves_the_list_after_its_last_stream(rig):
     stream = rig.caller.stream("waits")
     await anext(stream)
