@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from majula.errors import DeadlineExceeded, MajulaError, Overloaded
+from majula.errors import DeadlineExceeded, MajulaError, Overloaded, RemoteError
 from majula.wire.headers import JSON, MSGPACK
 from majula.wire.values import Encoded
 
@@ -83,7 +83,10 @@ def _batch(result: Encoded, id: str) -> Batch | None:
     decode = _DECODERS.get(result.encoding)
     try:
         batch: Batch | None = None if decode is None else decode(result.data)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        # As an item, a malformed first batch would look like a complete stream.
+        if (msgspec.json.encode(id) if result.encoding == JSON else msgspec.msgpack.encode(id)) in result.data:
+            raise RemoteError(f"a batch of the stream is malformed: {error}", type="ValidationError") from None
         return None
     return batch if batch is not None and batch.stream == id else None
 

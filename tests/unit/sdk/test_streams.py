@@ -27,6 +27,7 @@ from majula.errors import (
     ProviderLost,
     RemoteError,
 )
+from majula.wire.headers import JSON
 from tests.local_gateway import counted_calls, serve_http
 
 MIB = 1 << 20
@@ -436,6 +437,19 @@ async def test_an_error_is_a_status_before_the_first_event_and_an_event_after_it
     async with rig.events("count", arguments={"to": 2_000, "fail": True}) as answer:
         *items, (name, error) = parsed(await answer.text())
     assert (items, name, error["code"]) == ([("", number) for number in range(2_000)], "error", "remote_error")
+
+
+@pytest.mark.parametrize("rest", [b'"items":[1],"more":1', b'"items":["\\ud83d"],"more":true'])
+async def test_a_malformed_first_batch_is_an_error_and_not_the_result_of_an_ordinary_function(rig, monkeypatch, rest):
+    def answer(header, *_):
+        id = header.headers["majula-stream"].split()[1].encode()
+        rig.provider._provider.send_result(header.call, JSON, b'{"stream":"%b",%b}' % (id, rest))
+
+    monkeypatch.setattr(rig.provider._answers, "begin", answer)
+    items, error = await read(rig.caller.stream("count"))
+    assert items == [] and isinstance(error, RemoteError)
+    async with rig.events("count") as events:
+        assert (await events.json())["code"] == "remote_error"
 
 
 async def test_the_timeout_of_a_request_for_events_is_for_the_whole_stream_and_an_hour_without_one(rig):
