@@ -106,6 +106,7 @@ class _Calls:
         self._deadline = self._loop.time() + timeout_s
         self._next: asyncio.Future[Encoded] | None = None
         self._hold: asyncio.Future[Encoded] | None = None
+        self._has_ended = False
 
     def open(self, timeout_s: float) -> asyncio.Future[Encoded]:
         self._next = self._start(f"{OPEN} {self.id} {round(self._timeout_s * 1e3)}", timeout_s, None)
@@ -113,8 +114,7 @@ class _Calls:
 
     def pull(self, first: Batch) -> None:
         """Ask for the next part. A failure is left for `pulled`."""
-        if self._hold is None or isinstance(_error_of(self._hold), Overloaded):
-            self._hold = self._follow(HOLD, first)
+        self._keep_held(first)
         self._next = self._hold if self._broken() else self._follow(PULL, first)
 
     async def pulled(self, first: Batch) -> Encoded:
@@ -130,9 +130,26 @@ class _Calls:
                 raise self._broken() or error from None
 
     def end(self) -> None:
+        self._has_ended = True
         for call in (self._hold, self._next):
             if call is not None and not call.cancel():
                 _error_of(call)  # else asyncio logs it
+
+    def _keep_held(self, first: Batch) -> None:
+        """A refused hold is repeated by a timer too: the next pull may come later than the provider waits."""
+
+        def ended(hold: asyncio.Future[Encoded]) -> None:
+            if isinstance(error := _error_of(hold), Overloaded):
+                self._loop.call_later(error.retry_after_s or _PAUSE_S, repeat)
+
+        def repeat() -> None:
+            # After the generator's error a hold would get `provider_lost`, which hides it.
+            if not self._has_ended and isinstance(_error_of(self._next), Overloaded | None):
+                self._keep_held(first)
+
+        if self._hold is None or isinstance(_error_of(self._hold), Overloaded):
+            self._hold = self._follow(HOLD, first)
+            self._hold.add_done_callback(ended)
 
     def _broken(self) -> BaseException | None:
         error = _error_of(self._hold)

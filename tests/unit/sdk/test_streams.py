@@ -343,6 +343,22 @@ async def test_a_pull_that_a_full_queue_refuses_is_repeated(rig, monkeypatch):
     assert await read(rig.caller.stream("count", {"to": 3_000})) == (list(range(3_000)), None)
 
 
+async def test_a_hold_that_a_full_queue_refuses_is_repeated_while_no_item_comes(rig, monkeypatch):
+    start, holds, repeated = rig.caller._caller.start, itertools.count(), asyncio.Event()
+
+    def refusing(*arguments, **options):
+        if options["headers"]["majula-stream"].startswith("hold"):
+            if next(holds) < 2:
+                raise Overloaded(retry_after_s=0.001)
+            repeated.set()
+        return start(*arguments, **options)
+
+    monkeypatch.setattr(rig.caller._caller, "start", refusing)
+    stream = rig.caller.stream("waits")
+    await anext(stream)
+    await repeated.wait()
+
+
 user = ContextVar("user", default="nobody")
 
 
