@@ -86,6 +86,9 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
                     self._flows.finish(),
                 )
                 await self._provider.finish()  # of functions that were withdrawn before
+                while self._answers:
+                    await self._answers.wait_for_move()
+                    await self._provider.finish()
                 while self._outbox.waiting_messages:
                     await self._wait_for_room()
                 await self._flows.settle()

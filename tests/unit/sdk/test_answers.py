@@ -104,10 +104,13 @@ async def test_beyond_the_limit_a_caller_that_does_not_read_gets_true_codes(
     assert codes == [None] * 2 + ["provider_lost"] * 4
 
 
-async def test_drain_answers_the_calls_that_had_not_begun(clients: Clients) -> None:
+@pytest.mark.parametrize("is_withdrawn", [False, True])
+async def test_drain_answers_the_calls_that_had_not_begun(clients: Clients, is_withdrawn: bool) -> None:
     scene = await scene_of(clients)
     scene.session.send(HELD)
     scene.call(12)
+    if is_withdrawn:
+        await scene.client.unregister("f")
     draining = asyncio.create_task(scene.client.drain())
     await scene.gateway.until(lambda: bool(scene.gateway.of(Unregister)))
     await scene.settle()
