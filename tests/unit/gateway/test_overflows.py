@@ -153,3 +153,32 @@ def test_a_provider_that_has_stopped_reading_gets_no_more_large_calls() -> None:
     node.advance(3.0)
     caller.send(Call(5, "f"), RESULT)
     assert fault(caller) == (5, "overloaded")
+
+
+def test_waiting_calls_leave_a_quarter_of_the_budget_to_results() -> None:
+    node = Node(limits=SMALL)
+    serves, caller = provider(node, "p"), node.client("c")
+    serves.reads = False
+    for number in range(1, 131):
+        caller.send(Call(number, "f"), RESULT)
+    assert waiting_bytes(caller) <= 48 * SMALL.queue_bytes + 1_000
+    assert set(outcomes(caller)) == {"overloaded"}
+
+
+def test_a_caller_that_leaves_gives_its_part_of_the_budget_back() -> None:
+    node = Node(limits=SMALL)
+    serves, caller = provider(node, "p"), node.client("c", reads=False)
+    ask(caller, serves, 10)
+    caller.leave()
+    assert waiting_bytes(serves) == 0
+
+
+def test_a_node_holds_a_provider_only_for_its_own_callers() -> None:
+    mesh = Mesh(2)
+    serves, caller = provider(mesh["b"], "p"), mesh["a"].client("c")
+    serves.send(Hold())
+    caller.send(Call(1, "f"))
+    (peer,) = serves.switch.peers.values()
+    serves.switch.calls.hold(peer, Hold("c", "b", HOLD_MS, False, "p"), mesh["b"].now)
+    mesh.settle()
+    assert holds(serves) == [("c", "a", HOLD_MS, False)]

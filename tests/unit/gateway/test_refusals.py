@@ -103,3 +103,12 @@ def test_a_provider_that_has_refused_is_asked_last_for_a_second() -> None:
     mesh.advance(1.5)
     caller.send(Call(3, "f"))
     called(near)
+
+
+def test_beyond_their_budget_the_arguments_of_the_oldest_calls_are_not_kept() -> None:
+    node = Node(limits=GatewayLimits(queue_bytes=100_000))  # the budget is 6.4 MB
+    workers, caller = [provider(node, "p"), provider(node, "q")], node.client("c")
+    for number in range(1, 130):
+        caller.send(Call(number, "f"), bytes([number]) * 50_000)
+    asked = [body[0] for _, body in refuse_all(workers)]
+    assert (asked.count(1), asked.count(129)) == (1, 2)

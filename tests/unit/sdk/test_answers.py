@@ -152,3 +152,33 @@ async def test_awaited_calls_wait_for_open_ones_up_to_four_times_the_limit(clien
     results = await asyncio.gather(*(client.call("f") for _ in range(11)), return_exceptions=True)
     assert results[:10] == [1] * 10
     assert isinstance(results[10], LimitReached)
+
+
+@pytest.mark.parametrize("kind", ["coroutine", "iterator"])
+async def test_a_refusal_after_a_plain_function_has_run_is_not_marked(clients: Clients, kind: str) -> None:
+    scene = await scene_of(clients, lambda scene: asyncio.Event().wait, concurrency=1)
+    await scene.client.register("g", lambda: scene.awaited() if kind == "coroutine" else iter([1]))
+    scene.call(1)
+    scene.session.transport.write(encode_frame(Call(2, "g", 1, headers={"majula-stream": "open x"}), b"\xc0"))
+    (result,) = await scene.results(1)
+    assert (result.fault.code, result.fault.type) == ("overloaded", "")
+
+
+async def test_calls_are_refused_when_the_waiting_ones_fill_the_limit(clients: Clients, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(answers, "LIMIT_BYTES", 10_000)
+    scene = await scene_of(clients)
+    scene.session.send(HELD)
+    scene.call(20)
+    await scene.settle()
+    scene.session.send(FREE)
+    faults = {result.fault and (result.fault.code, result.fault.type) for result in await scene.results(20)}
+    assert faults == {None, ("overloaded", NOT_BEGUN)}
+
+
+async def test_a_client_of_the_same_name_at_another_node_cannot_read_a_stream(clients: Clients) -> None:
+    scene = await scene_of(clients, lambda scene: lambda: iter(range(100)))
+    for number, (word, node) in enumerate([("open x", "a"), ("pull x", "b"), ("pull x", "a")], 1):
+        call = Call(number, "f", 1, source="c", source_node=node, headers={"majula-stream": word})
+        scene.session.transport.write(encode_frame(call, b"\xc0"))
+        await scene.results(number)
+    assert [result.fault and result.fault.code for result in await scene.results(3)] == [None, "provider_lost", None]

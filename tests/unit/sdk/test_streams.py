@@ -15,7 +15,10 @@ import aiohttp
 import pytest
 
 import majula
+from majula.api.http.streams import _Events
 from majula.api.sdk import streams
+from majula.api.streams import Part
+from majula.api.sync.streams import items_from_thread
 from majula.errors import (
     ConnectionLost,
     DeadlineExceeded,
@@ -28,6 +31,7 @@ from majula.errors import (
     RemoteError,
 )
 from majula.wire.headers import JSON
+from majula.wire.values import Encoded
 from tests.local_gateway import counted_calls, serve_http
 
 MIB = 1 << 20
@@ -199,6 +203,13 @@ async def test_a_stream_whose_provider_is_lost_never_looks_complete_and_does_not
     await (await rig.connect(client_id="provider")).register("endless", count)
     items, error = await read(stream)
     assert items == list(range(2, len(items) + 2)) and isinstance(error, ProviderLost)
+
+
+async def test_a_provider_that_loses_its_connection_closes_its_generators(rig):
+    stream = rig.caller.stream("waits")
+    await anext(stream)
+    rig.provider._break("cut by the test")
+    await rig.closed.wait()
 
 
 async def test_a_stream_that_nobody_holds_is_closed(rig, monkeypatch):
@@ -437,6 +448,30 @@ async def test_a_synchronous_generator_delivers_its_first_item_while_it_blocks_a
     go.set()
     items, error = await read(stream)
     assert (items, error.type) == ([2], "SystemExit")
+
+
+async def test_a_synchronous_generator_waits_for_its_reader():
+    taken = 0
+
+    def ahead():
+        for number in range(50):
+            assert number - taken <= 2
+            yield bytes(streams.BATCH_BYTES)
+
+    async for _ in items_from_thread(ahead):
+        taken += 1
+
+
+async def test_the_gateway_reads_no_further_part_before_the_events_are_taken():
+    async def parts():
+        for _ in range(10):
+            yield Part(Encoded(JSON, b"1"), False)
+
+    events = _Events(b"")
+    reading = asyncio.create_task(events.read(parts()))
+    await events.news.wait()
+    assert events.take() == b"data: 1\n\n"
+    reading.cancel()
 
 
 async def test_events_have_each_item_as_json_and_then_the_end(rig):
