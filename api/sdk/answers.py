@@ -212,10 +212,10 @@ class Answers:
         numbers = (number for line in self._lines.values() for number in (*line.results, *line.calls))
         return any(name in (called, registered_name(called)) for called in {self._open[number].function for number in numbers})
 
-    async def wait_for_move(self) -> None:
-        """Return when less may be waiting."""
+    def wait_for_move(self) -> asyncio.Future[None]:
+        """Await this: it is done when less may be waiting."""
         self._moved = self._moved or asyncio.get_running_loop().create_future()
-        await asyncio.shield(self._moved)
+        return asyncio.shield(self._moved)
 
     async def close(self, stall_s: float) -> None:
         """Refuse the calls that have not begun, and write all results, held ones too, until none leaves for `stall_s`."""
@@ -229,8 +229,7 @@ class Answers:
         self.resume()
         while self._lines:
             try:
-                async with asyncio.timeout(stall_s):
-                    await self.wait_for_move()
+                await asyncio.wait_for(self.wait_for_move(), stall_s)  # `timeout` fails in a cancelled task on Python 3.11.2
             except TimeoutError:
                 return
 

@@ -182,3 +182,17 @@ async def test_a_client_of_the_same_name_at_another_node_cannot_read_a_stream(cl
         scene.session.transport.write(encode_frame(call, b"\xc0"))
         await scene.results(number)
     assert [result.fault and result.fault.code for result in await scene.results(3)] == [None, "provider_lost", None]
+
+
+async def test_a_task_that_was_cancelled_before_gives_up_on_a_full_connection_without_an_error() -> None:
+    waiting = answers.Answers(write=lambda frame: False, on_idle=lambda: None)
+    waiting.begin = lambda header, *_: waiting.send(encode_frame(Result(header.call), bytes(8)))
+    waiting.receive(Call(1, "f"), b"")
+
+    async def cancelled_before() -> None:
+        asyncio.current_task().cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        await waiting.close(0.0)
+
+    await asyncio.create_task(cancelled_before())
