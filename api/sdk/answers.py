@@ -65,7 +65,7 @@ class _Line:
     def __init__(self) -> None:
         self.results: OrderedDict[int, bytes] = OrderedDict()
         self.result_bytes = 0
-        self.calls: OrderedDict[int, tuple[bytes, Function | None, float]] = OrderedDict()
+        self.calls: OrderedDict[int, tuple[bytes, Function, float]] = OrderedDict()
 
 
 class Answers:
@@ -120,11 +120,15 @@ class Answers:
             self._room_bytes -= _BEGIN_BYTES
             self.begin(header, body, None)
             return
+        function = self.find(header)
+        if function is None:  # no handler begins. A stream's reader gets one batch at most, and must hold its stream in time
+            self.begin(header, body, None)
+            return
         self._shed()
         if self._call_bytes >= LIMIT_BYTES or self._is_closing:
             self.send(encode_frame(Result(header.call, 0, _CLOSING if self._is_closing else _FULL)))
             return
-        self._line_of(header, 0).calls[header.call] = (body, self.find(header), monotonic())
+        self._line_of(header, 0).calls[header.call] = (body, function, monotonic())
         self._bytes += len(body) + _ENTRY_BYTES
         self._call_bytes += len(body) + _ENTRY_BYTES
         self._schedule()
@@ -329,7 +333,7 @@ class Answers:
         line.result_bytes -= size
         self._bytes -= size
 
-    def _pop_call(self, line: _Line, number: int) -> tuple[bytes, Function | None, float]:
+    def _pop_call(self, line: _Line, number: int) -> tuple[bytes, Function, float]:
         call = line.calls.pop(number)
         self._bytes -= len(call[0]) + _ENTRY_BYTES
         self._call_bytes -= len(call[0]) + _ENTRY_BYTES

@@ -433,6 +433,20 @@ async def test_a_synchronous_generator_keeps_its_thread_takes_none_of_the_callba
     assert len(threads) == 1
 
 
+async def test_a_stream_passes_the_calls_of_its_caller_that_wait_for_threads(rig):
+    provider, go = await rig.connect_sync(threads=1), threading.Event()
+    await asyncio.to_thread(provider.register, "rows", lambda: iter(range(2_000)))
+    await asyncio.to_thread(provider.register, "blocks", lambda: go.wait())
+    stream = rig.caller.stream("rows")
+    await anext(stream)
+    calls = [rig.caller.start_call("blocks", timeout_s=60) for _ in range(100)]
+    try:
+        assert await read(stream) == (list(range(1, 2_000)), None)
+    finally:
+        go.set()
+    assert await asyncio.gather(*calls) == [True] * 100
+
+
 async def test_a_synchronous_generator_delivers_its_first_item_while_it_blocks_and_its_error_last(rig):
     go = threading.Event()
 
