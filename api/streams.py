@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from majula.errors import DeadlineExceeded, MajulaError, Overloaded, RemoteError
+from majula.errors import DeadlineExceeded, MajulaError, NoProvider, NoSuchNode, Overloaded, ProviderLost, RemoteError
 from majula.wire.headers import JSON, MSGPACK
 from majula.wire.values import Encoded
 
@@ -127,7 +127,10 @@ class _Calls:
                 self.pull(first)
             except MajulaError as error:
                 # The held call saw why the stream broke. A later one only finds it gone.
-                raise self._broken() or error from None
+                cause = self._broken() or error
+                if isinstance(cause, NoProvider | NoSuchNode):  # these would say that the function has not run
+                    raise ProviderLost(f"the provider of the stream is gone: {cause}") from None
+                raise cause from None
 
     def end(self) -> None:
         self._has_ended = True

@@ -6,7 +6,7 @@ import asyncio
 import shlex
 import sys
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from time import perf_counter
 from typing import Any
 
@@ -153,11 +153,13 @@ def call(options: NodeOptions, *, function: str, arguments: tuple[str, ...], hea
 async def _call(options: NodeOptions, function: str, arguments: object, *, more: dict[str, Any]) -> None:
     async with connect(options) as client:
         began = perf_counter()
-        async for result in client.stream(function, arguments, first_timeout_s=options.timeout_s, **more):
-            if options.as_json:
-                print_json({"result": payload_as_json(result), "took_ms": round((perf_counter() - began) * 1e3, 3)}, is_line=True)
-            else:
-                click.echo(printable(payload_as_text(result)))
+        async with aclosing(client.stream(function, arguments, first_timeout_s=options.timeout_s, **more)) as results:
+            async for result in results:
+                if options.as_json:
+                    took_ms = round((perf_counter() - began) * 1e3, 3)
+                    print_json({"result": payload_as_json(result), "took_ms": took_ms}, is_line=True)
+                else:
+                    click.echo(printable(payload_as_text(result)))
 
 
 @click.command()

@@ -60,9 +60,10 @@ _CallerKey = tuple[str, str]
 class _Line:
     """What waits for one caller, by the number of the call: results, and calls with their function and time of arrival."""
 
-    __slots__ = ("calls", "result_bytes", "results")
+    __slots__ = ("calls", "key", "result_bytes", "results")
 
-    def __init__(self) -> None:
+    def __init__(self, key: _CallerKey) -> None:
+        self.key = key
         self.results: OrderedDict[int, bytes] = OrderedDict()
         self.result_bytes = 0
         self.calls: OrderedDict[int, tuple[bytes, Function, float]] = OrderedDict()
@@ -96,6 +97,7 @@ class Answers:
         self._write, self._on_idle = write, on_idle
         self._open: dict[int, Call] = {}  # calls whose result is not written yet
         self._lines: OrderedDict[_CallerKey, _Line] = OrderedDict()  # in the order of their turns
+        self._with_results: dict[_CallerKey, None] = {}
         self._bytes = self._call_bytes = 0
         self._in_threads: dict[_CallerKey, set[int]] = {}  # calls that have begun and need a thread
         self._holds: dict[_CallerKey, dict[bool, float]] = {}  # when each hold ends, by `is_for_path`
@@ -104,6 +106,9 @@ class Answers:
         self._next_turn: asyncio.Handle | None = None
         self._is_closing = False
         self._moved: asyncio.Future[None] | None = None
+
+    def __bool__(self) -> bool:
+        return bool(self._lines)
 
     def __len__(self) -> int:
         """Number of results and calls that wait."""
@@ -239,7 +244,7 @@ class Answers:
 
     def end_session(self) -> None:
         """The session is over, and its callers cannot be answered."""
-        for table in (self._open, self._lines, self._in_threads, self._holds, self._held_since):
+        for table in (self._open, self._lines, self._with_results, self._in_threads, self._holds, self._held_since):
             table.clear()
         self._bytes = self._call_bytes = 0
         for handle in (self._timer, self._next_turn):
@@ -258,7 +263,7 @@ class Answers:
         key = self._key(header)
         line = self._lines.get(key)
         if line is None:
-            line = self._lines[key] = _Line()
+            line = self._lines[key] = _Line(key)
         if size < _BEGIN_BYTES and not line.results and not line.calls:
             self._lines.move_to_end(key, last=False)
         return line
@@ -272,9 +277,7 @@ class Answers:
         """A caller for whom nothing waits may always have one result, so that a burst of another one does not stop it."""
         line = self._lines.get(key)
         if line is None or not line.results:
-            return self._bytes < LIMIT_BYTES or not any(
-                one.results for other, one in self._lines.items() if other not in self._holds
-            )
+            return self._bytes < LIMIT_BYTES or self._with_results.keys() <= self._holds.keys()
         return line.result_bytes < PAUSE_BYTES // len(self._lines)
 
     def _claim_thread(self, header: Call, function: Function | None) -> bool:
@@ -325,11 +328,14 @@ class Answers:
 
     def _put_result(self, line: _Line, number: int, frame: bytes) -> None:
         line.results[number] = frame
+        self._with_results[line.key] = None
         line.result_bytes += len(frame) + _ENTRY_BYTES
         self._bytes += len(frame) + _ENTRY_BYTES
 
     def _pop_result(self, line: _Line, number: int) -> None:
         size = len(line.results.pop(number)) + _ENTRY_BYTES
+        if not line.results:
+            del self._with_results[line.key]
         line.result_bytes -= size
         self._bytes -= size
 

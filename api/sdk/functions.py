@@ -23,7 +23,7 @@ from majula.api.sdk.payloads import unfit_error
 from majula.api.sdk.signatures import Scope, layers, signature_of, unwrapped
 from majula.errors import InvalidRequest
 from majula.wire.headers import Parameter
-from majula.wire.models import Unfit
+from majula.wire.models import Unfit, is_pydantic
 from majula.wire.values import Encoded
 
 _log = logging.getLogger("majula.sdk")
@@ -216,6 +216,11 @@ def _named(call: Callable[..., Any]) -> Any:
 def _checked(function: str, parameter: inspect.Parameter, scope: Scope) -> tuple[Any, Callable[[Any], Any] | None]:
     """The annotation of a parameter, resolved if possible, and the function that converts its arguments."""
     annotation = parameter.annotation
+    if is_pydantic(parameter.default) and type(parameter.default).__name__ == "FieldInfo":
+        text = (
+            "annotation.unchecked function=%s parameter=%s reason=a Field as default is ignored; write Annotated[T, Field(...)]"
+        )
+        _log.warning(text, function, parameter.name)
     if annotation is parameter.empty:
         return Any, None
     convert = None

@@ -121,7 +121,7 @@ class Provider:
             function = self.functions.get(header.function) or self.functions.get(registered_name(header.function))
         if function is None or (opens and self.leaving.get(function.name) is function):
             self.send_fault(header.call, Fault(NoProvider.code, f"this client does not offer {header.function}", NOT_BEGUN))
-        elif len(self._open) + len(self._streams.tasks) >= self._concurrency and self._lasts(function):
+        elif (self._open or self._streams.tasks) and self._is_full() and self._lasts(function):
             self._refuse_for_load(header.call, NOT_BEGUN)
         else:
             context = function.context.copy()
@@ -186,6 +186,9 @@ class Provider:
         yield from self._open.values()
         yield from ((function, task) for task, function in self._streams.tasks.items())
 
+    def _is_full(self) -> bool:
+        return len(self._open) + (self._streams.count(self._concurrency) if self._streams.tasks else 0) >= self._concurrency
+
     def _lasts(self, function: Function) -> bool:
         """Whether a call counts against `concurrency`. Of a plain callable around an async one, only its earlier calls tell."""
         return function.is_async or is_generator(function.call) or any(one is function for one, _ in self._work_in_hand())
@@ -217,7 +220,7 @@ class Provider:
             return
         if type(value) is not CoroutineType:
             self._answer(number, function, value)
-        elif self.running < self._concurrency:
+        elif not self._is_full():
             self._accept((number, function, value, (), {}, context))  # a plain callable around an async one
         else:
             value.close()
@@ -315,7 +318,7 @@ class Provider:
         if not is_opening(header):
             text = f"{function.name} streams its result: use client.stream(), by HTTP the header `Accept: text/event-stream`"
             self.send_fault(header.call, Fault(InvalidRequest.code, text))
-        elif self.running >= self._concurrency:
+        elif self._is_full():
             self._refuse_for_load(header.call, "")
         else:
             self._streams.open(function, items, arrived)

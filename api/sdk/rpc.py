@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing, suppress
+from contextlib import AsyncExitStack, aclosing, suppress
 from math import inf
 from typing import Any, TypeVar, overload
 
@@ -374,6 +374,12 @@ class Rpc(Session):
         loop = self._running_loop()
         payload_type = None if type is None else PayloadType(type)
 
+        numbers: dict[asyncio.Future[Encoded], int] = {}  # of its calls without an answer
+
+        def give_up() -> None:
+            for future, number in numbers.items():
+                self._give_up(future, number)
+
         def start(word: str, left_s: float, first: Batch | None) -> asyncio.Future[Encoded]:
             self._check_not_closed()
             if first is not None and not self._is_open:
@@ -393,7 +399,8 @@ class Rpc(Session):
                 idempotent=idempotent and first is None,
                 headers={**(headers or {}), STREAM: word} if first is None else {STREAM: word},
             )
-            future.add_done_callback(lambda _: self._give_up(future, number) if future.cancelled() else None)
+            numbers[future] = number
+            future.add_done_callback(lambda _: future.cancelled() or numbers.pop(future, None))
             if is_hold:
                 self._held.add(future)
                 future.add_done_callback(self._held.discard)
@@ -401,7 +408,14 @@ class Rpc(Session):
             return future
 
         first_s = check_timeout(timeout_s if first_timeout_s is None else first_timeout_s)
-        async with aclosing(read_parts(start, timeout_s=check_timeout(timeout_s), first_timeout_s=first_s)) as parts:
+        if self._held:
+            # A loop that was just left closes its stream in the second turn from now. That frees its place at the provider.
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+        async with AsyncExitStack() as stack:
+            stack.callback(give_up)
+            parts = read_parts(start, timeout_s=check_timeout(timeout_s), first_timeout_s=first_s)
+            stack.push_async_callback(parts.aclose)
             async for payload, is_array in parts:
                 value = decode_payload(payload.encoding, payload.data)
                 if is_array and not isinstance(value, list):

@@ -102,6 +102,10 @@ class Streams:
         self._streams: dict[_Key, _Stream] = {}
         self._calls: dict[int, _Stream] = {}  # by the number of each call without an answer
 
+    def count(self, concurrency: int) -> int:
+        """The streams that count against `concurrency`. As many again may be closing, as a cancelled call does."""
+        return max(len(self._streams), len(self.tasks) - concurrency)
+
     def open(self, function: Function, source: Iterator[Any] | AsyncIterator[Any], arrived: Arrival) -> None:
         """Start a stream in a copy of the present context. Its first batch answers the call."""
         header = arrived[0]
@@ -109,7 +113,7 @@ class Streams:
         if key in self._streams:
             self._owner.send_fault(header.call, Fault(InvalidRequest.code, "a stream with this id is open already"))
             return
-        stream = self._streams[key] = _Stream(self._owner, self._calls, key[3], header.call)
+        stream = self._streams[key] = _Stream(self._owner, self._calls, key, header.call)
         items = source if isinstance(source, AsyncIterator) else _each(source)
         task = stream.task = self._spawn(stream.run(function, items, _for_stream(arrived)), name=f"majula stream {function.name}")
         self.tasks[task] = function
@@ -141,6 +145,7 @@ class Streams:
         stream = self._calls.pop(number, None)
         if stream is not None:
             stream.close()
+            self._streams.pop(stream.key, None)
 
     def end_session(self) -> None:
         """Close all streams. Their calls cannot be answered any more."""
@@ -153,10 +158,11 @@ class Streams:
 class _Stream:
     """One generator, and what it has yielded that its reader has not asked for yet."""
 
-    def __init__(self, owner: Owner, calls: dict[int, _Stream], id: str, opening: int) -> None:
+    def __init__(self, owner: Owner, calls: dict[int, _Stream], key: _Key, opening: int) -> None:
+        self.key = key
         self.task: asyncio.Task[None]
         self.is_over = False
-        self._owner, self._calls, self._id = owner, calls, id
+        self._owner, self._calls, self._id = owner, calls, key[3]
         self._loop = asyncio.get_running_loop()
         self._pull, self._hold = opening, 0  # numbers of the calls that wait; 0: none does
         calls[opening] = self

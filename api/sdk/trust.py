@@ -7,6 +7,7 @@ import logging
 import os
 import socket
 import struct
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Mapping
 from concurrent.futures import Future
 from ipaddress import ip_address
@@ -177,11 +178,12 @@ def read_token(given: str | None, environment: Mapping[str, str]) -> str:
         where = given.removeprefix("file:")
         try:
             with Path(where).expanduser().open("rb") as file:
-                text = file.read(_TOKEN_FILE_BYTES).decode("utf-8-sig", "replace")
+                data = file.read(_TOKEN_FILE_BYTES)
         except OSError as error:
             raise InvalidRequest(
                 f"the file {where}, which should have the token, cannot be read: {error.strerror or error}"
             ) from None
+        text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig", "replace")
         if not text.strip():
             raise InvalidRequest(f"the file {where}, which should have the token, is empty")
     else:

@@ -196,3 +196,23 @@ async def test_a_task_that_was_cancelled_before_gives_up_on_a_full_connection_wi
         await waiting.close(0.0)
 
     await asyncio.create_task(cancelled_before())
+
+
+async def test_each_of_many_callers_costs_as_much_as_one_when_the_limit_is_reached(clients: Clients, monkeypatch) -> None:
+    looks = 0
+
+    class Line(answers._Line):
+        def __getattribute__(self, name):
+            nonlocal looks
+            looks += 1
+            return super().__getattribute__(name)
+
+    monkeypatch.setattr(answers, "_Line", Line)
+    scene = await scene_of(clients, lambda scene: lambda: b"")
+    waiting = scene.client._answers
+    waiting._room_bytes = 0
+    for number in range(1, 501):
+        waiting.receive(Call(number, "f", 1, source=f"c{number}"), b"\xc0")
+    monkeypatch.setattr(answers, "LIMIT_BYTES", 0)
+    waiting.resume()
+    assert looks < 500 * 20

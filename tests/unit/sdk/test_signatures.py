@@ -133,6 +133,13 @@ def test_a_type_that_cannot_be_checked_is_warned_of(annotation, caplog):
     assert ["function=function parameter=value" in message for message in caplog.messages] == [True]
 
 
+def test_a_field_of_pydantic_as_a_default_is_warned_of(caplog):
+    def function(value: int = pydantic.Field(5, gt=0)): ...
+
+    describe(function)
+    assert ["parameter=value reason=a Field as default" in message for message in caplog.messages] == [True]
+
+
 def test_annotations_that_allow_anything_are_not_warned_of(caplog):
     def function(a, b: Any, c: object, d: Annotated[Any, "note"], e: list[object], **others: object): ...
 

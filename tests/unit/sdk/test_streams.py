@@ -281,6 +281,24 @@ async def test_a_stream_counts_as_one_running_call(rig):
     assert [await anext(stream) for _ in range(100)] == list(range(2, 102))
 
 
+async def test_a_loop_that_was_left_has_freed_its_place_for_the_next_stream(rig):
+    await (await rig.connect(concurrency=1)).register("one", rig.endless)
+    for _ in range(20):
+        async for _item in rig.caller.stream("one"):
+            break
+
+
+async def test_a_stream_whose_provider_left_after_the_first_item_does_not_claim_that_nothing_ran(rig, monkeypatch):
+    start = rig.caller._caller.start
+
+    def elsewhere(*arguments, provider, **options):
+        return start(*arguments, provider=provider and "gone", **options)
+
+    monkeypatch.setattr(rig.caller._caller, "start", elsewhere)
+    items, error = await read(rig.caller.stream("endless"))
+    assert (items, type(error)) == ([1], ProviderLost)
+
+
 async def test_streams_leave_room_for_their_pulls_among_the_open_calls_of_their_caller(rig):
     rig.caller._caller._open.limit = 4
     streams = [rig.caller.stream("endless") for _ in range(3)]

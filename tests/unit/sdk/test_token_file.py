@@ -11,6 +11,7 @@ import pytest
 
 import majula
 from majula.api.sdk import session_core, trust
+from majula.api.sdk.trust import read_token
 from majula.errors import InvalidRequest, Unauthorized
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Error, Hello
@@ -111,3 +112,9 @@ def test_a_token_from_a_file_does_not_travel_in_clear_text_either(file: Path, mo
     monkeypatch.setattr(trust, "_is_loopback", lambda _: False)
     with pytest.raises(InvalidRequest, match="clear text"):
         majula.connect("ws://127.0.0.1", token=f"file:{file}")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_a_file_with_a_byte_order_mark_holds_the_same_token(tmp_path, encoding):
+    (tmp_path / "token").write_bytes("\ufeffmjl_secret\r\n".encode(encoding))
+    assert read_token(f"file:{tmp_path}/token", {}) == "mjl_secret"
