@@ -84,12 +84,20 @@ def raw_refusal(error: MajulaError, headers: Mapping[str, str]) -> bytes:
     return "\r\n".join(lines).encode("latin-1") + body
 
 
+class _Answer(web.Response):
+    """Forgets its body when that is written. aiohttp keeps the last response of a connection until the next request."""
+
+    async def write_eof(self, data: bytes = b"") -> None:
+        await super().write_eof(data)
+        self.body = None
+
+
 def json_answer(value: object, status: int = 200, *, location: str = "") -> web.Response:
     """The value as JSON. location: path of the created object."""
     headers = {"Content-Type": JSON_TYPE}
     if location:
         headers["Location"] = location
-    return web.Response(status=status, body=_encode(value), headers=headers)
+    return _Answer(status=status, body=_encode(value), headers=headers)
 
 
 def json_object(value: Any, *, nesting: int) -> bytes:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections.abc import AsyncIterator
 from typing import Any
 
 import aiohttp
 import pytest
 
+from majula.api.http.responses import json_answer
 from tests.local_gateway import RawWebSocket, Served, counted_calls, serve_http
 
 BASE = "/majula/v1/calls"
@@ -172,3 +174,12 @@ async def test_a_wait_out_of_bounds_is_refused(web: aiohttp.ClientSession, wait_
     call = await begin(web, "add", provider="init")
     async with web.get(f"{BASE}/{call}?wait_s={wait_s}") as response:
         assert response.status == 400
+
+
+async def test_an_idle_connection_does_not_keep_its_last_result(web: aiohttp.ClientSession) -> None:
+    asked = {"function": "echo", "provider": "init", "arguments": {"text": "a result to forget"}}
+    async with web.post(BASE, json=asked) as response:
+        assert b"a result to forget" in await response.read()
+    kind = type(json_answer(None))
+    kept = [one.body for one in gc.get_objects() if type(one) is kind]
+    assert kept and [body for body in kept if body and b"a result to forget" in body] == []
