@@ -27,7 +27,7 @@ from majula import roles
 from majula.api.cli.control import CONTROL, ask
 from majula.api.cli.exits import exit_on_error
 from majula.api.cli.start import held_interrupts
-from majula.errors import DeadlineExceeded, InternalError, RemoteError, Unavailable
+from majula.errors import CallRefused, DeadlineExceeded, InternalError, InvalidRequest, Unavailable
 
 Echo = Callable[[str], None]
 
@@ -202,7 +202,7 @@ async def _show_calls(weather: majula.Client, reader: majula.Client, echo: Echo)
     async def convert(celsius: float) -> dict[str, float]:
         """Fahrenheit of Celsius."""
         if celsius < -273.15:
-            raise ValueError(f"{celsius} is below absolute zero")
+            raise CallRefused(f"{celsius} is below absolute zero")
         return {"fahrenheit": celsius * 9 / 5 + 32}
 
     await weather.register("convert", convert, sync=True, timeout_s=_PATIENCE_S)
@@ -211,8 +211,8 @@ async def _show_calls(weather: majula.Client, reader: majula.Client, echo: Echo)
     echo(f"call     convert(celsius=28) -> {result}")
     try:
         result = await reader.call("convert", {"celsius": -300}, timeout_s=_PATIENCE_S)
-    except RemoteError as error:
-        echo(f"         convert(celsius=-300) -> {error.type}: {error.message}")
+    except InvalidRequest as error:
+        echo(f"         convert(celsius=-300) -> {error.code}: {error.message}")
     else:
         _expect("the result", result, "an error")
 

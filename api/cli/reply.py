@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import os
 import shutil
 import signal
@@ -54,6 +55,8 @@ async def _offer(
 ) -> None:
     turns = asyncio.Semaphore(concurrency)  # further calls wait; the client refuses those beyond 1,024
     ending = Ending()
+    # A command that fails is reported below, in one line.
+    logging.getLogger("majula.sdk").addFilter(lambda record: not str(record.msg).startswith("handler.failed"))
 
     async def answer(arguments: object, /) -> object:
         given = arguments if isinstance(arguments, bytes) else payload_as_text(arguments).encode()

@@ -78,7 +78,7 @@ async def test_demo_shows_its_traffic_and_leaves_nothing(tmp_path_factory: pytes
     assert (process.returncode, error) == (0, "")
     assert "reader got weather.oslo: {'celsius': -3}" in out
     assert "convert(celsius=28) -> {'fahrenheit': 82.4}" in out
-    assert "ValueError: -300.0 is below absolute zero" in out
+    assert "invalid_request: -300.0 is below absolute zero" in out
     assert all(words in out for words in ("with TLS", "hello -> HELLO", "it is back as pid", "still there: unit=celsius"))
     assert "both nodes have drained and stopped (exit code 0)" in out
     assert list(folder.iterdir()) == []

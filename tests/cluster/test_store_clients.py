@@ -54,7 +54,7 @@ async def test_values_come_back_as_they_were_appended(nodes, way):
 
 async def test_a_message_that_is_too_large_leaves_the_connection_as_it_is(nodes):
     store = (await nodes[1].connect()).store("events")
-    for size in (1 << 20, (1 << 20) - 200):  # refused by the client, and by the store
+    for size in ((1 << 20) + 4_096, (1 << 20) + 3_800):  # refused by the client, and by the store
         with pytest.raises(TooLarge):
             await store.append("t", bytes(size), timeout_s=60)
     assert await store.append("t", 1)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import re
 import shutil
@@ -110,7 +109,13 @@ async def test_streams_answer_what_the_document_says(node: SyncNode, web: aiohtt
         opened = await response.json()
     for path, methods in (await document(web))["paths"].items():
         for method, operation in methods.items():
-            if "text/event-stream" not in json.dumps(operation["responses"].get("200", {})):
+            kinds = operation["responses"].get("200", {}).get("content", {})
+            if "text/event-stream" not in kinds:
+                continue
+            if "application/json" in kinds:  # a call, which streams if it is asked to
+                call = {"function": "whoami", "provider": "init"}
+                async with web.post(path, json=call, headers={"Accept": "text/event-stream"}) as stream:
+                    assert (stream.status, stream.content_type) == (200, "text/event-stream"), path
                 continue
             filled = path.format(topic="t", client="c", session=opened["session"])
             query = {"topic": "t"} if "/sub" in path else {}

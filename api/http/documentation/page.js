@@ -104,7 +104,7 @@ function curl(spec, path, method, operation) {
     else if (one.in === "query" && one.required) query.set(one.name, value);
   }
   if (query.size) url += `?${query}`;
-  const streams = Object.values(operation.responses).some((one) => one.content && one.content["text/event-stream"]);
+  const streams = Object.values(operation.responses).some((one) => Object.keys(one.content || {})[0] === "text/event-stream");
   const words = ["curl", streams ? "-sN" : "-s"];
   const security = operation.security || spec.security || [];
   if (security.some((one) => one.token)) words.push("-H", `"Authorization: Bearer $MAJULA_TOKEN"`);
