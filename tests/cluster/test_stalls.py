@@ -88,6 +88,8 @@ async def busy_mesh(folder, layout, **options):
         assert ledger.violations() == []
         deaths = [(event["node"], event["role"], event["reason"]) for event in events if event["event"].endswith(".died")]
         print(f"deaths: {deaths}", *{event["reason"] for event in events if event["event"] == "tunnel.failed"}, sep="\n")
+        for load in loads:
+            load.errors["files"].pop("no_such_node", None)  # a copy cannot begin while the link is down
         if not deaths:  # a role or a tree that is killed as hung takes its connections with it
             assert [dict(load.errors[name]) for load in loads for name in ("tcp", "short_tcp", "files")] == [{}] * 6
             for stream in streams:
