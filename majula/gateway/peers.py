@@ -80,7 +80,7 @@ class RemoteOutbox(Outbox):
     def __init__(self, limits: GatewayLimits, now: float) -> None:
         super().__init__(limits, now)
         self.windows = (Window(), Window())
-        self.unchecked_bytes = 0
+        self.unchecked_bytes = BULK_BYTES  # the first frame is followed by a check
         self.is_paused = self._is_congested = self._is_bulk_congested = False
         self.result_limit_bytes = self._open_limit_bytes = min(self.result_limit_bytes, BULK_BYTES)
 

@@ -2,7 +2,8 @@
 
 Links do not wait for each other or for a gateway: they return what has no room. So a gateway sends results and large arguments
 only as fast as the other one takes them. It follows each MiB by a PING whose number is the count of the bytes, and the other
-gateway answers by PONG. A node of an earlier version never answers, and has no window.
+gateway answers by PONG. The first PING follows the first frame, so that a path which stalls later is not taken for an older
+node. A node of an earlier version never answers, and has no window.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class Window:
 
     def take_ping(self, now: float) -> bool:
         """Whether a PING with the count `sent` is to be sent now."""
-        if self.sent - self._pinged < (_PING_BYTES if self._is_used else _PROBE_BYTES):
+        if self._pinged_at < inf and self.sent - self._pinged < (_PING_BYTES if self._is_used else _PROBE_BYTES):
             if self.has_room() or now < self._pinged_at + _ANSWER_S:
                 return False
             if not self._has_answered:

@@ -687,7 +687,7 @@ class TestStrangeWords:
         mesh = Mesh(2)
         serves, caller = provider(mesh["b"]), mesh["a"].client("c")
         caller.send(Call(5, "f"))
-        (call,) = mesh.forwards()
+        call = mesh.forwards()[0]
         called(serves)
         mesh.deliver(call, "b")
         mesh.settle()

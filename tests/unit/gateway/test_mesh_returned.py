@@ -20,7 +20,7 @@ def returned(mesh: Mesh, name: str, act: Callable[[], None]) -> None:
     mesh.forwards()
     mesh.carries = lambda sent: False
     act()
-    (sent,) = mesh.forwards()
+    sent = mesh.forwards()[0]  # the first PINGs may follow
     mesh.carries = lambda sent: True
     mesh.deliver(sent, name, sent[2].sender)
     mesh.settle()
@@ -68,7 +68,7 @@ def test_what_a_former_start_of_the_gateway_had_sent_ends_no_call() -> None:
     provider(mesh["b"])
     caller = mesh["a"].client("c")
     caller.send(Call(5, "f"))
-    ((name, forward, header, frame),) = mesh.forwards()
+    name, forward, header, frame = mesh.forwards()[0]
     former = msgspec.structs.replace(header, life=life(1, 0))
     body = frame[PREFIX_BYTES + int.from_bytes(frame[4:6], "little") :]
     old = forward_frame(flags=INTERACTIVE, sequence=1, rest=encode_forward_header(former), body=body)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from majula.gateway.settings import GatewayLimits
-from majula.wire.headers import HOLD_MS, Call, Cancel, Hold, Publish, Result, Subscribe
+from majula.wire.frames import FrameReader, frame_body, read_header
+from majula.wire.headers import HOLD_MS, Call, Cancel, Hold, Pong, Publish, Result, Subscribe
 from majula.wire.mesh import BULK
 
 from .mesh_world import LINK, Mesh
@@ -116,12 +117,16 @@ def test_results_wait_for_a_congested_lane_and_small_ones_pass() -> None:
     assert (outcomes(caller), holds(serves)) == (["result"] * 30, [("c", "a", 0, True)])
 
 
+def is_pong(forward: bytes) -> bool:
+    chunk, spans = FrameReader(limit_bytes=1 << 30).feed(frame_body(forward))
+    return isinstance(read_header(chunk, spans[0]), Pong)
+
+
 @pytest.mark.parametrize("has_answered", [True, False])
 def test_without_pongs_a_window_is_sent_and_the_rest_only_to_a_node_that_never_answered(has_answered: bool) -> None:
     mesh = Mesh(2)
     serves, caller = provider(mesh["b"], "p"), mesh["a"].client("c")
-    ask(caller, serves, 2 * has_answered, LARGE)
-    caller.frames()
+    mesh.carries = lambda sent: has_answered or sent[0] == "b" or not is_pong(sent[3])
     for number in range(1, 13):
         caller.send(Call(number, "f"))
     mesh.carries = lambda sent: sent[0] == "b"
