@@ -14,7 +14,7 @@ import msgspec
 
 from majula.actors.io.nats import NatsConnection, check_size
 from majula.errors import DiskFull, LimitReached, MajulaError, TooLarge, Unavailable
-from majula.store import streams
+from majula.store import nats_messages, streams
 from majula.store.engine import Record
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ class StreamApi:
             raise Unavailable(f"a NATS client that is not JetStream answers for the stream {self._stream}; stop it") from None
 
     def _message_of(self, client: Client, record: Record) -> tuple[str, bytes, dict[str, str]]:
-        headers = streams.headers_of(record)
+        headers = nats_messages.headers_of(record)
         check_size(client, record.data, headers)
         return streams.subject_of(self._stream, record.topic), record.data, headers
 

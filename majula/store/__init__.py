@@ -6,10 +6,12 @@ are those of calls. In reading order:
     operations   the arguments and results of the four functions, and the operations of operators
     settings     what the configuration says of one store
     engine       what an engine does: it keeps messages, and the progress of each consumer
+    attempts     which deliveries of a message count against it
     records      the limits of messages, and dead letters
     health       findings of a store whose engine answers: failing requests, a full queue, deleted messages
     offers       whether several nodes may offer one store
     database     the engine `sqlite`: queues and logs in tables; `progress` is one consumer, `file` the format and its damage
     salvage      what a damaged file still has
     streams      the engine `nats`: how a store looks in JetStream; `unread` counts what the servers have deleted
+    nats_messages  a record as a NATS message
 """

@@ -6,33 +6,51 @@ raises only MajulaError. Calls overlap, and each may be cancelled.
 
 from __future__ import annotations
 
+from asyncio import Event
 from collections.abc import Sequence
 from math import inf
-from typing import Protocol
+from typing import Final, Protocol
 
 import msgspec
 
-from majula.store.operations import ConsumerLine, How, Start
+from majula.store.operations import BackupAnswer, ConsumerLine, How, Start
 from majula.wire.headers import Encoding
 
+BURY_AGAIN_S: Final = 5.0
+"""The pause after a dead letter could not be stored."""
+DEAD_BYTES: Final = 8 << 20
+"""Of the messages that one `settle` returns, besides the first."""
 
-class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A message as it is stored. id: empty: it has none."""
+
+class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+    """A message as it is stored. See `NewMessage` for the fields."""
 
     topic: str
     encoding: Encoding
     data: bytes
     headers: dict[str, str] | None = None
     id: str = ""
+    mark: int = 0
+    """Set by the engine. After a restore, another message may get the same sequence, but not the same mark. 0: stored by 0.2."""
+    delay_s: float = 0.0
+    repeat_key: str = ""
 
 
 class Delivery(msgspec.Struct, frozen=True, gc=False):
-    """A record that a consumer has fetched. attempt: from 1. receipt: at most 256 characters, which only the engine reads."""
+    """A record that a consumer has fetched."""
 
     sequence: int
     attempt: int
+    """How often it was delivered, with this time. A dead one is not delivered again, so it has the former number."""
     receipt: str
+    """At most 256 characters, which only the engine reads."""
     record: Record
+    stored_at: float = 0.0
+    """Seconds since 1970."""
+    is_suspect: bool = False
+    """See `attempts`."""
+    cause_of_death: str = ""
+    """Not empty: no worker gets it, and it is to become a dead letter."""
 
 
 class Contents(msgspec.Struct, frozen=True):
@@ -45,6 +63,7 @@ class Contents(msgspec.Struct, frozen=True):
     consumers: tuple[ConsumerLine, ...] = ()
     unread_deleted: int = 0
     unread_deleted_ago_s: float = inf
+    delayed: int = 0
 
 
 class Engine(Protocol):
@@ -69,27 +88,51 @@ class Engine(Protocol):
             TooLarge, DiskFull, Unavailable: some of the records may be stored.
         """
 
-    async def fetch(self, consumer: str, *, limit: int, limit_bytes: int, wait_s: float, start: Start) -> list[Delivery]:
+    async def fetch(
+        self, consumer: str, *, limit: int, limit_bytes: int, wait_s: float, start: Start, worker_calls: Event | None = None
+    ) -> list[Delivery]:
         """The next messages of a consumer, which is created if it is new. Each is delivered again, with the next `attempt`,
-        until it is done.
+        until it is done or dead. A suspect comes without other living messages.
 
         Args:
             limit_bytes: of topics, data, headers and ids together. The first message is returned even if it is larger.
             start: counts only for a new consumer of a log.
+            worker_calls: of a worker that announces `alone`. Once it is set, the fetch returns with what it has taken.
         Raises:
             Conflict: the store is a queue, and has a consumer with another name.
             LimitReached: the store has `MOST_CONSUMERS`.
         """
 
-    async def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float) -> None:
-        """See `SettleRequest`. A receipt of a message that is done already is ignored.
+    async def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float, error: str = "") -> list[Delivery]:
+        """See `SettleRequest`. A receipt of a message that is done already, or from before a restore, is ignored.
 
+        Returns:
+            Messages whose last attempt has failed with this `retry`. Unless they are done by then, a fetch returns them again
+            after `BURY_AGAIN_S`. So it does at once with those that are left out here, beyond `DEAD_BYTES`.
         Raises:
             InvalidRequest: a receipt is not one of this store and consumer.
         """
 
     async def forget(self, consumer: str) -> None:
         """Delete a consumer, if it exists."""
+
+    async def peek(self, start: int, *, limit: int, limit_bytes: int) -> list[Delivery]:
+        """The messages from this sequence on, without attempts and receipts. Nothing changes. Empty: there is no further one."""
+
+    async def delete(self, sequences: Sequence[int]) -> None:
+        """Delete those of these messages that exist, whoever holds them. They do not count as `unread_deleted`."""
+
+    async def purge(self) -> int:
+        """Delete all messages that the store has now, and return their number. Consumers and sequence numbers go on."""
+
+    async def backup(self, copy: int, position: int) -> BackupAnswer:
+        """See `BackupRequest`.
+
+        Raises:
+            NotFound: this copy has ended.
+            Conflict: another one is being read.
+            InvalidRequest: the engine has no file.
+        """
 
     async def contents(self) -> Contents:
         """What the store keeps now."""

@@ -24,20 +24,27 @@ DEAD: Final = "-dead"
 MOST_MESSAGES: Final = 256
 """Of one append or fetch."""
 MOST_UNSETTLED: Final = 1_000
-"""Messages that one consumer has fetched and not finished. At this number, its fetches get no new ones."""
+"""Messages that the workers of one consumer hold. At this number, its fetches get no new ones. JetStream also counts those that
+wait for a retry."""
 MOST_CONSUMERS: Final = 1_000
 """Of one store."""
 DUPLICATES_S: Final = 120.0
 """For so long after its message was stored, an id is not stored again."""
+LONGEST_DELAY_S: Final = 366 * 86_400.0
+"""Of an append."""
+ERROR_CHARACTERS: Final = 1_000
+"""Of the error that a dead letter keeps."""
 
 NAME: Final = f"^[A-Za-z0-9_-]{{1,64}}{END}"
 """The pattern of the names of stores and consumers. JetStream accepts the same names."""
 
 Verb = Literal["append", "fetch", "settle", "forget"]
 Kind = Literal["queue", "log"]
-How = Literal["done", "retry", "working"]
+How = Literal["done", "retry", "working", "alone"]
 Name = Annotated[str, msgspec.Meta(pattern=NAME)]
-Start = Literal["first", "new"] | Annotated[int, msgspec.Meta(ge=1, le=1 << 53)]
+SequenceNumber = Annotated[int, msgspec.Meta(ge=1, le=1 << 53)]
+Start = Literal["first", "new"] | SequenceNumber
+Worker = Annotated[str, msgspec.Meta(max_length=64)]
 
 
 def function_of(store: str, verb: Verb) -> str:
@@ -62,6 +69,8 @@ class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
 
     topic: a literal topic without blanks and empty levels. payload: any value. data: bytes instead of a value; base64 in JSON.
     headers: strings for the application. id: within two minutes, a message with the same id is not stored again; empty: none.
+    delay_s: no consumer gets it before so many seconds have passed; only in a queue on SQLite. repeat_key: it takes the place of
+    `id` in the search for a repetition, and is not delivered.
     """
 
     topic: str
@@ -69,6 +78,8 @@ class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     data: bytes | None = None
     headers: dict[str, str] | None = None
     id: str = ""
+    delay_s: Annotated[float, msgspec.Meta(ge=0, le=LONGEST_DELAY_S)] = 0.0
+    repeat_key: str = ""
 
 
 class AppendRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -83,22 +94,27 @@ class AppendAnswer(msgspec.Struct, frozen=True):
     sequences: list[int]
 
 
-class FetchRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """consumer: workers that give the same name share the messages. limit: most messages. wait_s: how long to wait for the first
     one; the call needs a longer timeout. start: where a new consumer of a log begins: at the `first` message that is kept, at
-    `new` ones, or at a sequence."""
+    `new` ones, or at a sequence. worker: a random name of a worker that keeps to `alone`; a `settle` with it ends the wait.
+    peek: show the messages from `start` on, and take none; it needs no `consumer`."""
 
-    consumer: Name
+    consumer: Name = ""
     limit: Annotated[int, msgspec.Meta(ge=1, le=MOST_MESSAGES)] = 1
     wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     start: Start = "first"
+    worker: Worker = ""
+    peek: bool = False
 
 
 class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     """A message for a consumer.
 
     sequence: its number in the store. attempt: 1 at its first delivery to this consumer. receipt: for `settle`. payload: its
-    value, unless it has `data`. data: its bytes, if it is no value; base64 in JSON.
+    value, unless it has `data`. data: its bytes, if it is no value; base64 in JSON. stored_at: seconds since 1970. alone: its
+    last worker fell silent, so it may have killed that one; the answer has no other message, and the worker should run no other
+    beside it. due_at: in a `peek`, when a delayed message is first delivered; else 0. A `peek` has no attempts and receipts.
     """
 
     sequence: int
@@ -109,6 +125,9 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     data: bytes | None = None
     headers: dict[str, str] | None = None
     id: str = ""
+    stored_at: float = 0.0
+    alone: bool = False
+    due_at: float = 0.0
 
 
 class FetchAnswer(msgspec.Struct, frozen=True):
@@ -118,14 +137,18 @@ class FetchAnswer(msgspec.Struct, frozen=True):
     ack_s: float
 
 
-class SettleRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SettleRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """receipts: of fetched messages. how: `done`: never deliver them again; `retry`: deliver them again after `delay_s`;
-    `working`: their `ack_s` starts anew. The result is null."""
+    `working`: their `ack_s` starts anew; `alone`: likewise, and the worker now runs this message and no other, so its silence
+    would count as a failure. error: with `retry`, why they failed; a dead letter keeps it. worker: its fetch, if one waits,
+    returns now. The result is null."""
 
     consumer: Name
     receipts: Annotated[list[str], msgspec.Meta(max_length=MOST_UNSETTLED)]
     how: How = "done"
     delay_s: Annotated[float, msgspec.Meta(ge=0, le=86_400)] = 0.0
+    error: str = ""
+    worker: Worker = ""
 
 
 class ForgetRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -136,21 +159,22 @@ class ForgetRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 class ConsumerLine(msgspec.Struct, frozen=True):
     """One consumer. backlog: messages that it has not finished. unsettled: those of them that it has fetched. oldest_s: age of
-    the oldest of them; 0: there is none."""
+    the oldest of them; 0: there is none. most_unsettled: at this number, it gets no new messages."""
 
     name: str
     backlog: int
     unsettled: int
     oldest_s: float = 0.0
+    most_unsettled: int = MOST_UNSETTLED
 
 
 class StoreLine(msgspec.Struct, frozen=True):
     """One store that this node offers.
 
     engine: `sqlite` or `nats`. messages, bytes: what it keeps. last_sequence: of the newest message ever stored. oldest_s: age of
-    the oldest message that it keeps. problem: why it does not work as configured; empty: it does. unread_deleted: messages
-    that it has deleted for size or age before they were consumed. findings: `problem`, and where its limits stop or delete
-    messages.
+    the oldest message that it keeps; a delayed one counts from when it is due. problem: why it does not work as configured;
+    empty: it does. unread_deleted: messages that it has deleted for size or age before they were consumed. findings: `problem`,
+    and where its limits stop or delete messages. delayed: its messages with a delay that were not delivered yet.
     """
 
     name: str
@@ -165,6 +189,7 @@ class StoreLine(msgspec.Struct, frozen=True):
     problem: str = ""
     unread_deleted: int = 0
     findings: tuple[Finding, ...] = ()
+    delayed: int = 0
 
 
 class StoresRequest(msgspec.Struct, frozen=True):
@@ -188,6 +213,24 @@ class AcceptLossAnswer(msgspec.Struct, frozen=True):
     """loss: what was lost, for people; empty: the store knows of no loss, and nothing was changed."""
 
     loss: str
+
+
+class BackupRequest(msgspec.Struct, frozen=True):
+    """name: of the store. copy: its number, from the first answer; 0: begin a new one. position: the bytes read so far."""
+
+    name: Name
+    copy: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
+    position: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
+
+
+class BackupAnswer(msgspec.Struct, frozen=True):
+    """copy: its number. It is kept for a minute after the last request. part: the bytes of the file from `position` on. size: of
+    the whole file. messages: that the file has."""
+
+    copy: int
+    part: bytes
+    size: int
+    messages: int
 
 
 LIST = Operation(

@@ -1,0 +1,64 @@
+"""Which deliveries of a message count against it. The rules are the same on all engines.
+
+A delivery ends in one of three ways: the message is done, its handler fails, or its worker falls silent. Silence proves nothing:
+another job may have killed the worker, or the message may never have reached it. So such a message is a *suspect*, and is
+repeated alone. Only a failure, or silence while it ran alone, makes it a dead letter.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+import msgspec
+
+SILENT: Final = "its worker fell silent while it ran this message alone: it died, hung or lost its connection"
+NO_REASON: Final = "its worker asked for a retry, and gave no reason"
+
+Stage = Literal[0, 1, 2]
+WAITING: Final = 0
+"""It was never delivered, or its handler has failed."""
+OUT: Final = 1
+"""A worker has it, perhaps beside others."""
+ALONE: Final = 2
+"""A worker runs it, and no other."""
+
+
+class Attempts(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+    """The deliveries of one message to one consumer."""
+
+    count: int = 0
+    stage: Stage = WAITING
+    excused: int = 0
+    """Deliveries that ended in a silence which may have had another cause."""
+    error: str = ""
+    """Of the last failure. Only a message that is given up keeps it."""
+
+    @property
+    def is_suspect(self) -> bool:
+        """For a message that is due again."""
+        return self.stage != WAITING
+
+    def cause_of_death(self, limit: int) -> str:
+        """For a message that is due again: why it is a dead letter; empty: it is none. limit: 0: there is none."""
+        if limit and self.stage == ALONE and self.count >= limit:  # so the earlier silences were its own, too
+            return SILENT
+        if limit and self.stage == WAITING and self.count - self.excused >= limit:
+            return self.error or NO_REASON
+        return ""
+
+    def delivered(self, *, announces: bool) -> Attempts:
+        """announces: the worker will say when it runs a suspect alone. Any other is taken to begin it at once."""
+        stage: Stage = ALONE if self.is_suspect and not announces else OUT
+        return Attempts(self.count + 1, stage, self.excused + (self.stage == OUT))
+
+    def begun_alone(self) -> Attempts:
+        return Attempts(self.count, ALONE, self.excused)
+
+    def failed(self, error: str, limit: int) -> Attempts:
+        """Its worker asks for a retry."""
+        is_last = 0 < limit <= self.count - self.excused
+        return Attempts(self.count, WAITING, self.excused, error if is_last else "")
+
+    def given_up(self, cause: str) -> Attempts:
+        """It stays like this until its dead letter is stored."""
+        return Attempts(self.count, WAITING, 0, cause)
