@@ -30,7 +30,7 @@ from majula.findings import Finding
 from majula.messages.base import Address, Message
 from majula.messages.operations import Caller
 from majula.messages.store import DescribeStore, StoreDescribed
-from majula.store import offers, records
+from majula.store import offers
 from majula.store import operations as declared
 from majula.store.engine import Contents, Delivery, Engine
 from majula.store.operations import AcceptLossAnswer, AcceptLossRequest, FetchRequest, NewMessage, StoreLine, Verb
@@ -154,15 +154,13 @@ class StoreActor(MajulaActor):
         return await self._functions.fetch(msgspec.structs.replace(request, wait_s=wait_s))
 
     async def _bury(self, message: NewMessage) -> None:
-        assert self._client is not None
+        if self._client is None:
+            raise Unavailable("the store is not connected to its gateway yet")
         function = declared.function_of(self._store.name + declared.DEAD, "append")
         await self._client.call(function, declared.AppendRequest([message]), timeout_s=_BURY_S)
 
     async def _bury_forwarded(self, consumer: str, delivery: Delivery) -> None:
-        if self._client is None:
-            raise Unavailable("the store is not connected to its gateway yet")
-        await self._bury(records.dead_letter(consumer, delivery))
-        self._functions.dead_letters += 1
+        await self._functions.bury(consumer, delivery)
 
     # --- its state
 

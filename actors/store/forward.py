@@ -1,7 +1,7 @@
 """`forward`: move the messages of a store on SQLite to a stream of JetStream, whenever that can be reached.
 
-A message is settled here only after JetStream has confirmed it. Its id there is made of the file's id and its sequence, so a
-repetition within two minutes stores nothing twice. The stream is created by a node that offers it as a store, never here.
+A message is settled here only after JetStream has confirmed it. Its id there is made of the file's id, its sequence and its
+mark, so a repetition within two minutes stores nothing twice. The stream is created by a node that offers it, never here.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from majula.actors.io.nats import NatsConnection
 from majula.actors.store.jetstream_api import StreamApi
 from majula.actors.store.sqlite import SqliteEngine
 from majula.errors import MajulaError, TooLarge
-from majula.store.engine import Delivery
+from majula.store.engine import Delivery, Record
 from majula.store.settings import FORWARDER, StoreSettings
 
 _BATCH: Final = 100
@@ -61,21 +61,13 @@ class Forwarder:
         """Forward until cancelled."""
         while True:
             try:
-                await self._reclaim()
+                await self._source.reclaim(FORWARDER)  # what was fetched before a crash comes before newer messages
+                self._failure = ""
                 while True:
                     await self._forward_batch()
             except MajulaError as error:
                 self._failure = error.message
             await asyncio.sleep(_PAUSE_S)
-
-    async def _reclaim(self) -> None:
-        """Messages that were fetched before a crash must come again before newer ones."""
-        if any(line.name == FORWARDER and line.unsettled for line in (await self._source.contents()).consumers):
-            if self._settings.kind == "queue":
-                await self._source.forget(FORWARDER)
-            else:  # a log would begin at its first message again
-                await asyncio.sleep(self._settings.ack_s)
-        self._failure = ""
 
     async def _forward_batch(self) -> None:
         limit_bytes, clock = self._batch_bytes, asyncio.get_running_loop().time
@@ -96,11 +88,13 @@ class Forwarder:
 
     async def _hand_over(self, file_id: str, delivery: Delivery) -> str:
         """Why the message is not safe elsewhere yet; empty: it is."""
+        record = delivery.record
+        id = f"{file_id}.{delivery.sequence}" + (f".{record.mark:x}" if record.mark else "")  # without one: as 0.2 has sent it
         try:
-            await self._target.append([msgspec.structs.replace(delivery.record, id=f"{file_id}.{delivery.sequence}")])
+            await self._target.append([Record(record.topic, record.encoding, record.data, record.headers, id)])
         except TooLarge as refusal:  # it would hold up all later messages for ever
             try:
-                await self._bury(FORWARDER, delivery)
+                await self._bury(FORWARDER, msgspec.structs.replace(delivery, cause_of_death=refusal.message))
             except MajulaError as error:
                 return f"message {delivery.sequence}: {refusal.message}, and it cannot become a dead letter: {error.message}"
         except MajulaError as error:

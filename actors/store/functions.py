@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
-from majula.errors import MajulaError
+import msgspec
+
+from majula.errors import InvalidRequest, MajulaError, TooLarge
 from majula.store import records
-from majula.store.engine import Delivery, Engine, Record
+from majula.store.engine import BURY_AGAIN_S, Delivery, Engine, Record
 from majula.store.health import APPENDS, StoreHealth
 from majula.store.operations import (
     DEAD,
+    ERROR_CHARACTERS,
     AppendAnswer,
     AppendRequest,
     FetchAnswer,
+    FetchedMessage,
     FetchRequest,
     ForgetRequest,
     NewMessage,
@@ -23,7 +27,8 @@ from majula.store.operations import (
 )
 from majula.store.settings import StoreSettings
 
-_BURY_AGAIN_S: Final = 5.0
+_SMALLEST_PART_BYTES: Final = 256
+_EARLY_CALLS: Final = 256
 
 
 class StoreFunctions:
@@ -45,10 +50,14 @@ class StoreFunctions:
         self.record_bytes = records.record_bytes(settings.name, message_bytes)
         self.health = StoreHealth(settings)
         self.problem = ""
+        self._fetching: dict[str, asyncio.Event] = {}  # by worker
+        self._called_early: dict[str, None] = {}  # workers whose call may have overtaken their fetch
         self.appended = self.delivered = self.redelivered = self.dead_letters = 0
 
     async def append(self, request: AppendRequest) -> AppendAnswer:
         """Nothing is stored if one message is invalid."""
+        if delay_s := max(message.delay_s for message in request.messages):
+            self._settings.check_delay(delay_s)
         sequences = await self.store([records.record_of(message, self.record_bytes) for message in request.messages])
         self.appended += len(sequences)
         return AppendAnswer(sequences)
@@ -69,46 +78,122 @@ class StoreFunctions:
         self.health.succeeded(consumer)
 
     async def fetch(self, request: FetchRequest) -> FetchAnswer:
-        """A message beyond its attempts becomes a dead letter when it would be delivered again."""
-        loop, attempts = asyncio.get_running_loop(), self._settings.attempts
+        if request.peek:
+            return FetchAnswer(await self._peek(request), self._settings.ack_s)
+        if not request.consumer:
+            raise InvalidRequest("a fetch needs `consumer`, or `peek`")
+        loop = asyncio.get_running_loop()
         deadline = loop.time() + request.wait_s
         limit, limit_bytes = records.fetch_limits(request.limit, self._message_bytes)
-        while True:
-            wait_s = max(0.0, deadline - loop.time())
-            with self._watched(request.consumer):
-                found = await self._engine.fetch(
-                    request.consumer, limit=limit, limit_bytes=limit_bytes, wait_s=wait_s, start=request.start
-                )
-            alive = [one for one in found if not attempts or one.attempt <= attempts]
-            if len(alive) < len(found):
-                await self._give_up(request.consumer, [one for one in found if one.attempt > attempts])
-            if alive or not found or (self.problem and not wait_s):
-                self.delivered += len(alive)
-                self.redelivered += sum(one.attempt > 1 for one in alive)
-                return FetchAnswer([records.fetched(one) for one in alive], self._settings.ack_s)
+        with self._callable(request.worker) as calls:
+            while True:
+                wait_s = max(0.0, deadline - loop.time())
+                with self._watched(request.consumer):
+                    found = await self._engine.fetch(
+                        request.consumer,
+                        limit=limit,
+                        limit_bytes=limit_bytes,
+                        wait_s=wait_s,
+                        start=request.start,
+                        worker_calls=calls,
+                    )
+                messages = await self._sort_out(request.consumer, found)
+                if messages or not found or (self.problem and not wait_s) or (calls is not None and calls.is_set()):
+                    self.delivered += len(messages)
+                    self.redelivered += sum(one.attempt > 1 for one in messages)
+                    return FetchAnswer(messages, self._settings.ack_s)
+
+    @contextmanager
+    def _callable(self, worker: str) -> Iterator[asyncio.Event | None]:
+        """The event that a `settle` of this worker sets."""
+        if not worker:
+            yield None
+            return
+        calls = self._fetching[worker] = asyncio.Event()
+        if worker in self._called_early:
+            del self._called_early[worker]
+            calls.set()
+        try:
+            yield calls
+        finally:
+            if self._fetching.get(worker) is calls:
+                del self._fetching[worker]
+
+    async def _sort_out(self, consumer: str, found: list[Delivery]) -> list[FetchedMessage]:
+        """The messages for the worker. One that is beyond the size of the answer comes again after `ack_s`, uncounted."""
+        alive, dead, foreign = [], [], []
+        for one in found:
+            if one.record.headers and self._settings.kind == "log" and one.record.headers.get(records.FOR, consumer) != consumer:
+                foreign.append(one.receipt)
+            elif one.cause_of_death:
+                dead.append(one)
+            else:
+                alive.append(one)
+        messages = records.answer_of(alive, self._message_bytes)
+        if alive and not messages:
+            cause = f"no worker can get it: it has more than the {self._message_bytes} bytes of `limits.message_bytes`"
+            dead.append(msgspec.structs.replace(alive[0], attempt=0, cause_of_death=cause))
+        if foreign:
+            await self._engine.settle(consumer, foreign, "done", 0.0)
+        if dead:
+            await self._give_up(consumer, dead)
+        return messages
+
+    async def _peek(self, request: FetchRequest) -> list[FetchedMessage]:
+        if request.start == "new":
+            return []
+        limit, limit_bytes = records.fetch_limits(request.limit, self._message_bytes)
+        found = await self._engine.peek(1 if request.start == "first" else request.start, limit=limit, limit_bytes=limit_bytes)
+        return records.answer_of(found, self._message_bytes) or [records.omitted(one) for one in found[:1]]
+
+    async def settle(self, request: SettleRequest) -> None:
+        if calls := self._fetching.get(request.worker):
+            calls.set()
+        elif request.worker:
+            self._called_early[request.worker] = None
+            if len(self._called_early) > _EARLY_CALLS:
+                del self._called_early[next(iter(self._called_early))]
+        error = request.error[:ERROR_CHARACTERS]
+        if dead := await self._engine.settle(request.consumer, request.receipts, request.how, request.delay_s, error):
+            await self._give_up(request.consumer, dead)
 
     async def _give_up(self, consumer: str, deliveries: list[Delivery]) -> None:
         """A message is done only when its dead letter is confirmed. Until then it stays here, and no worker gets it."""
 
-        async def bury(delivery: Delivery) -> str:
+        async def problem_of(delivery: Delivery) -> str:
             try:
-                await self._bury(records.dead_letter(consumer, delivery))
+                await self.bury(consumer, delivery)
             except MajulaError as error:
                 return f"dead letters wait, because {self._settings.name}{DEAD} does not take them: {error.message}"
             return ""
 
-        problems = await asyncio.gather(*map(bury, deliveries))
+        problems = await asyncio.gather(*map(problem_of, deliveries))
         self.problem = max(problems)
         buried = [one.receipt for one, problem in zip(deliveries, problems, strict=True) if not problem]
         kept = [one.receipt for one, problem in zip(deliveries, problems, strict=True) if problem]
-        self.dead_letters += len(buried)
         if buried:
             await self._engine.settle(consumer, buried, "done", 0.0)
         if kept:
-            await self._engine.settle(consumer, kept, "retry", _BURY_AGAIN_S)
+            await self._engine.settle(consumer, kept, "retry", BURY_AGAIN_S)
 
-    async def settle(self, request: SettleRequest) -> None:
-        await self._engine.settle(request.consumer, request.receipts, request.how, request.delay_s)
+    async def bury(self, consumer: str, delivery: Delivery) -> None:
+        """Store its dead letter. One that is refused for its size or form goes with a shorter error, or else in parts."""
+        for is_short in (False, True):
+            with suppress(TooLarge, InvalidRequest):
+                await self._bury(records.dead_letter(consumer, delivery, is_short=is_short))
+                break
+        else:
+            await self._bury_in_parts(consumer, delivery, self._message_bytes // 2)
+        self.dead_letters += 1
+
+    async def _bury_in_parts(self, consumer: str, delivery: Delivery, part_bytes: int) -> None:
+        try:
+            for part in records.dead_parts(consumer, delivery, part_bytes):
+                await self._bury(part)
+        except TooLarge:  # for the servers of NATS; the first part is the largest
+            if part_bytes <= _SMALLEST_PART_BYTES:
+                raise
+            await self._bury_in_parts(consumer, delivery, part_bytes // 2)
 
     async def forget(self, request: ForgetRequest) -> None:
         await self._engine.forget(request.consumer)

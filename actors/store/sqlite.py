@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
 from majula.errors import MajulaError, Overloaded, Unavailable
-from majula.store.database import Database, Request, Tables
+from majula.store.database import Database, Request
 from majula.store.engine import Contents, Delivery, Record
-from majula.store.operations import How, Start
+from majula.store.operations import BackupAnswer, How, Start
 from majula.store.settings import StoreSettings
+from majula.store.tables import Tables
 
 T = TypeVar("T")
 
@@ -26,6 +27,24 @@ _WAITING_BYTES: Final = 64 << 20
 _WAITING_REQUESTS: Final = 16_384
 
 
+@asynccontextmanager
+async def _until(deadline: float, event: asyncio.Event | None) -> AsyncIterator[None]:
+    """Raises TimeoutError at the deadline, or when the event is set."""
+
+    async def hasten(event: asyncio.Event) -> None:
+        await event.wait()
+        if not timeout.expired():
+            timeout.reschedule(0)
+
+    async with asyncio.timeout_at(deadline) as timeout:
+        hastening = None if event is None else asyncio.create_task(hasten(event))
+        try:
+            yield
+        finally:
+            if hastening is not None:
+                hastening.cancel()
+
+
 class SqliteEngine:
     """See `Engine`. It works while `run` does."""
 
@@ -34,7 +53,6 @@ class SqliteEngine:
         self._loop = asyncio.get_running_loop()
         self._database = Database(path, settings)
         self._thread = ThreadPoolExecutor(1, f"store:{settings.name}")
-        self._epoch = time.time() - time.monotonic()  # later jumps of the wall clock neither end leases nor expire ids
         self._waiting: list[tuple[Request, asyncio.Future[Any]]] = []
         self._waiting_bytes = 0
         self._has_work = asyncio.Event()
@@ -83,11 +101,16 @@ class SqliteEngine:
 
     def _commit(self, requests: list[Request], tidies: bool) -> list[Any]:
         """In the thread."""
-        now = self._epoch + time.monotonic()
         if not tidies:
-            return self._database.commit(requests, now)
-        self._database.tidy()
-        return self._database.commit([Tables.expire, *requests], now)[1:]
+            return self._database.commit(requests, time.monotonic(), time.time())
+        self._database.tidy(time.monotonic())
+        return self._database.commit([Tables.expire, *requests], time.monotonic(), time.time())[1:]
+
+    async def _between_commits(self, function: Callable[[float, float], T]) -> T:
+        """Call it in the thread, with the steady clock and the wall clock."""
+        if self._is_closed:
+            raise Unavailable("the store is stopping", retry_after_s=1.0)
+        return await self._loop.run_in_executor(self._thread, lambda: function(time.monotonic(), time.time()))
 
     async def _ask(self, request: Callable[[Tables], T], size_bytes: int = 0) -> T:
         if self._is_closed:
@@ -106,36 +129,67 @@ class SqliteEngine:
     async def append(self, records: Sequence[Record]) -> list[int]:
         return await self._ask(lambda tables: tables.append(records), sum(len(record.data) for record in records))
 
-    async def fetch(self, consumer: str, *, limit: int, limit_bytes: int, wait_s: float, start: Start) -> list[Delivery]:
+    async def fetch(
+        self,
+        consumer: str,
+        *,
+        limit: int,
+        limit_bytes: int,
+        wait_s: float,
+        start: Start,
+        worker_calls: asyncio.Event | None = None,
+    ) -> list[Delivery]:
         def request(tables: Tables) -> tuple[list[Delivery], float]:
-            return tables.fetch(consumer, limit, limit_bytes, start)
+            return tables.fetch(consumer, limit, limit_bytes, start, announces=worker_calls is not None)
+
+        def is_called() -> bool:
+            return worker_calls is not None and worker_calls.is_set()
 
         deadline = self._loop.time() + wait_s
         found, _ = await self._ask(request)
-        if found or not wait_s:
+        if found or not wait_s or is_called():
             return found
         # The idle workers of a consumer wait in line, so that a message wakes one of them.
         turn = self._turns.setdefault(consumer, asyncio.Lock())
         try:
-            async with asyncio.timeout_at(deadline):
+            async with _until(deadline, worker_calls):
                 await turn.acquire()
         except TimeoutError:
             return []
         try:
-            while True:
+            while not is_called():
                 written = self._written
                 found, due_in_s = await self._ask(request)
-                left_s = deadline - self._loop.time()
-                if found or left_s <= 0:
-                    return found
+                if found or self._loop.time() >= deadline:
+                    break
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(min(left_s, due_in_s)):
+                    async with _until(min(deadline, self._loop.time() + due_in_s), worker_calls):
                         await written.wait()
+            return found
         finally:
             turn.release()
 
-    async def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float) -> None:
-        await self._ask(lambda tables: tables.settle(consumer, receipts, how, delay_s), sum(map(len, receipts)))
+    async def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float, error: str = "") -> list[Delivery]:
+        return await self._ask(lambda tables: tables.settle(consumer, receipts, how, delay_s, error), sum(map(len, receipts)))
+
+    async def reclaim(self, consumer: str) -> None:
+        """See `Tables.reclaim`."""
+        await self._ask(lambda tables: tables.reclaim(consumer))
+
+    async def peek(self, start: int, *, limit: int, limit_bytes: int) -> list[Delivery]:
+        return await self._ask(lambda tables: tables.peek(start, limit, limit_bytes))
+
+    async def delete(self, sequences: Sequence[int]) -> None:
+        await self._ask(lambda tables: tables.delete(sequences))
+
+    async def purge(self) -> int:
+        last, total = await self._ask(lambda tables: tables.totals.last), 0
+        while count := await self._ask(lambda tables: tables.purge(last)):
+            total += count
+        return total
+
+    async def backup(self, copy: int, position: int) -> BackupAnswer:
+        return await self._between_commits(lambda now, wall: self._database.backup(copy, position, now, wall))
 
     async def forget(self, consumer: str) -> None:
         await self._ask(lambda tables: tables.forget(consumer))
@@ -144,16 +198,14 @@ class SqliteEngine:
         return await self._ask(Tables.contents)
 
     async def accept_loss(self) -> str:
-        if self._is_closed:
-            raise Unavailable("the store is stopping", retry_after_s=1.0)
         self._salvages += 1
         try:
-            return await self._loop.run_in_executor(self._thread, self._database.salvage, self._epoch + time.monotonic())
+            return await self._between_commits(self._database.salvage)
         finally:
             self._salvages -= 1
 
     async def file_id(self) -> str:
-        """Random, and the same for as long as the file exists. With a sequence it identifies a message everywhere."""
+        """Random, and the same for as long as the file exists. With a sequence and its mark it identifies a message."""
         return await self._ask(lambda tables: tables.totals.file_id)
 
     async def close(self) -> None:

@@ -55,7 +55,7 @@ from majula.rpc.pending import PendingCall, PendingCalls
 from majula.rpc.services import Providers, Service, Services, provider_key
 from majula.wire.frames import Span, call_frame, call_tail, encode_frame, read_call, read_result, renumbered_result
 from majula.wire.headers import HOLD_MS, NAME_BYTES, NOT_BEGUN, Call, Cancel, Fault, Hold, Result
-from majula.wire.reserved import is_reserved
+from majula.wire.reserved import is_fetch, is_reserved
 
 # The longest time that a call may take; a longer one is cut to it.
 _TIMEOUT_LIMIT_MS = 3_600_000
@@ -339,6 +339,16 @@ class Calls:
         for call in self._pending.find_target(peer):
             self._cancel_at_target(call, now)
         self._end_calls_to(peer, "was cut off", now)
+
+    def drain(self, now: float) -> None:
+        """Take no new calls. Fetches from stores end now: they may wait for a minute, and their workers can settle nothing."""
+        self.is_draining = True
+        for call in self._pending.all():
+            if is_fetch(call.context.header.function):
+                self._pending.take(call.id)
+                self._settle(call)
+                self._egress.fail(call.origin, call.origin_call, Draining("this gateway is stopping; fetch again"), now)
+                self._cancel_at_target(call, now)
 
     def on_timer(self, now: float) -> None:
         """End calls whose deadline has come."""

@@ -463,7 +463,8 @@ class Switch:
 
     def drain(self, now: float, *, after_ms: int = 0) -> None:
         """Accept no new clients, and tell the others to connect again."""
-        self.is_draining = self.calls.is_draining = True
+        self.is_draining = True
+        self.calls.drain(now)
         frame = encode_frame(Reconnect(after_ms, "this gateway is stopping"))
         for session in self.sessions.values():
             self.egress.answer(session, frame, now)

@@ -1,4 +1,4 @@
-"""Find damage in SQLite's write-ahead log (https://sqlite.org/fileformat2.html, section 4).
+"""Read SQLite's write-ahead log, and find damage in it (https://sqlite.org/fileformat2.html, section 4).
 
 After a crash SQLite ignores everything from the first frame on whose checksum is wrong, as the rest of a write that was not
 finished. But each commit is synced before the next one begins. So if there are further commits after that frame, the disk has
@@ -30,9 +30,9 @@ def has_lost_commits(path: Path, frames: int) -> bool:
         header = file.read(_HEADER.size)
         if len(header) < _HEADER.size:
             return False
-        magic, _, page_size, *_, checksum = _HEADER.unpack(header)
-        if _checksum(header[:24], "big" if magic & 1 else "little") != checksum:
+        if not _is_whole(header):
             return True
+        page_size = _HEADER.unpack(header)[2]
         commits = 0
         for number in count(frames):
             file.seek(_HEADER.size + number * (_FRAME.size + page_size))
@@ -42,6 +42,36 @@ def has_lost_commits(path: Path, frames: int) -> bool:
             _, is_commit, salts, _ = _FRAME.unpack(frame)
             commits += bool(is_commit and salts == header[16:24])  # frames with other salts are older than the log
     return False
+
+
+def committed_headers(path: Path) -> list[bytes] | None:
+    """Each version of the database's header, its first 100 bytes, that the log has. None: it has no commit, or is damaged."""
+    try:
+        file = path.open("rb")
+    except FileNotFoundError:
+        return None
+    with file:
+        header = file.read(_HEADER.size)
+        if len(header) < _HEADER.size or not _is_whole(header):
+            return None
+        page_size = _HEADER.unpack(header)[2]
+        found, has_commit = [], False
+        for number in count():
+            file.seek(_HEADER.size + number * (_FRAME.size + page_size))
+            frame = file.read(_FRAME.size + 100)
+            if len(frame) < _FRAME.size + 100:
+                break
+            page, is_commit, salts, _ = _FRAME.unpack_from(frame)
+            if salts == header[16:24]:
+                has_commit |= bool(is_commit)
+                if page == 1:
+                    found.append(frame[_FRAME.size :])
+    return found if has_commit else None
+
+
+def _is_whole(header: bytes) -> bool:
+    magic, *_, checksum = _HEADER.unpack(header)
+    return bool(_checksum(header[:24], "big" if magic & 1 else "little") == checksum)
 
 
 def _checksum(data: bytes, order: str) -> bytes:

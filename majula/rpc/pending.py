@@ -106,6 +106,10 @@ class PendingCalls(Generic[O, T]):
         number = self._origins.get(origin, {}).get(origin_call)
         return None if number is None else self._calls[number]
 
+    def all(self) -> list[PendingCall[O, T]]:
+        """The open calls."""
+        return list(self._calls.values())
+
     def take(self, id: int) -> PendingCall[O, T] | None:
         """Remove and return a call, because it ends. None: it has ended before, or never existed."""
         call = self._calls.pop(id, None)

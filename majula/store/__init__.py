@@ -10,7 +10,9 @@ are those of calls. In reading order:
     records      the limits of messages, and dead letters
     health       findings of a store whose engine answers: failing requests, a full queue, deleted messages
     offers       whether several nodes may offer one store
-    database     the engine `sqlite`: queues and logs in tables; `progress` is one consumer, `file` the format and its damage
+    tables       the engine `sqlite`: queues and logs; `progress` is one consumer, `waiting` has delays and retries
+    database     its transactions; `file` is the format and its damage, `lineage` tells its write-ahead log from another
+    backup       a copy of the file while the store runs
     salvage      what a damaged file still has
     streams      the engine `nats`: how a store looks in JetStream; `unread` counts what the servers have deleted
     nats_messages  a record as a NATS message

@@ -23,7 +23,7 @@ ALONE: Final = 2
 """A worker runs it, and no other."""
 
 
-class Attempts(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The deliveries of one message to one consumer."""
 
     count: int = 0
@@ -57,7 +57,7 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True,
     def failed(self, error: str, limit: int) -> Attempts:
         """Its worker asks for a retry."""
         is_last = 0 < limit <= self.count - self.excused
-        return Attempts(self.count, WAITING, self.excused, error if is_last else "")
+        return Attempts(self.count, WAITING, self.excused, (error or self.error) if is_last else "")
 
     def given_up(self, cause: str) -> Attempts:
         """It stays like this until its dead letter is stored."""

@@ -22,7 +22,7 @@ DEAD_BYTES: Final = 8 << 20
 """Of the messages that one `settle` returns, besides the first."""
 
 
-class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A message as it is stored. See `NewMessage` for the fields."""
 
     topic: str
@@ -32,7 +32,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     id: str = ""
     mark: int = 0
     """Set by the engine. After a restore, another message may get the same sequence, but not the same mark. 0: stored by 0.2."""
-    delay_s: float = 0.0
+    delay_s: float = 0  # as an integer it takes one byte
     repeat_key: str = ""
 
 
@@ -129,8 +129,7 @@ class Engine(Protocol):
         """See `BackupRequest`.
 
         Raises:
-            NotFound: this copy has ended.
-            Conflict: another one is being read.
+            NotFound: this copy has ended, for example because another one has begun.
             InvalidRequest: the engine has no file.
         """
 

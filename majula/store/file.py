@@ -1,10 +1,12 @@
 """The SQLite file of one store: how it is made, checked, and kept usable on a full disk. All functions block.
 
-    messages    sequence, stored_at, data: a `Record`
+    messages    sequence, stored_at, data: a `Record`, is_delayed
+    waiting     consumer, sequence, due_at, data: a `Lease`; see `Waiting`
     ids         sequence, stored_at, id: of the last two minutes, also of messages that are gone
     about       name, data: the `Totals` under the empty name, and the `Progress` of each consumer under its name
 
-`data` is msgpack, `crc` the CRC-32 of the row. The version of the format is SQLite's `user_version`.
+`data` is msgpack, `crc` the CRC-32 of the row. The version of the format is SQLite's `user_version`. Times are by the
+store's own clock: see `Totals`.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import os
 import shutil
 import sqlite3
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from math import inf, isfinite
 from pathlib import Path
 from typing import Final
@@ -24,19 +26,31 @@ from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.raft.sqlite import placed_crc
 from majula.raft.wal import has_lost_commits
 from majula.storage import not_stored, sync_directory
+from majula.store.lineage import Counter, is_foreign
 from majula.store.operations import Kind, accept_command
 from majula.store.progress import Progress
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 TOTALS: Final = ""
+MESSAGES: Final = "SELECT sequence, stored_at, data, crc FROM messages"
+"""The columns that `checked_row` takes. All formats have them."""
 
+_TO_FORMAT_2: Final = """
+ALTER TABLE messages ADD COLUMN is_delayed INTEGER;
+CREATE INDEX undelayed ON messages (sequence) WHERE is_delayed IS NULL;
+CREATE TABLE waiting (
+    consumer TEXT, sequence INTEGER, due_at REAL, data BLOB, crc INTEGER, PRIMARY KEY (consumer, sequence)
+) WITHOUT ROWID;
+CREATE INDEX due ON waiting (consumer, due_at, sequence);
+PRAGMA user_version=2;
+"""
 _SCHEMA: Final = f"""
 PRAGMA auto_vacuum=INCREMENTAL;
 BEGIN;
 CREATE TABLE messages (sequence INTEGER PRIMARY KEY, stored_at REAL, data BLOB, crc INTEGER);
 CREATE TABLE ids (sequence INTEGER PRIMARY KEY, stored_at REAL, id TEXT UNIQUE);
 CREATE TABLE about (name TEXT PRIMARY KEY, data BLOB, crc INTEGER);
-PRAGMA user_version={FORMAT};
+{_TO_FORMAT_2}
 """
 _RESERVE_BYTES: Final = 4 << 20
 _PAGE_BYTES: Final = 4_096
@@ -61,20 +75,42 @@ class Corrupt(Damaged):
 class Totals(msgspec.Struct, array_like=True):
     """Of a whole store.
 
-    file_id: random; sequences of another file with the same name are other messages. last: the newest sequence ever. clock: the
-    store's time at the last write. It never goes back, also if the machine's clock does. unread, unread_at: how many
-    messages were deleted before they were consumed, and when the last one was; version 0.2 ignores both.
+    The store has a clock of its own, which all stored times refer to. While the store runs, that is the machine's steady clock,
+    so a step of the wall clock changes only `offset_s`. Across a stop it goes on by what the wall clock says.
     """
 
     file_id: str
+    """Random; sequences of another file with the same name are other messages."""
     kind: Kind
     last: int = 0
+    """The newest sequence ever."""
     messages: int = 0
     bytes: int = 0
     consumers: int = 0
     clock: float = 0.0
+    """The store's time at the last write. It never goes back."""
     unread: int = 0
+    """Messages that were deleted before they were consumed."""
     unread_at: float = 0.0
+    """When the last of them was."""
+    delayed: int = 0
+    """Rows of `Waiting` under no consumer."""
+    offset_s: float = 0.0
+    """What the wall clock was ahead of `clock`."""
+    highest_offset_s: float = 0.0
+    """The most that it ever was."""
+
+    def note_time(self, now: float, offset_s: float) -> None:
+        self.clock, self.offset_s, self.highest_offset_s = now, offset_s, max(offset_s, self.highest_offset_s)
+
+    def time_at_start(self, wall: float) -> float:
+        """The store's time after a stop.
+
+        A wall clock that had fallen behind, as without a battery, may have been corrected meanwhile. That step is no downtime.
+        """
+        if wall - self.highest_offset_s >= self.clock:
+            return wall - self.highest_offset_s
+        return max(wall - self.offset_s, self.clock)
 
 
 class StoreFile:
@@ -92,6 +128,10 @@ class StoreFile:
         self._new = path.with_suffix(".new")
         self._reserve = path.with_suffix(".reserve")
         self._inode = 0
+        self._open: tuple[sqlite3.Connection, Counter] | None = None
+        self._descriptor = -1  # to close any descriptor of a file ends the locks of the process, so this one lasts as they do
+        self._is_frozen = False
+        self._changes = 0
         self._reserve_bytes = _RESERVE_BYTES
         self._room_bytes: float | None = None  # within a transaction
 
@@ -135,24 +175,41 @@ class StoreFile:
         if not found.st_size:
             raise ValueError("it is empty")
         self._inode, self._room_bytes = found.st_ino, None
-        connection = sqlite3.connect(self.path, isolation_level=None, timeout=0)
-        try:
+        with ExitStack() as on_failure:
+            descriptor = os.open(self.path, os.O_RDONLY)
+            on_failure.callback(os.close, descriptor)
+            if is_foreign(self._wal, os.pread(descriptor, 100, 0)):
+                self._wal.replace(self._wal.with_name(f"{self._wal.name}.foreign"))
+            connection = on_failure.enter_context(closing(sqlite3.connect(self.path, isolation_level=None, timeout=0)))
             connection.execute("PRAGMA locking_mode=EXCLUSIVE")
-            self._check(connection)
+            version = self._check(connection)
             connection.execute(f"PRAGMA journal_size_limit={_WAL_BYTES}")
             connection.execute("PRAGMA secure_delete=OFF")  # on Debian it is on: deleted rows would be overwritten
             disk = os.statvfs(self.path.parent)
             self._reserve_bytes = min(_RESERVE_BYTES, disk.f_blocks * disk.f_frsize // 16) or _RESERVE_BYTES
-            # The reserve has to hold SQLite's log, and the copy of it in the file.
-            connection.execute(f"PRAGMA wal_autocheckpoint={1 + self._reserve_bytes // 3 // _PAGE_BYTES}")
+            self._resume_checkpoints(connection)
+            counter = Counter(connection)
+            if version == 1:
+                connection.executescript(f"PRAGMA temp_store=MEMORY; BEGIN; {_TO_FORMAT_2}")
+                counter.step()
+                connection.execute("COMMIT")
             # In one step: the status reads it from another thread, and a new store has no reserve yet.
             self.is_full = not (self._reserve.exists() or self._make_reserve())
-        except BaseException:
-            connection.close()
-            raise
+            on_failure.pop_all()
+        self._open, self._descriptor, self._changes = (connection, counter), descriptor, connection.total_changes
         return connection
 
-    def _check(self, connection: sqlite3.Connection) -> None:
+    def close(self) -> None:
+        """An open transaction is rolled back."""
+        if self._open is not None:
+            connection, self._open = self._open[0], None
+            try:
+                connection.close()
+            finally:
+                os.close(self._descriptor)
+
+    def _check(self, connection: sqlite3.Connection) -> int:
+        """Returns the format."""
         run = connection.execute
         version = run("PRAGMA user_version").fetchone()[0]
         if version > FORMAT:
@@ -171,12 +228,44 @@ class StoreFile:
             raise ValueError("the last writes are lost")
         if run("PRAGMA quick_check(1)").fetchone()[0] != "ok":
             raise ValueError("its structure is broken")
+        return int(version)
 
-    def committed(self) -> None:
+    def commit(self) -> None:
         """Raises OSError if the open file was deleted or replaced: what was written to it would be gone at the next start."""
+        assert self._open is not None
+        connection, counter = self._open
+        if connection.total_changes != self._changes:
+            counter.step()
+        connection.execute("COMMIT")
+        self._changes = connection.total_changes
         self._room_bytes = None
         if self.path.stat().st_ino != self._inode:
             raise OSError(0, "it was replaced while it was open")
+
+    def freeze(self) -> int:
+        """Let the open file have all commits, and then stay as it is until `thaw`. Returns its size."""
+        assert self._open is not None
+        self._open[0].execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+        self._open[0].execute("PRAGMA wal_autocheckpoint=0")
+        self._is_frozen = True
+        return os.fstat(self._descriptor).st_size
+
+    def read(self, position: int, size: int) -> bytes:
+        """Of the frozen file."""
+        return os.pread(self._descriptor, size, position)
+
+    def has_space_for_its_log(self) -> bool:
+        """Whether the disk could take a checkpoint of twice the present log."""
+        return 2 * self._wal.stat().st_size < self._free_bytes()
+
+    def thaw(self) -> None:
+        assert self._open is not None
+        self._resume_checkpoints(self._open[0])
+
+    def _resume_checkpoints(self, connection: sqlite3.Connection) -> None:
+        # The reserve has to hold SQLite's log, and the copy of it in the file.
+        connection.execute(f"PRAGMA wal_autocheckpoint={1 + self._reserve_bytes // 3 // _PAGE_BYTES}")
+        self._is_frozen = False
 
     def stamp(self) -> tuple[int, int] | None:
         """Changes when the file does."""
@@ -225,7 +314,7 @@ class StoreFile:
     def shrink(self, connection: sqlite3.Connection) -> None:
         """Give some free pages back to the file system. Not within a transaction."""
         surplus = connection.execute("PRAGMA freelist_count").fetchone()[0] - (0 if self.is_full else _SPARE_PAGES)
-        if surplus > 0:
+        if surplus > 0 and not self._is_frozen:
             # `execute` would stop after the first page. On a full disk the step must fit into the reserve.
             connection.executescript(f"PRAGMA incremental_vacuum({min(surplus, 64 if self.is_full else _STEP_PAGES)})")
             connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()

@@ -6,59 +6,51 @@ from math import inf
 
 import msgspec
 
+from majula.store.attempts import OUT, Attempts
 from majula.store.operations import MOST_UNSETTLED
 
 
 class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A message that was delivered and is not done. due_at: when it is delivered again, by the store's clock."""
+    """A message that is not done, and is delivered at `due_at` by the store's clock."""
 
-    attempt: int
+    history: Attempts | int
+    """A number stands for so many deliveries, of which a worker has the last. That is the usual case, and all of format 1."""
     due_at: float
+    mark: int = 0
+    """Of its `Record`."""
+    turn: int = 0
+    """Random for each delivery. After a restore, the same number of attempts comes a second time."""
+
+    @property
+    def attempts(self) -> Attempts:
+        return Attempts(self.history, OUT) if isinstance(self.history, int) else self.history
 
 
 class Progress(msgspec.Struct, array_like=True):
-    """Each message up to `cursor` is done, unless it has a lease. No later one was delivered.
-
-    There are at most `MOST_UNSETTLED` leases, so no method depends on the size of the backlog.
-    """
+    """There are at most `MOST_UNSETTLED` leases, so no method depends on the size of the backlog."""
 
     cursor: int = 0
+    """Of the messages without a delay, no later one was delivered. The others are done, have a lease, or wait for a retry."""
     leases: dict[int, Lease] = {}
-    """By sequence, in ascending order."""
+    """Of the messages that workers hold, by sequence."""
+    retries: int = 0
+    """Its rows in `Waiting`."""
 
     @property
-    def room(self) -> int:
-        """How many new messages may be delivered."""
+    def free_leases(self) -> int:
+        """How many further messages may be delivered."""
         return MOST_UNSETTLED - len(self.leases)
 
-    def due(self, now: float) -> list[int]:
-        """The sequences to deliver again, the oldest first."""
+    def lapsed(self, now: float) -> list[int]:
+        """The sequences whose workers are silent."""
         return [sequence for sequence, lease in self.leases.items() if lease.due_at <= now]
 
     def next_due_at(self) -> float:
         """When the next lease ends; inf: there is none."""
         return min((lease.due_at for lease in self.leases.values()), default=inf)
 
-    def deliver(self, sequence: int, due_at: float) -> int:
-        """Note a delivery, and return its attempt."""
-        former = self.leases.get(sequence)
-        attempt = 1 if former is None else former.attempt + 1
-        self.leases[sequence] = Lease(attempt, due_at)
-        self.cursor = max(self.cursor, sequence)
-        return attempt
-
-    def finish(self, sequence: int) -> bool:
-        """A message is done, by whichever attempt. False: it was done already."""
-        return self.leases.pop(sequence, None) is not None
-
-    def postpone(self, sequence: int, attempt: int, due_at: float) -> None:
-        """Move the end of a lease. A worker whose message has gone to another one has no say in it."""
-        lease = self.leases.get(sequence)
-        if lease is not None and lease.attempt == attempt:
-            self.leases[sequence] = Lease(attempt, due_at)
-
     def drop_before(self, first: int) -> None:
         """The store has dropped all messages before this sequence."""
         self.cursor = max(self.cursor, first - 1)
-        if self.leases and next(iter(self.leases)) < first:
+        if self.leases and min(self.leases) < first:
             self.leases = {sequence: lease for sequence, lease in self.leases.items() if sequence >= first}

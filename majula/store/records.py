@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from hashlib import blake2s
 from typing import Final
 
@@ -10,7 +11,7 @@ import msgspec
 from majula.errors import InvalidRequest, TooLarge
 from majula.nats.subjects import check_subject
 from majula.store.engine import Delivery, Record
-from majula.store.operations import DEAD, FetchedMessage, NewMessage
+from majula.store.operations import DEAD, ERROR_CHARACTERS, FetchedMessage, NewMessage
 from majula.wire.headers import JSON, RAW, Encoding
 from majula.wire.sizes import STORE_ENVELOPE_BYTES
 from majula.wire.values import decode_value, encode_value
@@ -19,8 +20,18 @@ ID_BYTES: Final = 128
 
 _FRAMING_BYTES: Final = 400
 """What the answer of a fetch adds to a record at most: the names of fields, numbers and the receipt."""
-_DEAD_BYTES: Final = 300
-"""What a dead letter adds to its message at most: three headers and an id."""
+_DEAD_BYTES: Final = 600
+"""What a dead letter adds to its message at most: its id, four headers, and the start of an error."""
+_ERROR_BYTES: Final = 150
+"""That start."""
+
+CONSUMER, SEQUENCE, ATTEMPTS = "Majula-Consumer", "Majula-Sequence", "Majula-Attempts"
+ID, ERROR, PART = "Majula-Id", "Majula-Error", "Majula-Part"
+"""The headers of a dead letter."""
+FOR: Final = "Majula-For"
+"""The header of a dead letter that has returned to a log: the consumer that is to get it. The others have had it."""
+OMITTED: Final = "Majula-Omitted"
+"""In a `peek`, the only header of a message that is too large for the answer: the bytes of its data."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -44,7 +55,7 @@ def record_of(message: NewMessage, limit_bytes: int) -> Record:
     """
     if message.data is not None and message.payload is not None:
         raise InvalidRequest("a message has `payload` or `data`, not both")
-    if len(message.id.encode()) > ID_BYTES:
+    if max(len(message.id.encode()), len(message.repeat_key.encode())) > ID_BYTES:
         raise InvalidRequest(f"an id has at most {ID_BYTES} bytes")
     encoding, data = encode_value(message.payload if message.data is None else message.data)
     record = Record(check_subject(message.topic), encoding, data, message.headers or None, message.id)
@@ -53,6 +64,8 @@ def record_of(message: NewMessage, limit_bytes: int) -> Record:
         raise TooLarge(
             f"the message has {size} bytes with topic, headers and id; a store takes {limit_bytes}", limit_bytes=limit_bytes
         )
+    if message.delay_s or message.repeat_key:  # they are not delivered, so they do not count
+        return msgspec.structs.replace(record, delay_s=message.delay_s, repeat_key=message.repeat_key)
     return record
 
 
@@ -73,20 +86,82 @@ def fetched(delivery: Delivery) -> FetchedMessage:
     """A delivery, as `fetch` returns it."""
     record = delivery.record
     found = message_of(record.topic, record.encoding, record.data, record.headers, record.id)
+    content = found.topic, found.payload, found.data, found.headers, found.id
+    due_at = delivery.stored_at + record.delay_s if record.delay_s and not delivery.attempt else 0.0
     return FetchedMessage(
-        delivery.sequence, delivery.attempt, delivery.receipt, found.topic, found.payload, found.data, found.headers, found.id
+        delivery.sequence, delivery.attempt, delivery.receipt, *content, delivery.stored_at, delivery.is_suspect, due_at
     )
 
 
-def dead_letter(consumer: str, delivery: Delivery) -> NewMessage:
-    """The message that a consumer has given up, for the store of dead letters."""
+def answer_of(deliveries: Sequence[Delivery], message_bytes: int) -> list[FetchedMessage]:
+    """The first deliveries that fit into the answer of a fetch together. Empty: the first one is too large.
+
+    Engines keep to their `limit_bytes`, except with the first message. But JSON of other NATS clients may grow as msgpack.
+    """
+    messages = [fetched(one) for one in deliveries]
+    left_bytes = message_bytes + STORE_ENVELOPE_BYTES - 32
+    for count, message in enumerate(messages if any(one.record.encoding == JSON for one in deliveries) else messages[:1]):
+        left_bytes -= len(_encode(message))
+        if left_bytes < 0:
+            return messages[:count]
+    return messages
+
+
+def omitted(delivery: Delivery) -> FetchedMessage:
+    """What a `peek` shows of a message that is too large for it."""
     record = delivery.record
-    headers = {
-        **(record.headers or {}),
-        "Majula-Consumer": consumer,
-        "Majula-Sequence": str(delivery.sequence),
-        "Majula-Attempts": str(delivery.attempt - 1),
-    }
-    # After a loss or a restore, another message may have the same sequence. Its dead letter must not count as a repetition.
-    digest = blake2s(_encode(record), digest_size=8).hexdigest()
-    return message_of(record.topic, record.encoding, record.data, headers, f"{consumer}.{delivery.sequence}.{digest}")
+    headers = {OMITTED: str(len(record.data))}
+    return FetchedMessage(delivery.sequence, 0, "", record.topic[:256], headers=headers, stored_at=delivery.stored_at)
+
+
+def dead_letter(consumer: str, delivery: Delivery, *, is_short: bool = False) -> NewMessage:
+    """The message that a consumer has given up, for the store of dead letters. is_short: with only the start of its error."""
+    record = delivery.record
+    own = {name: value for name, value in (record.headers or {}).items() if name not in (ID, PART, FOR)}
+    headers = own | _dead_headers(consumer, delivery, is_short=is_short) | ({ID: record.id} if record.id else {})
+    return message_of(record.topic, record.encoding, record.data, headers, _key_of(consumer, delivery))
+
+
+def dead_parts(consumer: str, delivery: Delivery, part_bytes: int) -> list[NewMessage]:
+    """For a message that the store of dead letters cannot take as it is: pieces of a msgpack map that has all of it."""
+    record = delivery.record
+    whole = _encode({"topic": record.topic, "id": record.id, "headers": record.headers, "data": record.data})
+    headers, key = _dead_headers(consumer, delivery, is_short=True), _key_of(consumer, delivery)
+    starts = range(0, len(whole), part_bytes)
+    places = [f"{number}/{len(starts)}" for number in range(1, len(starts) + 1)]
+    return [
+        NewMessage("part", None, whole[start : start + part_bytes], headers | {PART: place}, f"{key}.{place}")
+        for start, place in zip(starts, places, strict=True)
+    ]
+
+
+def _dead_headers(consumer: str, delivery: Delivery, *, is_short: bool) -> dict[str, str]:
+    error = delivery.cause_of_death[:ERROR_CHARACTERS]
+    if is_short:
+        error = error.encode()[:_ERROR_BYTES].decode(errors="ignore")
+    return {CONSUMER: consumer, SEQUENCE: str(delivery.sequence), ATTEMPTS: str(delivery.attempt), ERROR: error}
+
+
+def _key_of(consumer: str, delivery: Delivery) -> str:
+    """After a loss or a restore, another message may have the same sequence. It must not count as a repetition."""
+    return f"{consumer}.{delivery.sequence}.{blake2s(_encode(delivery.record), digest_size=8).hexdigest()}"
+
+
+def revived(letter: Delivery, *, is_log: bool) -> NewMessage:
+    """The job of a dead letter, for the store that it came from. is_log: that is one.
+
+    Raises:
+        InvalidRequest: the letter is only a part.
+    """
+    record = letter.record
+    headers = dict(record.headers or {})
+    if PART in headers:
+        raise InvalidRequest(f"it is part {headers[PART]:.20} of a message that no store takes as it is")
+    consumer = headers.get(CONSUMER)
+    id = record.id if consumer is None else headers.get(ID, "")  # without a consumer, a program has appended it itself
+    for name in (CONSUMER, SEQUENCE, ATTEMPTS, ID, ERROR) if consumer else ():
+        headers.pop(name, None)
+    if is_log and consumer:
+        headers[FOR] = consumer
+    message = message_of(record.topic, record.encoding, record.data, headers or None, id)
+    return msgspec.structs.replace(message, repeat_key=_key_of("revived", letter))

@@ -14,18 +14,20 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from majula.store.attempts import Attempts
 from majula.store.engine import Record
-from majula.store.file import TOTALS, Damaged, StoreFile, Totals, about_row, checked_row
+from majula.store.file import MESSAGES, TOTALS, Damaged, StoreFile, Totals, about_row, checked_row
 from majula.store.operations import DUPLICATES_S, Kind
-from majula.store.progress import Progress
+from majula.store.progress import Lease, Progress
+from majula.store.waiting import DELAYED, Waiting, lease_of
 
-_ONWARDS: Final = "SELECT * FROM messages WHERE sequence >= ? ORDER BY sequence LIMIT ?"
-_BACKWARDS: Final = "SELECT * FROM messages WHERE sequence <= ? ORDER BY sequence DESC LIMIT ?"
+_ONWARDS: Final = f"{MESSAGES} WHERE sequence >= ? ORDER BY sequence LIMIT ?"
+_BACKWARDS: Final = f"{MESSAGES} WHERE sequence <= ? ORDER BY sequence DESC LIMIT ?"
 _LAST_SEQUENCE: Final = 1 << 53
 _FAILURES_A_STRIDE: Final = 250  # a page has fewer rows
 
 
-def salvage(file: StoreFile, kind: Kind, now: float) -> str:
+def salvage(file: StoreFile, kind: Kind, wall: float) -> str:
     """Returns what is lost, for people. kind: counts if the file has lost its own.
 
     Raises:
@@ -37,21 +39,26 @@ def salvage(file: StoreFile, kind: Kind, now: float) -> str:
         try:
             old.execute("PRAGMA locking_mode=EXCLUSIVE")
             old.execute("PRAGMA writable_schema=ON")  # else SQLite refuses a file that is cut off
-            old.execute("SELECT sequence, stored_at, data, crc FROM messages LIMIT 0")
+            old.execute(f"{MESSAGES} LIMIT 0")
         except (sqlite3.DatabaseError, UnicodeDecodeError) as error:
             raise Damaged(f"nothing in {file.path} can be read ({error}): put a backup in its place, or move it away") from None
         about = _about(old)
         former = msgspec.msgpack.decode(about.pop(TOTALS), type=Totals) if TOTALS in about else None
         has_last_writes = old.execute("PRAGMA user_version").fetchone()[0] > 0
         # Another id, because the sequences of lost writes are used again.
-        totals = Totals(os.urandom(8).hex(), former.kind if former else kind, former.last if former else 0, consumers=len(about))
+        totals = Totals(os.urandom(8).hex(), former.kind if former else kind, former.last if former else 0)
+        if former is not None:
+            totals.clock, totals.offset_s, totals.highest_offset_s = former.clock, former.offset_s, former.highest_offset_s
+        consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in about.items()}
         with file.building() as new:
-            totals.clock = now
             _copy_messages(old, new, totals)
-            for name, data in about.items():
-                _copy_consumer(new, name, msgspec.msgpack.decode(data, type=Progress), totals)
+            if former is None:  # ages count from the newest message, so none is too high
+                totals.note_time(totals.clock, wall - totals.clock)
+            for name, progress in consumers.items():
+                _copy_consumer(old, new, name, progress, totals)
+            _copy_delays(new, consumers, totals)
             new.execute("INSERT INTO about VALUES (?, ?, ?)", about_row(TOTALS, totals))
-    kept = file.set_aside(f"damaged-{now:.0f}")
+    kept = file.set_aside(f"damaged-{wall:.0f}")
     file.install()
     lost = "unknown"
     if former is not None and has_last_writes:
@@ -71,21 +78,48 @@ def _copy_messages(old: sqlite3.Connection, new: sqlite3.Connection, totals: Tot
     """Ids come from the messages, so that a lost message can be appended again."""
     for row in chain(_readable_messages(old, 1), _readable_messages(old, -1)):
         sequence, stored_at, data, _ = row
-        if not new.execute("INSERT OR IGNORE INTO messages VALUES (?, ?, ?, ?)", row).rowcount:
+        record = msgspec.msgpack.decode(data, type=Record)
+        if not new.execute(
+            "INSERT OR IGNORE INTO messages VALUES (?, ?, ?, ?, ?)", (*row, 1 if record.delay_s else None)
+        ).rowcount:
             continue
         totals.last = max(totals.last, sequence)
         totals.clock = max(totals.clock, stored_at)
         totals.messages += 1
         totals.bytes += len(data)
-        if stored_at > totals.clock - DUPLICATES_S and (id := msgspec.msgpack.decode(data, type=Record).id):
+        if stored_at > totals.clock - DUPLICATES_S and (id := record.repeat_key or record.id):
             new.execute("REPLACE INTO ids VALUES (?, ?, ?)", (sequence, stored_at, id))
 
 
-def _copy_consumer(new: sqlite3.Connection, name: str, progress: Progress, totals: Totals) -> None:
-    query = "SELECT 1 FROM messages WHERE sequence = ?"
+def _copy_consumer(old: sqlite3.Connection, new: sqlite3.Connection, name: str, progress: Progress, totals: Totals) -> None:
+    """A consumer that has lost one of its retries is left out, as it would never get that message."""
+    waiting, query = Waiting(new), "SELECT 1 FROM messages WHERE sequence = ?"
     progress.leases = {at: lease for at, lease in progress.leases.items() if new.execute(query, (at,)).fetchone()}
     totals.last = max(totals.last, progress.cursor)
-    new.execute("INSERT INTO about VALUES (?, ?, ?)", about_row(name, progress))
+    missing, progress.retries = progress.retries, 0
+    with suppress(sqlite3.DatabaseError, ValueError):  # then some are missing; format 1 has no such table, and misses none
+        for row in old.execute("SELECT * FROM waiting WHERE consumer = ?", (name,)):
+            lease = lease_of(*row)
+            missing -= 1
+            if new.execute(query, (row[1],)).fetchone():
+                waiting.add(name, [(row[1], lease)])
+                progress.retries += 1
+    if missing:
+        waiting.remove(name, 0, _LAST_SEQUENCE)
+        progress.leases = {}
+    else:
+        new.execute("INSERT INTO about VALUES (?, ?, ?)", about_row(name, progress))
+        totals.consumers += 1
+
+
+def _copy_delays(new: sqlite3.Connection, consumers: dict[str, Progress], totals: Totals) -> None:
+    """They come from the messages. One that the consumer has fetched has had its delay."""
+    waiting = Waiting(new)
+    for sequence, stored_at, data, _ in new.execute(f"{MESSAGES} WHERE is_delayed"):
+        if not any(sequence in progress.leases or waiting.find(name, sequence) for name, progress in consumers.items()):
+            record = msgspec.msgpack.decode(data, type=Record)
+            waiting.add(DELAYED, [(sequence, Lease(Attempts(), stored_at + record.delay_s, record.mark))])
+            totals.delayed += 1
 
 
 def _readable_messages(old: sqlite3.Connection, direction: Literal[1, -1]) -> Iterator[Any]:

@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from majula.errors import InvalidRequest
 from majula.nats.settings import NatsSettings
 from majula.store.operations import Kind
 
@@ -31,6 +32,21 @@ class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
     replicas: int = 3
     capture: tuple[str, ...] = ()
     forward: str = ""
+
+    def check_delay(self, delay_s: float) -> None:
+        """Raises InvalidRequest if the store cannot keep a message back for so long."""
+        if self.engine == "nats":
+            raise InvalidRequest(
+                f"the store {self.name} is on JetStream, which has no delays: append to a queue on SQLite with "
+                f"`forward: {self.name}`, which passes a message on when it is due"
+            )
+        if self.kind == "log":
+            raise InvalidRequest(f"the store {self.name} is a log, which keeps its order: only a queue takes a delay")
+        if 0 < self.max_age_s <= delay_s:
+            raise InvalidRequest(
+                f"the store {self.name} deletes a message after {self.max_age_s:g} s (`max_age_s`), "
+                f"before a delay of {delay_s:g} s ends"
+            )
 
     def queue_is_full(self) -> str:
         """For the client whose append is refused, and for the status."""

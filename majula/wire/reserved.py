@@ -14,6 +14,11 @@ def is_reserved(name: str) -> bool:
     return name == NATS or name.startswith((NATS_PREFIX, STORE_PREFIX))
 
 
+def is_fetch(function: str) -> bool:
+    """Whether a call takes messages from a store."""
+    return function.startswith(STORE_PREFIX) and function.endswith(".fetch")
+
+
 def registered_name(function: str) -> str:
     """The name under which the providers of a called function are registered."""
     return NATS if function.startswith(NATS_PREFIX) else function

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -29,6 +31,12 @@ STORES = {
     "lossy": {"kind": "log", "max_bytes": 20_000},
     "aged": {"max_age_s": 0.2},
     "poison": {"attempts": 2},
+    "failing": {"attempts": 2},
+    "suspects": {"attempts": 1, "ack_s": 0.5},
+    "called": {},
+    "peeked": {},
+    "delayed": {},
+    "addressed": {"kind": "log"},
     "invalid": {},
     "large": {"attempts": 1},
     "captured": {"kind": "log", "capture": ["ENGINE.meters.>"]},
@@ -75,6 +83,23 @@ async def line_when(client, store, condition):
             if not line.problem and condition(line):
                 return line
             await asyncio.sleep(0.05)
+
+
+async def settle(client, store, messages, how, consumer="c", **fields):
+    """As a worker in another language does."""
+    receipts = [one.receipt for one in messages]
+    await client.call(f"@store.{store.name}.settle", {"consumer": consumer, "receipts": receipts, "how": how, **fields})
+
+
+async def fetch(client, store, **fields):
+    return (await client.call(f"@store.{store.name}.fetch", {"consumer": "c", "limit": 10, **fields}, timeout_s=90))["messages"]
+
+
+async def fetch_some(client, store, **fields):
+    async with asyncio.timeout(PATIENCE_S):
+        while not (found := await fetch(client, store, wait_s=5, **fields)):
+            pass
+    return [SimpleNamespace(**one) for one in found]
 
 
 def codes(line):
@@ -213,7 +238,75 @@ async def test_message_that_always_fails_becomes_a_dead_letter_and_holds_up_no_o
     await line_when(client, store, lambda line: line.messages == 0)
     assert sorted(seen) == ["bad", "bad", "good"]
     assert (letter.topic, letter.payload, letter.id[:4]) == ("t", "bad", "c.1.")
-    assert letter.headers == {"a": "b", "Majula-Consumer": "c", "Majula-Sequence": "1", "Majula-Attempts": "2"}
+    assert letter.headers.items() >= {"a": "b", "Majula-Consumer": "c", "Majula-Sequence": "1", "Majula-Attempts": "2"}.items()
+
+
+async def test_dead_letter_has_the_id_and_last_error_of_its_job_without_a_further_fetch(client, engine):
+    store = client.store(f"failing-{engine}")
+    await store.append("t", 1, id="order-4711")
+    for error in ("first", "KeyError: 'größe'\nline two"):
+        await settle(client, store, await take(store, 1), "retry", error=error)
+    (letter,) = await fetch(client, client.store(f"failing-{engine}-dead"), peek=True)
+    assert (letter["headers"]["Majula-Id"], letter["headers"]["Majula-Error"]) == ("order-4711", "KeyError: 'größe'\nline two")
+
+
+async def test_jobs_of_a_silent_worker_come_alone_and_only_silence_alone_kills(client, engine):
+    store = client.store(f"suspects-{engine}")
+    await store.append_many([NewMessage("t", name) for name in ("good", "poison", "fine")])
+    assert len(await fetch_some(client, store, worker="w")) == 3
+    done = set()
+    while len(done) < 2:
+        (one,) = await fetch_some(client, store, worker="w")
+        assert one.alone
+        if one.payload != "poison":
+            await settle(client, store, [one], "done")
+            done.add(one.payload)
+    for _ in range(2):  # the worker has not said that it runs it
+        (one,) = await fetch_some(client, store, worker="w")
+    await settle(client, store, [one], "alone")
+    waiting = asyncio.create_task(fetch(client, store, worker="w", wait_s=60))
+    (letter,) = await take(client.store(f"suspects-{engine}-dead"), 1)
+    await settle(client, store, [], "done", worker="w")
+    assert (letter.payload, "fell silent" in letter.headers["Majula-Error"], await waiting) == ("poison", True, [])
+
+
+async def test_call_of_a_worker_ends_its_fetch_also_if_it_overtakes_that(client, engine):
+    store = client.store(f"called-{engine}")
+    await settle(client, store, [], "done", worker="early")
+    async with asyncio.timeout(PATIENCE_S):
+        assert await fetch(client, store, worker="early", wait_s=60) == []
+
+
+async def test_peek_shows_messages_with_their_time_and_takes_none(client, engine):
+    store, before = client.store(f"peeked-{engine}"), time.time()
+    await store.append_many([NewMessage("t", number) for number in range(1, 6)])
+    await store.settle("c", (await take(store, 3))[1:])
+    shown = await fetch(client, store, peek=True)
+    assert [one["payload"] for one in shown] == [1, 4, 5]
+    assert all(before - 2 < one["stored_at"] < time.time() + 2 for one in shown)
+    assert [one["sequence"] for one in await fetch(client, store, peek=True, start=2, limit=1)] == [4]
+    assert [(one.sequence, one.attempt) for one in await take(store, 2)] == [(4, 1), (5, 1)]
+
+
+async def test_delayed_message_comes_after_later_ones_and_wakes_a_waiting_fetch(client):
+    store = client.store("delayed-sqlite")
+    await store.append_many([NewMessage("t", "never", delay_s=600), NewMessage("t", "soon", delay_s=0.3), NewMessage("t", "now")])
+    assert sorted(one.payload for one in await take(store, 2)) == ["now", "soon"]
+    first = (await fetch(client, store, peek=True))[0]
+    assert first["due_at"] - first["stored_at"] == pytest.approx(600)
+    assert (await line_when(client, store, lambda line: line.delayed == 1)).oldest_s < 600
+
+
+@pytest.mark.parametrize(("name", "cause"), [("delayed-nats", "forward"), ("replay-sqlite", "log"), ("aged-sqlite", "max_age_s")])
+async def test_delay_that_a_store_cannot_keep_is_refused_with_the_cause(client, name, cause):
+    with pytest.raises(InvalidRequest, match=cause):
+        await client.store(name).append_many([NewMessage("t", 1), NewMessage("t", 2, delay_s=1)])
+
+
+async def test_message_for_one_consumer_of_a_log_passes_the_others(client, engine):
+    store = client.store(f"addressed-{engine}")
+    await store.append_many([NewMessage("t", "again", headers={"Majula-For": "c"}), NewMessage("t", "all")])
+    assert [one.payload for one in await take(store, 1, "other") + await take(store, 2)] == ["all", "again", "all"]
 
 
 async def test_invalid_request_is_refused_whole_and_the_store_goes_on(client, engine):
@@ -238,15 +331,15 @@ async def test_invalid_request_is_refused_whole_and_the_store_goes_on(client, en
 
 
 async def test_largest_message_can_be_fetched_also_as_a_dead_letter(client, engine):
-    store, size = client.store(f"large-{engine}"), 65_536 + STORE_ENVELOPE_BYTES - 730
+    store, size = client.store(f"large-{engine}"), 65_536 + STORE_ENVELOPE_BYTES - 1_030
     with pytest.raises(TooLarge):
         await store.append("t", bytes(size + 100))
     for _ in range(2):
         await store.append("t", bytes(size))
     consumer = "c" * 64
-    await store.settle(consumer, await take(store, 2, consumer), "retry")
-    await store.consume(consumer, print)
-    assert [len(one.payload) for one in await take(client.store(f"large-{engine}-dead"), 2)] == [size] * 2
+    await settle(client, store, await take(store, 2, consumer), "retry", consumer=consumer, error="ü" * 5_000)
+    letters = await take(client.store(f"large-{engine}-dead"), 2)
+    assert [(len(one.payload), one.headers["Majula-Error"]) for one in letters] == [(size, "ü" * 75)] * 2
 
 
 async def test_publications_are_captured_in_order(client, engine):

@@ -10,33 +10,49 @@ from pathlib import Path
 import pytest
 
 from majula.errors import DiskFull, InvalidRequest, LimitReached, MajulaError, TooLarge, Unavailable
-from majula.store.database import Database, Tables
+from majula.store.database import Database
 from majula.store.engine import Record
 from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED
 from majula.store.settings import StoreSettings
+from majula.store.tables import Tables
 from tests.small_disk import fill, mounted
 
 
 class Opened:
-    """A database with a clock that the test moves."""
+    """A database with clocks that the test moves: `now` moves both, `wall_error_s` only the wall clock."""
 
     def __init__(self, path, settings):
-        self.path, self.database, self.now = path, Database(path, settings), 1e9
+        self.path, self.settings, self.database = path, settings, Database(path, settings)
+        self.now, self.wall_error_s, self._booted_at = 1e9, 0.0, 0.0
+
+    @property
+    def clocks(self):
+        return self.now - self._booted_at, self.now + self.wall_error_s
+
+    def restart(self, down_s=0.0):
+        """With its machine, so the steady clock begins anew."""
+        self.database.close()
+        self.now += down_s
+        self.database, self._booted_at = Database(self.path, self.settings), self.now
 
     def ask(self, request):
-        (result,) = self.database.commit([request], self.now)
+        (result,) = self.database.commit([request], *self.clocks)
         if isinstance(result, MajulaError):
             raise result
         return result
 
-    def append(self, *data, id=""):
-        return self.ask(lambda tables: tables.append([Record("t", 0, one, None, id) for one in data]))
+    def append(self, *data, id="", delay_s=0.0):
+        return self.ask(lambda tables: tables.append([Record("t", 0, one, None, id, delay_s=delay_s) for one in data]))
 
-    def fetch(self, limit=256, consumer="c"):
-        return self.ask(lambda tables: tables.fetch(consumer, limit, 1 << 20, "first"))[0]
+    def fetch(self, limit=256, consumer="c", announces=False):
+        return self.ask(lambda tables: tables.fetch(consumer, limit, 1 << 20, "first", announces))[0]
 
-    def settle(self, deliveries, how="done", delay_s=0.0):
-        self.ask(lambda tables: tables.settle("c", [one.receipt for one in deliveries], how, delay_s))
+    def fetch_all(self, consumer="c"):
+        """Messages of a silent worker come one at a time."""
+        return [one for found in iter(lambda: self.fetch(consumer=consumer), []) for one in found]
+
+    def settle(self, deliveries, how="done", delay_s=0.0, error="", consumer="c"):
+        return self.ask(lambda tables: tables.settle(consumer, [one.receipt for one in deliveries], how, delay_s, error))
 
 
 @pytest.fixture
@@ -45,7 +61,7 @@ def open_store(tmp_path):
 
         def opened(folder=tmp_path, **settings):
             store = Opened(folder / "jobs.sqlite3", StoreSettings(name="jobs", **settings))
-            stack.callback(store.database.close)
+            stack.callback(lambda: store.database.close())
             return store
 
         yield opened
@@ -72,8 +88,7 @@ def test_working_extends_a_lease_and_an_overtaken_worker_cannot_release_it(open_
 def test_id_counts_for_two_minutes_also_across_a_restart_and_then_leaves_the_file(open_store):
     store = open_store()
     store.append(b"a", id="x")
-    store.database.close()
-    store.now += 119
+    store.restart(119)
     store.ask(Tables.expire)
     assert store.append(b"a", id="x") == [1]
     store.now += 2
@@ -89,8 +104,8 @@ def test_leases_survive_a_restart_and_end_on_time_although_the_clock_went_back(o
     store = open_store(ack_s=30)
     store.append(b"a", b"b")
     store.settle(store.fetch()[:1])
-    store.database.close()
-    store.now -= 3_600
+    store.restart()
+    store.wall_error_s = -3_600
     assert store.fetch() == []
     store.now += 30
     assert attempts(store.fetch()) == [(2, 2)]
@@ -126,7 +141,7 @@ def test_refused_request_changes_nothing_and_those_of_the_same_commit_succeed(op
     store = open_store(max_bytes=1_024)
     batches = ([b"a" * 600], [b"b", b"c" * 600], [b"d" * 2_000], [b"e"])
     requests = [lambda tables, batch=batch: tables.append([Record("t", 0, one) for one in batch]) for batch in batches]
-    first, full, large, last = store.database.commit(requests, store.now)
+    first, full, large, last = store.database.commit(requests, *store.clocks)
     assert (first, type(full), type(large), last) == ([1], LimitReached, TooLarge, [2])
     assert store.database.writes == 1
 
@@ -134,7 +149,7 @@ def test_refused_request_changes_nothing_and_those_of_the_same_commit_succeed(op
 def test_consumers_are_bounded(open_store):
     store = open_store(kind="log")
     requests = [lambda tables, at=at: tables.fetch(f"c{at}", 1, 1, "new") for at in range(MOST_CONSUMERS + 1)]
-    assert [type(result) for result in store.database.commit(requests, store.now)[-2:]] == [tuple, LimitReached]
+    assert [type(result) for result in store.database.commit(requests, *store.clocks)[-2:]] == [tuple, LimitReached]
 
 
 def test_receipt_of_a_former_file_settles_nothing(open_store):
@@ -176,7 +191,7 @@ def test_file_shrinks_when_its_messages_are_done(open_store):
     store.append(*[bytes(500_000)] * 60)
     while found := store.fetch():
         store.settle(found)
-    store.database.tidy()
+    store.database.tidy(store.clocks[0])
     assert store.path.stat().st_size < 18 << 20
 
 
@@ -188,7 +203,7 @@ def test_full_disk_refuses_appends_lets_consumers_go_on_and_loses_nothing(open_s
         with pytest.raises(DiskFull, match=r"jobs\.sqlite3"):
             for _ in range(1_000):
                 confirmed += store.append(bytes(1_000))
-        store.database.tidy()
+        store.database.tidy(store.clocks[0])
         assert "is full" in store.database.problem
         done = []
         while found := store.fetch(1):
@@ -196,7 +211,7 @@ def test_full_disk_refuses_appends_lets_consumers_go_on_and_loses_nothing(open_s
             done += [one.sequence for one in found]
         assert done == confirmed
         (disk / "filler").unlink()
-        store.database.tidy()
+        store.database.tidy(store.clocks[0])
         assert (store.append(b"a"), store.database.problem) == ([confirmed[-1] + 1], "")
 
 
@@ -212,7 +227,7 @@ def test_queue_that_has_filled_its_disk_takes_messages_again_when_it_was_emptied
             done += [one.sequence for one in found]
         assert done == confirmed
         for _ in range(30):
-            store.database.tidy()
+            store.database.tidy(store.clocks[0])
         store.append(b"a")
 
 
@@ -277,7 +292,7 @@ def test_file_of_another_kind_or_a_newer_format_is_refused(open_store):
     store.database.close()
     with pytest.raises(Unavailable, match="set `kind: queue`"):
         open_store(kind="log").fetch()
-    _edit("PRAGMA user_version=2")(store.path)
+    _edit("PRAGMA user_version=3")(store.path)
     with pytest.raises(Unavailable, match="newer version"):
         store.fetch()
 
@@ -287,7 +302,7 @@ def test_file_of_format_1_opens(open_store, tmp_path):
     store = open_store()
     assert store.append(b"again", id="first") == [1]
     store.now += 30
-    assert [(one.sequence, one.attempt, one.record) for one in store.fetch()] == [
+    assert [(one.sequence, one.attempt, one.record) for one in store.fetch_all()] == [
         (2, 2, Record("photos.resize", 1, b"\x81\xa5photo\x07", {"a": "b"}, "second")),
         (3, 1, Record("t", 0, b"third")),
     ]
@@ -299,31 +314,31 @@ def unread(store):
 
 def test_log_counts_each_message_that_it_deletes_before_a_consumer_has_finished_it(open_store):
     store = open_store(kind="log", max_bytes=10_000)
-    store.append(*[bytes(990)] * 10)
+    store.append(*[bytes(983)] * 10)
     store.settle(store.fetch(4)[:2])  # 3 and 4 stay with a worker
     store.fetch(1, "other")
     store.ask(lambda tables: tables.forget("other"))
-    store.append(*[bytes(990)] * 2)
+    store.append(*[bytes(983)] * 2)
     assert unread(store) == 0
     for _ in range(5):
-        store.append(bytes(990))
+        store.append(bytes(983))
     assert (unread(store), store.fetch()[0].sequence) == (5, 8)
 
 
 def test_log_counts_for_its_slowest_consumer(open_store):
     store = open_store(kind="log", max_bytes=10_000)
     store.fetch(consumer="idle")
-    store.append(*[bytes(990)] * 10)
+    store.append(*[bytes(983)] * 10)
     store.settle(store.fetch())
-    store.append(*[bytes(990)] * 3)
+    store.append(*[bytes(983)] * 3)
     assert unread(store) == 3
 
 
 def test_message_that_two_consumers_have_missed_counts_once(open_store):
     store = open_store(kind="log", max_bytes=10_000)
-    store.append(*[bytes(990)] * 10)
+    store.append(*[bytes(983)] * 10)
     store.fetch(2), store.fetch(3, "other")
-    store.append(*[bytes(990)] * 4)
+    store.append(*[bytes(983)] * 4)
     assert unread(store) == 4
 
 
@@ -338,9 +353,9 @@ def test_without_a_consumer_only_a_queue_loses_what_expires(open_store, kind, lo
 
 def test_batch_that_the_forwarder_holds_is_not_lost_with_its_rows(open_store):
     store = open_store(kind="log", max_bytes=10_000, forward="central")
-    store.append(*[bytes(990)] * 10)
+    store.append(*[bytes(983)] * 10)
     store.fetch(3, "forward")
-    store.append(*[bytes(990)] * 5)
+    store.append(*[bytes(983)] * 5)
     assert unread(store) == 2
 
 
@@ -349,8 +364,7 @@ def test_loss_and_its_age_are_known_after_a_restart(open_store):
     store.append(b"a")
     store.now += 60
     store.ask(Tables.expire)
-    store.database.close()
-    store.now += 100
+    store.restart(100)
     contents = store.ask(Tables.contents)
     assert (contents.unread_deleted, contents.unread_deleted_ago_s) == (1, 100)
 
@@ -363,4 +377,4 @@ def test_file_that_is_deleted_with_its_messages_is_a_loss_until_that_is_accepted
         store.fetch()
     assert store.append(b"c") == [1]
     assert "was deleted with 2 messages" in store.database.loss
-    assert (store.database.loss, "") == (store.database.salvage(store.now), store.database.loss)
+    assert (store.database.loss, "") == (store.database.salvage(*store.clocks), store.database.loss)

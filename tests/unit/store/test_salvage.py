@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from majula.errors import DiskFull, InvalidRequest, Unavailable
-from majula.store.database import Tables
+from majula.store.tables import Tables
 from tests.small_disk import fill, mounted
 from tests.unit.store.test_database import DAMAGE, _edit, attempts, open_store  # noqa: F401
 
@@ -51,8 +51,8 @@ def test_one_damaged_message_costs_no_other(opened, kind, change):
     store.settle(store.fetch(8)[:1])
     store.now += 30
     before = damaged(store, _edit(f"UPDATE messages SET {change} WHERE sequence = 7"))
-    assert "lost: 1, and the progress of 0 consumers" in store.database.salvage(store.now)
-    found = store.fetch()
+    assert "lost: 1, and the progress of 0 consumers" in store.database.salvage(*store.clocks)
+    found = store.fetch_all()
     assert attempts(found) == [(2, 2), (3, 2), (4, 2), (5, 2), (6, 2), (8, 2), (9, 1)]
     store.settle(found)
     assert (store.database.problem, store.append(b"next")) == ("", [10])
@@ -65,7 +65,7 @@ def test_messages_that_are_whole_in_the_file_are_kept(opened, name):
     store.append(*PAYLOADS)
     store.ask(lambda tables: tables.fetch("c", 0, 1, "first"))
     content = damaged(store, DAMAGE[name])
-    store.database.salvage(store.now)
+    store.database.salvage(*store.clocks)
     gone = [b"payload 7."] if name in ("flipped payload", "missing message") else []
     assert drain(store) == [one for one in PAYLOADS if one in content and one not in gone]
 
@@ -82,7 +82,7 @@ def test_messages_between_and_behind_destroyed_pages_are_kept_also_beyond_a_long
 
     content = damaged(store, damage)
     whole = [one for one in PAYLOADS if one in content]
-    assert f"kept: {len(whole)}; lost: {1_000 - len(whole)}," in store.database.salvage(store.now)
+    assert f"kept: {len(whole)}; lost: {1_000 - len(whole)}," in store.database.salvage(*store.clocks)
     assert drain(store) == whole
 
 
@@ -91,7 +91,7 @@ def test_large_messages_with_a_destroyed_page_cost_not_the_one_between_them(open
     sent = [bytes(10_000) + payload + bytes(10_000) for payload in PAYLOADS[:5]]
     store.append(*sent)
     damaged(store, lambda path: [zero_page_of(path, payload) for payload in (b"payload 2.", b"payload 4.")])
-    store.database.salvage(store.now)
+    store.database.salvage(*store.clocks)
     assert drain(store) == sent[::2]
 
 
@@ -100,7 +100,7 @@ def test_lost_message_is_no_backlog_and_can_be_appended_again_with_its_id(opened
     store.append(b"a", id="a")
     store.append(b"b", id="b")
     damaged(store, _edit("UPDATE messages SET crc = 0 WHERE sequence = 2"))
-    store.database.salvage(store.now)
+    store.database.salvage(*store.clocks)
     assert drain(store) == [b"a"]
     assert [one.backlog for one in store.ask(Tables.contents).consumers] == [0]
     assert (store.append(b"a", id="a"), store.append(b"b", id="b")) == ([1], [3])
@@ -110,7 +110,7 @@ def test_lost_writes_are_not_counted_as_none(opened):
     store = opened()
     store.append(b"a")
     damaged(store, _edit("PRAGMA user_version=-1"))
-    assert "kept: 1; lost: unknown" in store.database.salvage(store.now)
+    assert "kept: 1; lost: unknown" in store.database.salvage(*store.clocks)
 
 
 def test_receipt_of_a_lost_write_does_not_settle_the_next_message_with_its_sequence(opened):
@@ -123,7 +123,7 @@ def test_receipt_of_a_lost_write_does_not_settle_the_next_message_with_its_seque
     store.database.close()
     store.path.write_bytes(without_last_writes)
     damaged(store, _edit("PRAGMA user_version=-1"))
-    store.database.salvage(store.now)
+    store.database.salvage(*store.clocks)
     assert store.append(b"next") == [held[1].sequence]
     store.fetch()
     with pytest.raises(InvalidRequest, match="not a receipt"):
@@ -135,14 +135,14 @@ def test_receipt_of_a_lost_write_does_not_settle_the_next_message_with_its_seque
 def test_file_that_is_whole_of_a_newer_format_or_unreadable_is_left_alone(opened):
     store = opened()
     store.append(b"a")
-    assert store.database.salvage(store.now) == ""
+    assert store.database.salvage(*store.clocks) == ""
     store.database.close()
     for damage, reason in ((_edit("PRAGMA user_version=2"), "newer version"), (DAMAGE["zeros"], "nothing in .* can be read")):
         damage(store.path)
         store = opened()
         before = store.path.read_bytes()
         with pytest.raises(Unavailable, match=reason):
-            store.database.salvage(store.now)
+            store.database.salvage(*store.clocks)
         assert store.path.read_bytes() == before
 
 
@@ -153,8 +153,8 @@ def test_salvage_on_a_full_disk_changes_nothing_and_can_be_repeated(opened, tmp_
         damaged(store, DAMAGE["flipped payload"])
         fill(disk / "filler")
         with pytest.raises(DiskFull):
-            store.database.salvage(store.now)
+            store.database.salvage(*store.clocks)
         (disk / "filler").unlink()
-        store.database.salvage(store.now)
+        store.database.salvage(*store.clocks)
         assert len(drain(store)) == 999
         store.database.close()

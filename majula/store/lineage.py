@@ -1,0 +1,59 @@
+"""Whether a write-ahead log continues the SQLite file beside it. All functions block.
+
+A backup that is put in place after a crash finds the log of a later time there. SQLite would apply that log, and so break the
+file. Therefore each commit raises a counter in the file's header, `application_id`, and each opening sets it to a random number.
+A log is the file's own if it has the file's number, or the next one.
+"""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+from pathlib import Path
+from typing import Final
+
+from majula.raft.wal import committed_headers
+
+_COUNTER: Final = slice(68, 72)
+_NUMBERS: Final = 1 << 31
+
+
+def is_foreign(log: Path, header: bytes) -> bool:
+    """header: the first 100 bytes of the file, which is not open."""
+    headers = committed_headers(log)
+    if headers is None:
+        return False
+    own = _counter_in(header)
+    if not headers:
+        return own != 0  # format 1 has no counter, and so few of its commits write the header
+    # Up to the second next, so that a damaged first commit is found as damage.
+    return not any((_counter_in(one) - own) % _NUMBERS <= 2 for one in headers)
+
+
+def as_stranger(start: bytes) -> bytes:
+    """The first bytes of a file, changed so that no log continues it."""
+    return start[: _COUNTER.start] + _random().to_bytes(4) + start[_COUNTER.stop :]
+
+
+def _counter_in(header: bytes) -> int:
+    return int.from_bytes(header[_COUNTER])
+
+
+def _random() -> int:
+    return 3 + secrets.randbelow(_NUMBERS - 3)
+
+
+class Counter:
+    """Of a file that was just opened, and whose log is checkpointed."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+        self._number = _random()
+        # Until the checkpoint, the log looks foreign. It has this commit alone, so a crash now loses nothing.
+        self.step()
+        connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+
+    def step(self) -> None:
+        """Within each transaction that writes."""
+        self._number = (self._number + 1) % _NUMBERS
+        self._connection.execute(f"PRAGMA application_id={self._number}")

@@ -1,0 +1,418 @@
+"""Queues and logs in the tables of a `StoreFile`: the requests within one transaction of a `Database`. All functions block.
+
+No request reads more rows than it returns or deletes, so its cost does not depend on the backlog.
+"""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from math import inf
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from majula.errors import Conflict, InvalidRequest, LimitReached, TooLarge
+from majula.raft.sqlite import placed_crc
+from majula.store.attempts import Attempts
+from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, Contents, Delivery, Record
+from majula.store.file import MESSAGES, TOTALS, Damaged, StoreFile, Totals, about_row, checked_row
+from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, How, Start
+from majula.store.progress import Lease, Progress
+from majula.store.settings import FORWARDER, StoreSettings
+from majula.store.waiting import DELAYED, Waiting
+
+# What one transaction deletes at most, as requests wait meanwhile. A purge must also fit into the reserve of a full disk.
+_EXPIRED: Final = 20_000
+_PURGED, _PURGED_BYTES = 1_000, 32 << 20
+_STEP_S: Final = 1.0  # the wall clock has been set if it has moved by so much against the store's
+
+_ONWARDS: Final = f"{MESSAGES} WHERE sequence >= ? ORDER BY sequence LIMIT ?"
+_UNDELAYED_ONWARDS: Final = (
+    f"{MESSAGES} INDEXED BY undelayed WHERE is_delayed IS NULL AND sequence >= ? ORDER BY sequence LIMIT ?"
+)
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_record = msgspec.msgpack.Decoder(Record).decode
+
+
+def _random() -> int:
+    return secrets.randbits(32) or 1
+
+
+class Tables:
+    """The methods are those of `Engine`. A request that raises a MajulaError has changed nothing."""
+
+    def __init__(self, file: StoreFile, connection: sqlite3.Connection, settings: StoreSettings) -> None:
+        self._file, self._connection, self._settings = file, connection, settings
+        self._run = connection.execute
+        self._waiting = Waiting(connection)
+        self._changed: set[str] = set()
+        self._new_ids = 0
+        rows = {name: checked_row(name, 0, data, crc) for name, data, crc in self._run("SELECT name, data, crc FROM about")}
+        self.totals = msgspec.msgpack.decode(rows.pop(TOTALS, b""), type=Totals)
+        self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
+        self._now, self._offset_s = self.totals.clock, self.totals.offset_s
+
+    def check(self) -> None:
+        """Raises ValueError if rows are missing, and Damaged if the store has another kind."""
+        totals = self.totals
+        found = self._run("SELECT (SELECT count(*) FROM messages), (SELECT count(*) FROM waiting)").fetchone()
+        waiting = totals.delayed + sum(progress.retries for progress in self._consumers.values())
+        if (*found, len(self._consumers)) != (totals.messages, waiting, totals.consumers):
+            raise ValueError("rows are missing")
+        if totals.kind != self._settings.kind:
+            raise Damaged(f"{self._file.path} has a {totals.kind}: set `kind: {totals.kind}`, or move the file away")
+
+    def set_time(self, now: float, wall: float) -> None:
+        """Of the next requests, by the store's clock and by the wall clock."""
+        self._now, self._offset_s = now, wall - now
+        if abs(self._offset_s - self.totals.offset_s) > _STEP_S:
+            self._changed.add(TOTALS)
+
+    # --- appends
+
+    def append(self, records: Sequence[Record]) -> list[int]:
+        totals, now, mark = self.totals, self._now, _random()
+        sequences: list[int] = []
+        rows: list[tuple[int, float, bytes, int, int | None]] = []
+        delayed: list[tuple[int, Lease]] = []
+        ids: dict[str, int] = {}
+        size = 0
+        for record in records:
+            id = record.repeat_key or record.id
+            sequence = id and (ids.get(id) or self._sequence_of(id))
+            if not sequence:
+                sequence = totals.last + len(rows) + 1
+                data = _encode(replace(record, mark=mark))
+                size += len(data)
+                rows.append((sequence, now, data, placed_crc(sequence, int(now), data), 1 if record.delay_s else None))
+                if id:
+                    ids[id] = sequence
+                if record.delay_s:
+                    delayed.append((sequence, Lease(Attempts(), now + record.delay_s, mark)))
+            sequences.append(sequence)
+        if rows:
+            self._make_space(size)
+            self._connection.executemany("INSERT INTO messages VALUES (?, ?, ?, ?, ?)", rows)
+            self._connection.executemany("REPLACE INTO ids VALUES (?, ?, ?)", [(at, now, id) for id, at in ids.items()])
+            if delayed:
+                self._waiting.add(DELAYED, delayed)
+            self._new_ids += len(ids)
+            totals.last += len(rows)
+            totals.messages += len(rows)
+            totals.delayed += len(delayed)
+            totals.bytes += size
+            self._changed.add(TOTALS)
+        return sequences
+
+    def _sequence_of(self, id: str) -> int:
+        found = self._run("SELECT sequence FROM ids WHERE id = ? AND stored_at > ?", (id, self._now - DUPLICATES_S)).fetchone()
+        return int(found[0]) if found else 0
+
+    def _make_space(self, size: int) -> None:
+        settings = self._settings
+        excess = self.totals.bytes + size - settings.max_bytes
+        if size > settings.max_bytes:
+            raise TooLarge(f"these messages have {size} bytes, the store {settings.name} keeps {settings.max_bytes} in all")
+        if excess > 0 and settings.kind == "queue":
+            raise LimitReached(settings.queue_is_full(), limit="max_bytes")
+        self._file.claim(size)
+        if excess > 0:
+            self._drop_oldest(lambda _, __, dropped_bytes: dropped_bytes < excess)
+
+    # --- deliveries
+
+    def fetch(
+        self, consumer: str, limit: int, limit_bytes: int, start: Start, announces: bool = False
+    ) -> tuple[list[Delivery], float]:
+        """Also returns the seconds until a further message is due. announces: see `Attempts.delivered`."""
+        progress = self._consumers.get(consumer) or self._add_consumer(consumer, start)
+        progress.drop_before(self._first())
+        is_worker = not self._is_forwarder(consumer)  # an outage is no fault of a message
+        due_at, turn = self._now + self._settings.ack_s, _random()
+        found: list[Delivery] = []
+        for (sequence, stored_at, data, crc), former in self._next_rows(consumer, progress, limit):
+            limit_bytes -= len(checked_row(sequence, stored_at, data, crc))
+            if limit_bytes < 0 and found:
+                break
+            record = _decode_record(data)
+            history: Attempts | int = 1
+            attempt, is_suspect, cause = 1, False, ""
+            if former is None:
+                progress.cursor = sequence
+            else:
+                if sequence not in progress.leases:
+                    self._stop_waiting(consumer, sequence, sequence)
+                cause = former.attempts.cause_of_death(self._settings.attempts if is_worker else 0)
+                history = former.attempts.given_up(cause) if cause else former.attempts.delivered(announces=announces)
+                attempt, is_suspect = history.count, is_worker and former.attempts.is_suspect and not cause
+            progress.leases[sequence] = Lease(history, due_at, record.mark, turn)
+            receipt = f"{self.totals.file_id}.{consumer}.{sequence}.{attempt}.{record.mark:x}.{turn:x}"
+            found.append(Delivery(sequence, attempt, receipt, record, stored_at + self._offset_s, is_suspect, cause))
+            self._changed.add(consumer)
+            if is_suspect:  # they come first, so no living message is before it
+                break
+        return found, 0.0 if found else self._next_due_at(consumer, progress) - self._now
+
+    def _next_rows(self, consumer: str, progress: Progress, limit: int) -> Iterator[tuple[Any, Lease | None]]:
+        """Messages of silent workers, then those whose time has come, then new ones. Each is read when it is asked for."""
+        lapsed = [(sequence, progress.leases[sequence]) for sequence in progress.lapsed(self._now)[:limit]]
+        lapsed.sort(key=lambda entry: not entry[1].attempts.is_suspect)
+        count = min(limit - len(lapsed), progress.free_leases)
+        due = [entry for name in self._waiting_names(consumer, progress) for entry in self._waiting.due(name, self._now, count)]
+        due = sorted(due, key=lambda entry: entry[1].due_at)[:count]
+        for sequence, lease in lapsed + due:
+            yield self._row(sequence), lease
+        if count > len(due) and progress.cursor < self.totals.last:
+            with closing(self._run(_UNDELAYED_ONWARDS, (progress.cursor + 1, count - len(due)))) as rows:
+                for row in rows:
+                    yield row, None
+
+    def _waiting_names(self, consumer: str, progress: Progress) -> list[str]:
+        """Under which the consumer has rows in `Waiting`."""
+        return [consumer] * bool(progress.retries) + [DELAYED] * bool(self.totals.delayed)
+
+    def _next_due_at(self, consumer: str, progress: Progress) -> float:
+        names = self._waiting_names(consumer, progress) if progress.free_leases else []
+        return min([progress.next_due_at(), *map(self._waiting.next_due_at, names)])
+
+    def _stop_waiting(self, consumer: str | None, first: int, last: int) -> None:
+        """Remove these sequences from the delayed messages, and from the retries of a consumer. None: of all."""
+        if self.totals.delayed:
+            self.totals.delayed -= self._waiting.remove(DELAYED, first, last)
+        for name in self._consumers if consumer is None else [consumer]:
+            progress = self._consumers[name]
+            if progress.retries and (count := self._waiting.remove(name, first, last)):
+                progress.retries -= count
+                self._changed.add(name)
+
+    def _row(self, sequence: int) -> Any:
+        row = self._run(f"{MESSAGES} WHERE sequence = ?", (sequence,)).fetchone()
+        if row is None:
+            raise ValueError(f"message {sequence} is missing")
+        return row
+
+    def _first(self) -> int:
+        """The oldest sequence that is kept, or else the next one."""
+        return int(self._run("SELECT min(sequence) FROM messages").fetchone()[0] or self.totals.last + 1)
+
+    def _is_forwarder(self, consumer: str) -> bool:
+        return consumer == FORWARDER and bool(self._settings.forward)
+
+    def _add_consumer(self, consumer: str, start: Start) -> Progress:
+        name = self._settings.name
+        if self._settings.kind == "queue" and self._consumers:
+            raise Conflict(f"the queue {name} has the consumer {next(iter(self._consumers))}: use that name, or forget it first")
+        if len(self._consumers) >= MOST_CONSUMERS:
+            raise LimitReached(f"the store {name} has {MOST_CONSUMERS} consumers: forget one", limit="consumers")
+        cursor = 0
+        if self._settings.kind == "log" and start != "first":
+            cursor = self.totals.last if start == "new" else start - 1
+        progress = self._consumers[consumer] = Progress(cursor)
+        self._changed.add(consumer)
+        return progress
+
+    def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float, error: str = "") -> list[Delivery]:
+        claims = [self._read_receipt(consumer, receipt) for receipt in receipts]
+        progress = self._consumers.get(consumer)
+        if progress is None or not claims:
+            return []
+        self._changed.add(consumer)
+        if how == "retry":
+            progress.drop_before(self._first())
+        dead: list[Delivery] = []
+        dead_bytes = 0
+        for receipt, (sequence, attempt, mark, turn) in zip(receipts, claims, strict=True):
+            lease = progress.leases.get(sequence) or (self._waiting.find(consumer, sequence) if progress.retries else None)
+            if lease is None or lease.mark != mark:
+                continue
+            if how == "done":  # by whichever attempt
+                self._release(consumer, sequence)
+                if self._settings.kind == "queue":
+                    self._delete(sequence)
+            elif (lease.attempts.count, lease.turn) != (attempt, turn):
+                continue  # a worker whose message has gone to another one has no say in it
+            elif how == "retry":
+                attempts = lease.attempts.failed(error, self._settings.attempts)
+                pause_s = delay_s
+                if cause := attempts.cause_of_death(self._settings.attempts):
+                    pause_s = 0.0
+                    if dead_bytes < DEAD_BYTES:
+                        dead.append(self._shown(self._row(sequence), attempt=attempt, receipt=receipt, cause_of_death=cause))
+                        dead_bytes, pause_s = dead_bytes + len(dead[-1].record.data), BURY_AGAIN_S
+                self._release(consumer, sequence)
+                self._waiting.add(consumer, [(sequence, replace(lease, history=attempts, due_at=self._now + pause_s))])
+                progress.retries += 1
+            elif sequence in progress.leases:
+                history = lease.attempts.begun_alone() if how == "alone" else lease.history
+                progress.leases[sequence] = replace(lease, history=history, due_at=self._now + self._settings.ack_s)
+        return dead
+
+    def _read_receipt(self, consumer: str, receipt: str) -> tuple[int, int, int, int]:
+        """Sequence, attempt, mark and turn. Version 0.2 gave only the first two."""
+        match receipt[:256].split("."):
+            case [self.totals.file_id, name, sequence, attempt, *more] if name == consumer and len(sequence) < 17:
+                try:
+                    mark, turn = more or ("0", "0")
+                    return int(sequence), int(attempt), int(mark, 16), int(turn, 16)
+                except ValueError:
+                    pass
+        raise InvalidRequest(f"{receipt[:64]!r} is not a receipt of the consumer {consumer} of the store {self._settings.name}")
+
+    def _release(self, consumer: str, sequence: int) -> None:
+        """The message no longer has a lease, and no longer waits for a retry."""
+        if self._consumers[consumer].leases.pop(sequence, None) is None:
+            self._stop_waiting(consumer, sequence, sequence)
+
+    def reclaim(self, consumer: str) -> None:
+        """End the leases of a consumer whose only worker has restarted."""
+        if (progress := self._consumers.get(consumer)) and progress.leases:
+            progress.leases = {sequence: replace(lease, due_at=self._now) for sequence, lease in progress.leases.items()}
+            self._changed.add(consumer)
+
+    def forget(self, consumer: str) -> None:
+        progress = self._consumers.get(consumer)
+        if progress is None:
+            return
+        if self._settings.kind == "queue":  # the next consumer finds a message with a delay only among the waiting ones
+            query = f"{MESSAGES} WHERE sequence = ? AND is_delayed"
+            for sequence in [*progress.leases, *self._waiting.sequences(consumer, self.totals.last)]:
+                if row := self._run(query, (sequence,)).fetchone():
+                    self._waiting.add(DELAYED, [(sequence, Lease(Attempts(), self._now, _decode_record(checked_row(*row)).mark))])
+                    self.totals.delayed += 1
+        self._waiting.remove(consumer, 0, self.totals.last)
+        del self._consumers[consumer]
+        self._changed.add(consumer)
+
+    # --- looking
+
+    def peek(self, start: int, limit: int, limit_bytes: int) -> list[Delivery]:
+        found: list[Delivery] = []
+        with closing(self._run(_ONWARDS, (start, limit))) as rows:
+            for row in rows:
+                limit_bytes -= len(checked_row(*row))
+                if limit_bytes < 0 and found:
+                    break
+                found.append(self._shown(row))
+        return found
+
+    def _shown(self, row: Any, *, attempt: int = 0, receipt: str = "", cause_of_death: str = "") -> Delivery:
+        record = _decode_record(checked_row(*row))
+        return Delivery(row[0], attempt, receipt, record, row[1] + self._offset_s, cause_of_death=cause_of_death)
+
+    def contents(self) -> Contents:
+        totals, first = self.totals, self._first()
+        newest = self._run("SELECT max(sequence) FROM messages").fetchone()[0] or 0  # later ones may have been damaged
+        overdue_s = max(round(self._now - self._waiting.next_due_at(DELAYED), 3), 0.0) if totals.delayed else 0.0
+        lines = []
+        for name, progress in sorted(self._consumers.items()):
+            progress.drop_before(first)
+            unsettled = len(progress.leases) + progress.retries
+            backlog = totals.messages if totals.kind == "queue" else unsettled + max(0, newest - progress.cursor)
+            oldest_s = max(self._age_s(_UNDELAYED_ONWARDS, progress.cursor + 1), overdue_s)
+            if unsettled:
+                oldest = min([*progress.leases, *self._waiting.sequences(name, totals.last, 1)])
+                oldest_s = max(oldest_s, self._age_s(_ONWARDS, oldest))
+            lines.append(ConsumerLine(name, backlog, unsettled, oldest_s, MOST_UNSETTLED + progress.retries))
+        oldest_s = max(self._age_s(_UNDELAYED_ONWARDS, first), overdue_s, *(line.oldest_s for line in lines))
+        unread_s = self._now - totals.unread_at if totals.unread else inf
+        return Contents(
+            totals.messages, totals.bytes, totals.last, oldest_s, tuple(lines), totals.unread, unread_s, totals.delayed
+        )
+
+    def _age_s(self, query: str, sequence: int) -> float:
+        """Of the first message that the query finds from this sequence on, since its delay has ended; 0: there is none."""
+        row = self._run(query, (sequence, 1)).fetchone()
+        if row is None:
+            return 0.0
+        return round(float(self._now - _decode_record(checked_row(*row)).delay_s - row[1]), 3)
+
+    # --- deleting
+
+    def delete(self, sequences: Sequence[int]) -> None:
+        for sequence in sequences:
+            self._delete(sequence)
+            self._stop_waiting(None, sequence, sequence)
+            self._changed.update(name for name, progress in self._consumers.items() if progress.leases.pop(sequence, None))
+
+    def _delete(self, sequence: int) -> None:
+        found = self._run("SELECT length(data) FROM messages WHERE sequence = ?", (sequence,)).fetchone()
+        if found:  # else it has expired
+            self._run("DELETE FROM messages WHERE sequence = ?", (sequence,))
+            self.totals.messages -= 1
+            self.totals.bytes -= found[0]
+            self._changed.add(TOTALS)
+
+    def purge(self, last: int) -> int:
+        """Delete some of the messages up to this sequence, and return their number; 0: none is left."""
+        return self._drop_oldest(lambda _, count, size: count < _PURGED and size < _PURGED_BYTES, last=last, is_loss=False)
+
+    def expire(self) -> None:
+        """Delete some of the messages beyond `max_age_s`, and of the ids that no longer count."""
+        if max_age_s := self._settings.max_age_s:
+            self._drop_oldest(lambda stored_at, count, _: stored_at <= self._now - max_age_s and count < _EXPIRED)
+        oldest = self._run("SELECT sequence, stored_at < ? FROM ids ORDER BY sequence LIMIT 1", (self._now - DUPLICATES_S,))
+        for sequence, is_expired in oldest.fetchall():
+            if is_expired:
+                # More than have come meanwhile, so that the table stays bounded at any rate of appends.
+                before = sequence + _EXPIRED + self._new_ids
+                self._run("DELETE FROM ids WHERE sequence < ? AND stored_at < ?", (before, self._now - DUPLICATES_S))
+        self._new_ids = 0
+
+    def _drop_oldest(self, goes: Callable[[float, int, int], bool], *, last: float = inf, is_loss: bool = True) -> int:
+        """Returns their number. goes: by the time of a message, and the number and bytes of those before it."""
+        gone: list[int] = []
+        size = 0
+        with closing(self._run("SELECT sequence, stored_at, length(data) FROM messages ORDER BY sequence")) as rows:
+            for sequence, stored_at, length in rows:
+                if not isinstance(stored_at, float) or not isinstance(length, int):
+                    raise ValueError(f"message {sequence} is malformed")
+                if sequence > last or not goes(stored_at, len(gone), size):
+                    break
+                gone.append(sequence)
+                size += length
+        if gone:
+            self._run("DELETE FROM messages WHERE sequence <= ?", (gone[-1],))
+            self.totals.messages -= len(gone)
+            self.totals.bytes -= size
+            if is_loss:
+                self._count_unread(gone)
+            self._stop_waiting(None, 0, gone[-1])
+            self._changed.add(TOTALS)
+        return len(gone)
+
+    def _count_unread(self, gone: Sequence[int]) -> None:
+        """Count the deleted messages that a consumer has not finished. A log without consumers is kept for no one."""
+        unread = set(gone)
+        if self._settings.kind == "log":
+            slowest = min((progress.cursor for progress in self._consumers.values()), default=gone[-1])
+            unread = {sequence for sequence in gone if sequence > slowest}
+        for name, progress in self._consumers.items():
+            if self._is_forwarder(name):  # it has its batch in memory, and still sends it
+                unread -= progress.leases.keys() if self._settings.kind == "queue" else set()
+                continue
+            unread.update(sequence for sequence in progress.leases if gone[0] <= sequence <= gone[-1])
+            if progress.retries:
+                unread.update(self._waiting.sequences(name, gone[-1]))
+        if unread:
+            self.totals.unread += len(unread)
+            self.totals.unread_at = self._now
+
+    def save(self) -> bool:
+        """Write the totals and the consumers, if requests have changed any."""
+        if not self._changed:
+            return False
+        self.totals.consumers = len(self._consumers)
+        self.totals.note_time(self._now, self._offset_s)
+        for name in self._changed | {TOTALS}:
+            value = self.totals if name == TOTALS else self._consumers.get(name)
+            if value is None:
+                self._run("DELETE FROM about WHERE name = ?", (name,))
+            else:
+                self._run("REPLACE INTO about VALUES (?, ?, ?)", about_row(name, value))
+        self._changed.clear()
+        return True
