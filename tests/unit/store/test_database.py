@@ -41,7 +41,7 @@ class Opened:
             raise result
         return result
 
-    def append(self, *data, id="", delay_s=0.0):
+    def append(self, *data, id="", delay_s=0):
         return self.ask(lambda tables: tables.append([Record("t", 0, one, None, id, delay_s=delay_s) for one in data]))
 
     def fetch(self, limit=256, consumer="c", announces=False):
@@ -59,8 +59,8 @@ class Opened:
 def open_store(tmp_path):
     with ExitStack() as stack:
 
-        def opened(folder=tmp_path, **settings):
-            store = Opened(folder / "jobs.sqlite3", StoreSettings(name="jobs", **settings))
+        def opened(folder=tmp_path, name="jobs", **settings):
+            store = Opened(folder / f"{name}.sqlite3", StoreSettings(name=name, **settings))
             stack.callback(lambda: store.database.close())
             return store
 

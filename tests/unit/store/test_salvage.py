@@ -48,8 +48,9 @@ def damaged(store, damage):
 def test_one_damaged_message_costs_no_other(opened, kind, change):
     store = opened(kind=kind)
     store.append(*PAYLOADS[:9])
-    store.settle(store.fetch(8)[:1])
-    store.now += 30
+    found = store.fetch(8)
+    store.settle(found[:1])
+    store.settle(found[1:], "retry")
     before = damaged(store, _edit(f"UPDATE messages SET {change} WHERE sequence = 7"))
     assert "lost: 1, and the progress of 0 consumers" in store.database.salvage(*store.clocks)
     found = store.fetch_all()
@@ -137,7 +138,7 @@ def test_file_that_is_whole_of_a_newer_format_or_unreadable_is_left_alone(opened
     store.append(b"a")
     assert store.database.salvage(*store.clocks) == ""
     store.database.close()
-    for damage, reason in ((_edit("PRAGMA user_version=2"), "newer version"), (DAMAGE["zeros"], "nothing in .* can be read")):
+    for damage, reason in ((_edit("PRAGMA user_version=3"), "newer version"), (DAMAGE["zeros"], "nothing in .* can be read")):
         damage(store.path)
         store = opened()
         before = store.path.read_bytes()
@@ -158,3 +159,19 @@ def test_salvage_on_a_full_disk_changes_nothing_and_can_be_repeated(opened, tmp_
         store.database.salvage(*store.clocks)
         assert len(drain(store)) == 999
         store.database.close()
+
+
+@pytest.mark.parametrize("damage", ["UPDATE messages SET data = x'00' WHERE sequence = 1", "DELETE FROM waiting"])
+def test_delays_outlast_the_damage_and_no_retry_is_forgotten(opened, damage):
+    store = opened()
+    store.append(b"first")
+    store.append(b"due", b"held", delay_s=1)
+    store.append(b"later", delay_s=60)
+    store.now += 1
+    store.settle([one for one in store.fetch() if one.record.data != b"held"], "retry")
+    damaged(store, _edit(damage))
+    store.database.salvage(*store.clocks)
+    store.now += 30
+    assert set(drain(store)) - {b"first"} == {b"due", b"held"}
+    store.now += 30
+    assert (drain(store), store.ask(Tables.contents).messages) == ([b"later"], 0)

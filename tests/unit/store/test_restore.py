@@ -1,0 +1,162 @@
+"""Backups of the engine `sqlite`, and files that come back from one."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from majula.errors import NotFound
+from majula.store.records import revived
+from majula.store.tables import Tables
+from tests.small_disk import mounted
+from tests.unit.store.test_database import open_store  # noqa: F401
+from tests.unit.store.test_salvage import drain
+
+
+@pytest.fixture
+def opened(open_store):  # noqa: F811
+    return open_store
+
+
+def backup(store, meanwhile=lambda: None):
+    answer = store.database.backup(0, 0, *store.clocks)
+    content = answer.part
+    while len(content) < answer.size:
+        meanwhile()
+        content += store.database.backup(answer.copy, len(content), *store.clocks).part
+    return content
+
+
+def kill(store):
+    """Leave the files as a crash does: the last commits are only in the write-ahead log."""
+    files = {path: path.read_bytes() for path in (store.path, Path(f"{store.path}-wal")) if path.exists()}
+    store.restart()
+    for path, content in files.items():
+        path.write_bytes(content)
+
+
+def stopped_copy(store):
+    store.restart()
+    return store.path.read_bytes()
+
+
+def copy_of_the_running_file(store):
+    backup(store)  # it has all commits then
+    content = store.path.read_bytes()
+    store.append(b"later")
+    store.append(*[bytes(1_000)] * 2_000)  # beyond a checkpoint
+    return content
+
+
+@pytest.mark.parametrize("copy", [backup, stopped_copy, copy_of_the_running_file])
+@pytest.mark.parametrize("later", [1, 30])
+def test_backup_that_finds_the_log_of_a_later_crash_is_whole(opened, copy, later):
+    store = opened()
+    saved = [b"saved %d" % number for number in range(500)]
+    store.append(*saved)
+    content = copy(store)
+    for _ in range(later):
+        store.append(*[bytes(1_000)] * 200)
+    store.append(b"last")
+    kill(store)
+    store.path.write_bytes(content)
+    assert drain(store) == saved
+    assert Path(f"{store.path}-wal.foreign").exists()
+
+
+def test_own_log_is_applied_after_a_crash_at_any_commit(opened):
+    store, expected = opened(), 0
+    for commits in range(1, 14):
+        for _ in range(commits):
+            expected += len(store.append(*[bytes(10_000)] * 20, id=""))
+        store.now += 121
+        store.ask(Tables.expire)
+        store.database.tidy(store.clocks[0])
+        kill(store)
+        assert store.ask(Tables.contents).messages == expected
+    assert not list(store.path.parent.glob("*.foreign"))
+
+
+def test_commit_that_only_expires_ids_is_of_its_file(opened):
+    store = opened()
+    store.append(b"a", id="x")
+    backup(store)  # the log is empty now
+    store.now += 121
+    store.ask(Tables.expire)
+    kill(store)
+    assert (drain(store), list(store.path.parent.glob("*.foreign"))) == ([b"a"], [])
+
+
+def test_marks_and_receipts_differ_after_a_restore_and_stay_after_a_crash(opened):
+    store = opened()
+    store.append(b"saved")
+    content = backup(store)
+    store.append(b"old")
+    before = store.fetch()
+    kill(store)
+    assert [one.record for one in store.ask(lambda tables: tables.peek(1, 9, 999))] == [one.record for one in before]
+    kill(store)
+    store.path.write_bytes(content)
+    store.append(b"new")
+    saved, new = store.fetch()
+    assert (saved.record.mark == before[0].record.mark, new.record.mark == before[1].record.mark) == (True, False)
+    store.settle(before, "retry")
+    assert store.fetch() == []
+    store.settle([new], "retry", 1)
+    store.settle(before)
+    store.now += 30
+    assert drain(store) == [b"new"]
+
+
+def test_backup_has_its_first_moment_while_the_store_goes_on(opened, tmp_path):
+    store = opened()
+    saved = [b"%d" % number + bytes(5_000) for number in range(1_000)]
+    store.append(*saved)
+
+    def work():
+        store.settle(store.fetch(50))
+        store.append(*[bytes(5_000)] * 100)
+        store.database.tidy(store.clocks[0])
+
+    (tmp_path / "other").mkdir()
+    (tmp_path / "other" / "jobs.sqlite3").write_bytes(backup(store, work))
+    assert drain(opened(tmp_path / "other")) == saved
+    for _ in range(2):
+        store.append(b"a")
+    assert Path(f"{store.path}-wal").stat().st_size <= 8 << 20
+
+
+@pytest.mark.parametrize("cause", ["another", "idle", "restart", "disk"])
+def test_backup_that_has_ended_gives_no_further_part(opened, tmp_path, cause):
+    with mounted(tmp_path / "disk", kib=32_768) as disk:
+        store = opened(disk)
+        store.append(*[bytes(5_000)] * 200)
+        first = store.database.backup(0, 0, *store.clocks)
+        if cause == "another":
+            store.database.backup(0, 0, *store.clocks)
+        elif cause == "restart":
+            store.restart()
+        for _ in range(24 * (cause == "disk")):
+            store.append(bytes(500_000))
+        store.now += 61 * (cause == "idle")
+        store.database.tidy(store.clocks[0])
+        with pytest.raises(NotFound, match="has ended"):
+            store.database.backup(first.copy, len(first.part), *store.clocks)
+        store.append(b"a")
+        store.database.close()
+
+
+def test_files_of_a_killed_node_of_0_2_open_with_leases_retries_and_dead_letters(opened, tmp_path):
+    shutil.copytree(Path(__file__).parents[2] / "stored" / "store1" / "killed", tmp_path, dirs_exist_ok=True)
+    store = opened()
+    assert [(one.record.data, one.attempt) for one in store.fetch()] == [(b"new", 1)]
+    file_id = store.ask(lambda tables: tables.totals.file_id)
+    store.ask(lambda tables: tables.settle("c", [f"{file_id}.c.2.1"], "done", 0))
+    kill(store)
+    store.now += 600
+    assert [(one.record.data, one.attempt) for one in store.fetch_all()] == [(b"silent", 2), (b"failed", 2), (b"new", 2)]
+    (letter,) = opened(name="jobs-dead").fetch()
+    job = revived(letter, is_log=False)
+    assert (job.topic, job.data, job.headers, job.id) == ("t", b"dead", None, "")
