@@ -185,8 +185,12 @@ def print_fields(fields: Iterable[tuple[str, object]]) -> None:
 
 
 def print_json(value: Any, *, is_line: bool = False) -> None:
-    """Print a value as one JSON object; `is_line`: on one line."""
-    click.echo(json.dumps(msgspec.to_builtins(value), ensure_ascii=True, indent=None if is_line else 2, default=str))
+    """Print a value as one JSON object; `is_line`: on one line. A float that is not finite is `null`, as in the REST API."""
+    indent = None if is_line else 2
+    text = json.dumps(msgspec.to_builtins(value), indent=indent, default=str)
+    if "NaN" in text or "Infinity" in text:
+        text = json.dumps(json.loads(text, parse_constant=lambda _: None), indent=indent)
+    click.echo(text)
 
 
 def payload_as_text(value: Any) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import os
 import shutil
@@ -16,6 +15,7 @@ import click
 
 from majula.api.cli.output import payload_as_text, printable
 from majula.api.cli.requests import Ending, NodeOptions, connect, node_options
+from majula.api.cli.values import read_json
 from majula.errors import InvalidRequest, TooLarge
 
 _ANSWER_BYTES = 64 << 20
@@ -156,7 +156,7 @@ def _read_answer(output: bytes) -> object:
     """JSON where it is JSON, else the text without its last line break; bytes where it is no text."""
     try:
         text = output.decode()
-        return json.loads(text)
+        return read_json(text)
     except UnicodeDecodeError:
         return output
     except ValueError:

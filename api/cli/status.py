@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
@@ -19,7 +18,7 @@ import majula
 from majula import findings, roles
 from majula.api.cli import control
 from majula.api.cli.node import RUN_DIR
-from majula.api.cli.output import CLEAR_SCREEN, draw, paragraph, printable, seconds, size, table, terminal_columns
+from majula.api.cli.output import CLEAR_SCREEN, draw, paragraph, print_json, printable, seconds, size, table, terminal_columns
 from majula.api.cli.requests import NodeOptions, ask, mesh_options
 from majula.findings import Finding
 from majula.telemetry import operations as telemetry
@@ -54,10 +53,11 @@ def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) 
             found = control.ask(socket, {"command": "status"})["status"]
             text = render(found, room)
         if options.as_json:
-            text = json.dumps(found, indent=None if watch else 2)
-        elif watch and sys.stdout.isatty():
-            draw(CLEAR_SCREEN)
-        click.echo(text)
+            print_json(found, is_line=bool(watch))
+        else:
+            if watch and sys.stdout.isatty():
+                draw(CLEAR_SCREEN)
+            click.echo(text)
         if not watch:
             return
         sys.stdout.flush()

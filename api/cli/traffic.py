@@ -15,7 +15,7 @@ from click.core import ParameterSource
 
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable
 from majula.api.cli.requests import Ending, NodeOptions, complete_node, connect, node_options
-from majula.api.cli.values import Duration, read_arguments, read_lines, read_pairs, read_value
+from majula.api.cli.values import Duration, naming_line, read_arguments, read_lines, read_pairs, read_value
 from majula.api.streams import LONGEST_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, Overloaded, PermissionDenied
 
@@ -41,7 +41,7 @@ def pub(
     if lines == (message is not None):
         raise InvalidRequest("give a MESSAGE or --lines" if message is None else "give either a MESSAGE or --lines, not both")
     messages = read_lines(raw=raw) if message is None else only(read_value(message, raw=raw))
-    asyncio.run(_publish(options, topic, messages, retain=retain, headers=read_pairs(headers)))
+    asyncio.run(_publish(options, topic, messages, are_lines=lines, retain=retain, headers=read_pairs(headers)))
 
 
 async def only(message: object) -> AsyncIterator[object]:
@@ -50,14 +50,21 @@ async def only(message: object) -> AsyncIterator[object]:
 
 
 async def _publish(
-    options: NodeOptions, topic: str, messages: AsyncIterator[object], *, retain: bool, headers: dict[str, str] | None
+    options: NodeOptions,
+    topic: str,
+    messages: AsyncIterator[object],
+    *,
+    are_lines: bool,
+    retain: bool,
+    headers: dict[str, str] | None,
 ) -> None:
     sent = 0
     async with connect(options) as client:
         async for message in messages:
             payload = b"" if message == "" and retain else message
             # Only the first waits for an acknowledgement: it reports a missing scope or an invalid topic, which concern all.
-            await client.publish(topic, payload, retain=retain, ack=sent == 0, headers=headers)
+            with naming_line(sent + 1 if are_lines else 0):
+                await client.publish(topic, payload, retain=retain, ack=sent == 0, headers=headers)
             sent += 1
         await client.flush()
         refused = client.statistics().refused

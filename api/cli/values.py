@@ -8,41 +8,96 @@ import math
 import re
 import select
 import sys
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
 from threading import Thread
 from typing import Any
 
 import click
 
-from majula.errors import InvalidRequest
+from majula.errors import InvalidRequest, MajulaError
 
 _CHUNK_BYTES = 1 << 16
 # `[::1]:9000` is an address, not a list.
 _YAML = re.compile(r"(?!\[[^\[\]]*\]:[0-9]+$)\s*[\[{]|'.*'$|(?:True|TRUE|False|FALSE)$")
+# One in fifty of Git's short ids is a number with an exponent to JSON. They have seven characters or more, `25e6` has not.
+_COMMIT_ID = re.compile(r"(?=\w{7})[0-9]+e[0-9]+")
+_INTEGERS = range(-(1 << 63), 1 << 64)  # of MessagePack
 
 
 def read_value(text: str, *, raw: bool) -> object:
-    """A message: JSON where it is valid JSON, else the text itself; with `raw` the bytes. `-` reads standard input."""
+    """A message: JSON where `read_json` takes it, else the text itself; with `raw` the bytes. `-` reads standard input."""
     if text == "-":
         return _value_of(b"".join(iter(read_input, b"")), raw=raw)
     if raw:
         return text.encode("utf-8", "surrogateescape")
     try:
-        return json.loads(text)
+        return read_json(text)
     except ValueError:
         return text
 
 
+def read_json(text: str) -> object:
+    """The value of a JSON text.
+
+    Raises:
+        ValueError: it is no JSON, as `NaN`; it has a number that 64 bits cannot hold; or all of it looks like a commit id.
+    """
+    if _COMMIT_ID.fullmatch(text.strip()):
+        raise ValueError("a commit id")
+    try:
+        return _decode_json(text)
+    except RecursionError:
+        raise ValueError("nested too deeply") from None
+
+
+def _integer(text: str) -> int:
+    if (number := int(text)) not in _INTEGERS:
+        raise ValueError("beyond 64 bits")
+    return number
+
+
+def _float(text: str) -> float:
+    number = float(text)
+    has_vanished = not number and text.lower().partition("e")[0].strip("-0.")
+    if has_vanished or not math.isfinite(number):
+        raise ValueError("beyond 64 bits")
+    return number
+
+
+_decode_json = json.JSONDecoder(parse_int=_integer, parse_float=_float, parse_constant=_float).decode
+
+
 async def read_lines(*, raw: bool) -> AsyncIterator[object]:
     """Each line of standard input as a message."""
+    number = 0
+    async for line in _lines():
+        number += 1
+        with naming_line(number):
+            message = _value_of(line, raw=raw)
+        yield message
+
+
+@contextmanager
+def naming_line(number: int) -> Iterator[None]:
+    """An error of the block names this line of standard input, and keeps its code. 0: the message is no line."""
+    try:
+        yield
+    except MajulaError as error:
+        if number:
+            error.args = (f"line {number}: {error.message}",)
+        raise
+
+
+async def _lines() -> AsyncIterator[bytes]:
     rest = b""
     while data := await _read_in_thread():
         *lines, rest = (rest + data).split(b"\n")
         for line in lines:
-            yield _value_of(line.removesuffix(b"\r"), raw=raw)
+            yield line.removesuffix(b"\r")
     if rest:
-        yield _value_of(rest, raw=raw)
+        yield rest
 
 
 async def _read_in_thread() -> bytes:
@@ -160,17 +215,13 @@ class Size(click.ParamType[int, Any]):
         from majula.config.values import size  # noqa: PLC0415  # it loads the YAML reader
 
         try:
-            return size(int(value) if str(value).isdecimal() else value)
+            return size(value)
         except ValueError as error:
             self.fail(str(error), param, ctx)
 
 
-_DURATION = re.compile(r"(\d+(?:\.\d+)?)(s|m|h|d|w)?")
-_UNITS = {None: 1, "": 1, "s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
-
-
 class Duration(click.ParamType[float, Any]):
-    """`90`, `90s`, `15m`, `12h`, `30d`, `2w` as seconds.
+    """`90`, `500ms`, `15m`, `1h30m`, `30d`, `2w` as seconds, by the rules of the node's file.
 
     lasts: refuse 0, which users would read as "for ever". at_least_s, at_most_s: the shortest and longest duration allowed.
     """
@@ -183,10 +234,12 @@ class Duration(click.ParamType[float, Any]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         if isinstance(value, int | float):
             return float(value)
-        match = _DURATION.fullmatch(str(value))
-        if match is None:
-            self.fail(f"{value!r} is not a duration; use 90, 15m, 12h, 30d or 2w", param, ctx)
-        lasts_s = float(match[1]) * _UNITS[match[2]]
+        from majula.config.values import duration  # noqa: PLC0415  # it loads the YAML reader
+
+        try:
+            lasts_s = duration(value)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
         if self._lasts and not lasts_s:
             self.fail(f"{value!r} is too short; give a longer duration, or leave the option out", param, ctx)
         if lasts_s < self._at_least_s:

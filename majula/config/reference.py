@@ -41,7 +41,7 @@ log: {format: json, level: warning}
 drain_s: 20
 ```
 
-- A *duration* is a number of seconds or a text with units: `30s`, `500ms`, `1m30s`.
+- A *duration* is a number of seconds or a text with units: `500ms`, `30s`, `1h30m`, `7d`, `2w`.
 - A *size* is a number of bytes or a text with a unit: `64 KiB`, `4 MiB`, `1 MB`.
 - In a *path*, `~`, `$NAME` and `${NAME}` are expanded. A relative path starts at the working directory of the node.
 - A *secret* is the text itself, or where to read it: `file:PATH` (mode 0600 or 0400) or `env:NAME`.
@@ -68,6 +68,7 @@ _EFFECTS = {"at_once": "`applied`", "to_new": "`applied`, to new connections and
 
 _KINDS = {
     "duration": "duration",
+    "milliseconds": "milliseconds, or duration with a unit",
     "size": "size",
     "name": "name",
     "store": "name",

@@ -118,6 +118,7 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         meta(
             "A gateway refuses new clients and requests (503) while its event loop has lagged by more than this for a second."
             " 0: never.",
+            "milliseconds",
             ge=0,
             le=60_000,
         ),

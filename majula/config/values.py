@@ -22,10 +22,12 @@ from majula.topics.names import check_pattern
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 PUBLIC_PORT = 18_443
 
-_UNIT_S = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+_UNIT_S = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0, "w": 604_800.0}
 _UNIT_BYTES = {"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "kB": 10**3, "MB": 10**6, "GB": 10**9}
-_DURATION = re.compile(r"(?:[0-9]{1,12}(?:\.[0-9]{1,9})?(?:ns|us|ms|s|m|h)){1,6}")
-_DURATION_PART = re.compile(r"([0-9.]+)(ns|us|ms|s|m|h)")
+_DURATION = re.compile(r"(?:[0-9]{1,12}(?:\.[0-9]{1,9})?(?:ns|us|ms|s|m|h|d|w)){1,8}")
+_DURATION_PART = re.compile(r"([0-9.]+)(ns|us|ms|s|m|h|d|w)")
+_SECONDS = re.compile(r"[0-9]{1,12}(?:\.[0-9]{1,20})?")
+_BYTES = re.compile(r"[0-9]{1,18}")
 _SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,6})?) ?(B|KiB|MiB|GiB|kB|MB|GB)")
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,128}")
 _ROLE = re.compile(r"[a-z_]{1,64}(?::[A-Za-z0-9._-]{1,128})?")
@@ -57,22 +59,29 @@ def meta(
 
 
 def duration(value: object) -> float:
-    """Seconds. A number counts seconds; a text carries its unit: ``"30s"``, ``"500ms"``, ``"1m30s"``."""
-    if isinstance(value, int | float) and not isinstance(value, bool):
+    """Seconds, in the file and on the command line. A number counts seconds; else ``"30s"``, ``"1m30s"``, ``"7d"``."""
+    if (isinstance(value, int | float) and not isinstance(value, bool)) or (isinstance(value, str) and _SECONDS.fullmatch(value)):
         seconds = float(value)
     elif isinstance(value, str) and _DURATION.fullmatch(value):
         seconds = sum(float(number) * _UNIT_S[unit] for number, unit in _DURATION_PART.findall(value))
     else:
-        raise ValueError(f"expected a duration such as 30s, 500ms or 1m30s, got {quote(value)}")
+        raise ValueError(f"expected a duration such as 30s, 500ms, 1h30m or 7d, got {quote(value)}")
     if seconds < 0:
         raise ValueError(f"a duration cannot be negative, got {quote(value)}")
     return seconds
+
+
+def milliseconds(value: object) -> float:
+    """As `duration`, but the result and a number count milliseconds."""
+    return duration(value) * (1_000 if isinstance(value, str) and value[-1:].isalpha() else 1)
 
 
 def size(value: object) -> int:
     """Bytes. A number counts bytes; a text carries its unit: ``"4 MiB"``, ``"64KiB"``."""
     if isinstance(value, int) and not isinstance(value, bool):
         return value
+    if isinstance(value, str) and _BYTES.fullmatch(value):
+        return int(value)
     found = _SIZE.fullmatch(value) if isinstance(value, str) else None
     if found is None:
         raise ValueError(f"expected a size such as 65536, 64 KiB or 4 MiB, got {quote(value)}")
@@ -317,6 +326,7 @@ def any_origin(value: object) -> str:
 
 READERS: dict[str, Callable[[object], str | int | float]] = {
     "duration": duration,
+    "milliseconds": milliseconds,
     "size": size,
     "name": name,
     "store": store,

@@ -164,3 +164,11 @@ def test_received_message_is_printed_with_its_sender(shell: Terminal) -> None:
         sending = pool.submit(ann.send, "cid", "hello", ttl_s=PATIENCE_S)
         assert shell.run("receive", "--client-id", "cid", "--count", "1") == (0, "ann  hello\n", "")
         assert sending.result() == "delivered"
+
+
+@pytest.mark.parametrize("command", [("pub", "lines"), ("store", "append", "lines", "job")])
+def test_error_names_its_line_of_standard_input(shell: Terminal, command: tuple[str, ...]) -> None:
+    with majula.sync.connect(shell.address) as client:
+        client.change_config({"stores": [{"name": "lines", "attempts": 0, "max_age_s": "7d"}]})
+    code, _, error = shell.run(*command, "--lines", given=f"1\nNaN\n{'x' * (2 << 20)}\n4\n")
+    assert code == 1 and error.startswith("Error: line 3: ") and "[too_large]" in error

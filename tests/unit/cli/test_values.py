@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import io
+import json
 import os
 from collections.abc import Callable, Sequence
 
 import click
 import pytest
 
-from majula.api.cli.output import payload_as_json, payload_as_text, printable, rate
+from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable, rate
 from majula.api.cli.values import Duration, read_arguments, read_change, read_lines, read_pairs, read_value
 from majula.errors import InvalidRequest
 
@@ -18,6 +19,38 @@ from majula.errors import InvalidRequest
 @pytest.mark.parametrize(("text", "value"), [('{"a": 1}', {"a": 1}), ("12", 12), ("plain words", "plain words"), ("", "")])
 def test_message_is_json_where_it_is_json_and_text_elsewhere(text: str, value: object) -> None:
     assert read_value(text, raw=False) == value
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("NaN", "Infinity", "-Infinity", "12e3456", "-1.5E+999", "1e-400", "1234e56", "0e12345", "77950e8\n"),
+        *(str(2**64), str(-(2**63) - 1), "9" * 5_000, '{"a": [NaN]}', '{"commit": 12e3456}', f"[{2**64}]", "[" * 100_000),
+    ],
+    ids=lambda text: text[:24],
+)
+def test_word_that_would_be_changed_as_a_number_stays_text(text: str) -> None:
+    assert read_value(text, raw=False) == text
+    assert read_arguments([f"a={text}"]) == {"a": text}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [str(2**64 - 1), str(-(2**63)), "1234567", "25e6", "1e-09", "1.234e56", "1234e+56", "[1234e56]", "-0.0e-400", "5e-324"],
+)
+def test_number_that_64_bits_hold_stays_a_number(text: str) -> None:
+    assert read_value(text, raw=False) == json.loads(text)
+
+
+def test_float_that_is_not_finite_is_printed_as_null(capsys: pytest.CaptureFixture[str]) -> None:
+    print_json(payload_as_json({"NaN": [float("nan"), -float("inf"), "Infinity", 2**64 - 1], float("inf"): 0.1}), is_line=True)
+    assert capsys.readouterr().out == '{"NaN": [null, null, "Infinity", 18446744073709551615], "Infinity": 0.1}\n'
+
+
+async def test_line_that_is_no_text_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"a\n\n\xff")))
+    with pytest.raises(InvalidRequest, match=r"^line 3: .*--raw"):
+        _ = [message async for message in read_lines(raw=False)]
 
 
 def test_raw_message_is_its_bytes() -> None:

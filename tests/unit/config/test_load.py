@@ -322,7 +322,7 @@ def test_all_problems_are_named_at_once_with_their_places(files: Files) -> None:
         "5:11: 99999 is out of range: 1 to 65535",
         "6:5: unknown key 'naitive' (did you mean 'native'?)",
         "7:11: expected an IP address such as 127.0.0.1, got 'localhost'",
-        "9:10: expected a duration such as 30s, 500ms or 1m30s, got 'soon'",
+        "9:10: expected a duration such as 30s, 500ms, 1h30m or 7d, got 'soon'",
     ]
 
 

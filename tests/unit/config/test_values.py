@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec import inspect
 
+from majula.api.cli.values import Duration
+from majula.config.keys import keys_of, unwrapped
+from majula.config.schema import NodeConfig
 from majula.config.values import READERS, is_loopback, split_address
 
 
@@ -15,6 +21,28 @@ from majula.config.values import READERS, is_loopback, split_address
 )
 def test_duration_is_seconds(value: object, seconds: float) -> None:
     assert READERS["duration"](value) == pytest.approx(seconds)
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"), [("7d", 604_800), ("2w", 1_209_600), ("1.5d", 129_600), ("1d500ms", 86_400.5), ("90", 90)]
+)
+def test_file_and_option_take_the_same_durations(text: str, seconds: float) -> None:
+    assert READERS["duration"](text) == Duration().convert(text, None, None) == seconds
+
+
+@pytest.mark.parametrize(("value", "milliseconds"), [(250, 250), ("250ms", 250), ("2s", 2_000)])
+def test_number_counts_milliseconds_where_the_key_says_so(value: object, milliseconds: float) -> None:
+    assert READERS["milliseconds"](value) == milliseconds
+
+
+def test_every_key_for_a_time_or_a_size_takes_units() -> None:
+    readers = {r"(?<!_per)_s$|_seconds$": "duration", r"_ms$": "milliseconds", r"bytes": "size"}
+    sections: list[type] = [NodeConfig]
+    for section in sections:
+        sections += [key.section for key in keys_of(section, "restart") if key.section]
+        for field in inspect.type_info(section).fields:  # type: ignore[attr-defined] # a struct
+            for wanted in (reader for name, reader in readers.items() if re.search(name, field.name)):
+                assert unwrapped(field.type)[1]["kind"] == wanted, field.name
 
 
 @pytest.mark.parametrize(
@@ -45,8 +73,8 @@ def test_value_of_a_kind_is_taken_as_it_stands(kind: str, value: str) -> None:
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
-        ("duration", "30"), ("duration", "30 s"), ("duration", "s"), ("duration", "-1s"), ("duration", -1),
-        ("duration", "1d"), ("duration", True),
+        ("duration", "30 s"), ("duration", "s"), ("duration", "-1s"), ("duration", -1),
+        ("duration", "1y"), ("duration", True),
         ("size", "4 mib"), ("size", "MiB"), ("size", 1.5), ("size", True), ("size", "-1 B"),
         ("name", ""), ("name", "a b"), ("name", "a/b"), ("name", ".."), ("name", "x" * 129), ("name", "节点"), ("name", 1),
         ("name", "a\n"),
