@@ -76,7 +76,7 @@ _SERVED, _SERVED_OF_NODE = 64, 2 * RUNNING  # threads for other nodes
 _LIMITS = StreamLimits(total_bytes=48 << 20, is_bulk=True)
 _PROGRESS_S = 0.2
 _RETRY_S = 5.0
-_SWEEP_S = 3_600.0
+_SWEEP_S = 600.0
 _DISCARDS, _DISCARD_PAUSE_S = 5, 1.0  # a node breaks off all streams when its shares change
 _LISTINGS, _LISTING_S = 4, 9.0  # threads that wait for a page, and how long: a gateway waits 10 s
 _INCOMPLETE = "transfers.incomplete"  # in the audit of both nodes
@@ -446,8 +446,9 @@ class TransferActor(MajulaActor):
 
     async def _sweep(self) -> None:
         while True:
-            await asyncio.sleep(min(_SWEEP_S, self._settings.give_up_s))  # first, so that others can resume after a restart
-            await in_thread(partial(self._targets.discard_abandoned, self._settings.give_up_s), self.node_id)
+            pause_s = min(_SWEEP_S, self._settings.give_up_s)
+            await asyncio.sleep(pause_s)  # first, so that others can resume after a restart
+            await in_thread(partial(self._targets.discard_abandoned, self._settings.give_up_s, passed_s=pause_s), self.node_id)
 
     # --- streams
 

@@ -1,7 +1,8 @@
 """Which transfer writes where. That is kept in memory, so no lock outlives its owner. Any thread may use it.
 
 A note in the data directory says where a transfer may have left partial files, so that they are removed even if its node never
-comes back.
+comes back. The file `targets.idle` says how long each note has been unchanged while the node ran. A wall clock, which may be
+wrong, deletes nothing.
 """
 
 from __future__ import annotations
@@ -10,7 +11,6 @@ import contextlib
 import os
 import stat
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
@@ -66,11 +66,20 @@ class _Claim(Struct):
         return max(0, min(self.peak_bytes, self.total_bytes - self.progress.moved_bytes))
 
 
+class _Idle(Struct, frozen=True, array_like=True):
+    """Of a note. modified_ns: only tells whether an attempt has touched it since."""
+
+    modified_ns: int
+    idle_s: float
+
+
 class Targets:
     """The targets of all transfers to this node. An owner is `NODE.ID`, by the node that was asked."""
 
     def __init__(self, notes: Path) -> None:
         self._notes = notes
+        self._idle_file = notes.with_suffix(".idle")
+        self._idle: dict[str, _Idle] = {}
         self._claims: dict[str, _Claim] = {}
         self._changed = threading.Condition()
         self._reserving: dict[str, threading.Lock] = {}  # by root, as a disk may hang
@@ -153,9 +162,30 @@ class Targets:
         except (FileNotFoundError, msgspec.DecodeError):
             return None
 
-    def discard_abandoned(self, age_s: float) -> None:
-        """Likewise for all whose last attempt is older than this."""
+    def discard_abandoned(self, age_s: float, *, passed_s: float) -> None:
+        """As `discard`, for all that have had no attempt while the node ran for `age_s`. One call at a time.
+
+        Args:
+            passed_s: by the monotonic clock since the last call, or since the start.
+        """
+        before, self._idle = self._idle or self._stored_idle(), {}
         for note in self._notes.glob("*"):
             with contextlib.suppress(MajulaError, OSError):  # it is in use; the next call tries again
-                if note.name not in self._claims and note.stat().st_mtime + age_s < time.time():
-                    self.discard(note.name)
+                modified_ns, known = note.stat().st_mtime_ns, before.get(note.name)
+                if note.name not in self._claims:
+                    idle_s = known.idle_s + passed_s if known and known.modified_ns == modified_ns else 0.0
+                    self._idle[note.name] = _Idle(modified_ns, idle_s)
+                    if idle_s >= age_s:
+                        self.discard(note.name)
+                        del self._idle[note.name]
+        with contextlib.suppress(OSError):  # then a restart delays the removal
+            if self._idle:
+                write_file(self._idle_file, msgspec.msgpack.encode(self._idle))
+            else:
+                self._idle_file.unlink(missing_ok=True)
+
+    def _stored_idle(self) -> dict[str, _Idle]:
+        try:
+            return msgspec.msgpack.decode(read_file(self._idle_file), type=dict[str, _Idle])
+        except (OSError, ValueError):
+            return {}

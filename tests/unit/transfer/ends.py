@@ -68,7 +68,8 @@ class Ends:
             one.mkdir()
         (self.source / "film").write_bytes(FILM)
         (self.outside / "secret").write_bytes(b"secret")
-        self.targets, self.limit_bytes = Targets(folder / "notes"), 0
+        self.notes = folder / "notes"
+        self.targets, self.limit_bytes = Targets(self.notes), 0
         self.own_paths, self.other_shares = [], []
         self.outward_links = self.hard_links = False
 

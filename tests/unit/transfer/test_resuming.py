@@ -8,6 +8,7 @@ import pytest
 
 from majula.transfer.partial import hidden_names
 from majula.transfer.protocol import BLOCK_BYTES, PIECE_BYTES, WrongDigest
+from majula.transfer.targets import Targets
 from tests.unit.transfer.ends import FILM, at_block, files_in
 
 
@@ -117,7 +118,29 @@ def test_partial_file_is_removed_when_the_path_leads_to_another_share(ends):
 @pytest.mark.parametrize("source", ["film", ""])
 def test_partial_files_are_removed_when_nobody_has_resumed_for_long(ends, source):
     ends.break_off(source, "copy")
-    ends.targets.discard_abandoned(3_600)
+    for _ in range(2):
+        ends.targets.discard_abandoned(3_600, passed_s=1_800)
     assert len(files_in(ends.target)) == 2
-    ends.targets.discard_abandoned(-1)
+    Targets(ends.notes).discard_abandoned(3_600, passed_s=1_800)  # a restart keeps the count
     assert files_in(ends.target) == {}
+    assert list(ends.notes.parent.glob("notes.*")) == []
+
+
+@pytest.mark.parametrize(("stamp_s", "restarts"), [(0, False), (0, True), (2**32, False)])
+def test_partial_files_are_as_old_as_the_node_has_run_whatever_the_wall_clock_was(ends, stamp_s, restarts):
+    ends.break_off()
+    os.utime(next(ends.notes.iterdir()), (stamp_s, stamp_s))
+    for files in (2, 2, 0):
+        (Targets(ends.notes) if restarts else ends.targets).discard_abandoned(3_600, passed_s=1_800)
+        assert len(files_in(ends.target)) == files
+
+
+def test_new_attempt_gives_partial_files_their_whole_time_again(ends):
+    ends.break_off()
+    for _ in range(2):
+        ends.targets.discard_abandoned(3_600, passed_s=3_000)
+    note = next(ends.notes.iterdir())
+    os.utime(note, ns=(0, note.stat().st_mtime_ns - 10**9))  # as its end does, under a clock that was set back
+    for _ in range(2):
+        ends.targets.discard_abandoned(3_600, passed_s=3_000)
+    assert len(files_in(ends.target)) == 2
