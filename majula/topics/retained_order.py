@@ -17,7 +17,8 @@ restarts without gateways gets everything back from the nodes that have adopted 
 
 *A removal is a record, too.* Its key is the topic behind a line feed, and it is kept for 24 hours. A node that comes back
 within a day with an older value drops it. A node that was cut off for longer brings its old value back. Removing a topic
-without a value does nothing.
+without a value does nothing. Any wall clock may be wrong. So a node keeps a removal until it is a day old by its sequence and
+has been here for a day. It takes one that looks older only if that removes something, so that forgotten ones do not return.
 
 All values together have a limit of 64 MiB. A publisher beyond it is refused. Values of other nodes beyond it are not stored
 here (`retained_without_room` counts them). An older value of the same topic is dropped then, because it is no longer the
@@ -102,10 +103,11 @@ class RetainedChanges(msgspec.Struct, frozen=True):
 
 
 class _Record:
-    __slots__ = ("is_kept", "order")
+    __slots__ = ("is_kept", "order", "stored_at")
 
-    def __init__(self, order: _Order, *, is_kept: bool) -> None:
+    def __init__(self, order: _Order, stored_at: float, *, is_kept: bool) -> None:
         self.order = order
+        self.stored_at = stored_at
         self.is_kept = is_kept
 
 
@@ -133,6 +135,7 @@ class RetainedOrder:
         self._waiting: dict[str, None] = {}  # topics whose newest value has no room here
         self._orphans: dict[str, float] = {}  # topics whose record no node announces -> since when, oldest first
         self._is_begun = False
+        self._begun_at = -inf
         self._is_announcing = False
         self._sweep_at = inf
         self._here: Changes = {}
@@ -148,7 +151,7 @@ class RetainedOrder:
             order = (place.sequence, place.node, is_removal, value)
             topic = key.removeprefix(REMOVAL)
             # Not by `_store`, which takes three times as long: there may be 400,000 records, and publishers wait for them.
-            self._records[topic] = _Record(order, is_kept=is_kept)
+            self._records[topic] = _Record(order, -inf, is_kept=is_kept)
             self._count(topic, order, 1)
             self._kept += is_kept
             if is_removal:
@@ -159,7 +162,7 @@ class RetainedOrder:
 
     def begin(self, now: float) -> RetainedChanges:
         """The records of all reachable nodes are known. From now on, adopt records that no node announces."""
-        self._is_begun = True
+        self._is_begun, self._begun_at = True, now
         self._told[HERE] = b""
         self._orphans.clear()
         for topic in [topic for topic, record in self._records.items() if not record.is_kept or topic in self._others]:
@@ -177,7 +180,7 @@ class RetainedOrder:
         value = _encode(RetainedValue(self._sequence, self._node, frame))
         if not self._has_room(topic, len(value)):
             return None
-        self._store(topic, (self._sequence, self._node, False, value), is_kept=True)
+        self._store(topic, (self._sequence, self._node, False, value), now, is_kept=True)
         self._waiting.pop(topic, None)
         return self._done(now, wall_us)
 
@@ -188,7 +191,7 @@ class RetainedOrder:
             return self._take()
         self._sequence = max(self._sequence + 1, wall_us)
         value = _encode(RetainedValue(self._sequence, self._node, b""))
-        self._store(topic, (self._sequence, self._node, True, value), is_kept=True)
+        self._store(topic, (self._sequence, self._node, True, value), now, is_kept=True)
         self._waiting.pop(topic, None)
         if self._sweep_at == inf:
             self._sweep_at = now + _SWEEP_S
@@ -236,11 +239,11 @@ class RetainedOrder:
         for topic in [topic for topic, at in islice(self._orphans.items(), _PORTION) if at <= since]:
             del self._orphans[topic]
             order = self._records[topic].order
-            if not _is_old(order, wall_us):
-                self._store(topic, order, is_kept=True)
+            if not self._has_expired(topic, order, now, wall_us):
+                self._store(topic, order, now, is_kept=True)
         if now >= self._sweep_at:
             for _ in range(_PORTION):
-                if not self._oldest or not _is_old(self._oldest[0][0], wall_us):
+                if not self._oldest or not self._has_expired(self._oldest[0][1], self._oldest[0][0], now, wall_us):
                     self._sweep_at = now + _SWEEP_S if self._removals else inf
                     break
                 expired = self._pop_oldest()
@@ -304,13 +307,15 @@ class RetainedOrder:
     def _judge(self, topic: str, now: float, wall_us: int) -> None:
         """The record of a topic has changed here or on another node. Decide which one wins, and who announces it."""
         self._waiting.pop(topic, None)
-        said = [(order, node) for order, node in self._others.get(topic, _NOTHING).values() if not _is_old(order, wall_us)]
-        best = max(said)[0] if said else None
+        said = self._others.get(topic, _NOTHING).values()
         record = self._records.get(topic)
+        if record is None and all(_is_old(order, wall_us) for order, _ in said):
+            return
+        best = max(said)[0] if said else None
         if best is not None and (record is None or best > record.order):
             self._orphans.pop(topic, None)
             if best[2] or self._has_room(topic, len(best[3])):
-                self._store(topic, best, is_kept=False)
+                self._store(topic, best, now, is_kept=False)
             else:
                 if record is not None:
                     self._drop(topic)
@@ -319,11 +324,17 @@ class RetainedOrder:
             keepers = [node for order, node in said if order == record.order]
             if record.is_kept:
                 if keepers and min(keepers) < self._node:
-                    self._store(topic, record.order, is_kept=False)
+                    self._store(topic, record.order, now, is_kept=False)
             elif keepers:
                 self._orphans.pop(topic, None)
             elif self._is_begun:
                 self._orphans.setdefault(topic, now)
+
+    def _has_expired(self, topic: str, order: _Order, now: float, wall_us: int) -> bool:
+        """Whether this is a removal that may be forgotten, or a record that was replaced."""
+        if not self._is_current(topic, order):
+            return True
+        return _is_old(order, wall_us) and now >= max(self._records[topic].stored_at, self._begun_at) + REMOVAL_S
 
     def _patience_s(self) -> float:
         return ADOPT_S * (1 + sum(node < self._node for node in self._nodes))
@@ -350,7 +361,7 @@ class RetainedOrder:
         else:
             self._bytes += sign * _cost(topic, order)
 
-    def _store(self, topic: str, order: _Order, *, is_kept: bool) -> None:
+    def _store(self, topic: str, order: _Order, now: float, *, is_kept: bool) -> None:
         old = self._records.get(topic)
         _, _, is_removal, value = order
         key = _key(topic, is_removal)
@@ -363,7 +374,7 @@ class RetainedOrder:
         self._kept += is_kept - (old is not None and old.is_kept)
         if is_kept or (old is not None and old.is_kept and old.order[2] == is_removal):
             self._announce(key, value if is_kept else None, is_due=True)
-        self._records[topic] = _Record(order, is_kept=is_kept)
+        self._records[topic] = _Record(order, old.stored_at if old is not None and old.order == order else now, is_kept=is_kept)
         if is_kept:
             self._orphans.pop(topic, None)
         if old is None or old.order != order:
@@ -420,7 +431,7 @@ def _cost(topic: str, order: _Order) -> int:
 
 
 def _is_old(order: _Order, wall_us: int) -> bool:
-    """Whether this is a removal that has expired."""
+    """Whether this is a removal that is over a day old by the wall clocks."""
     return order[2] and order[0] + REMOVAL_S * 1e6 < wall_us
 
 

@@ -232,6 +232,34 @@ def test_removal_is_forgotten_after_a_day() -> None:
     assert keeper.here == {}, "nor taken back from a node that still remembers it"
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_step_of_the_clock_forgets_no_removal_early(restarts: bool) -> None:
+    keeper, corrected = Keeper(), WALL + 14 * int(REMOVAL_S * 1e6)
+    keeper.put("a")
+    keeper.remove("a")
+    keeper = Keeper(former=keeper.here) if restarts else keeper
+    keeper.hears({}, wall_us=corrected)
+    keeper.waits(REMOVAL_S - 1, corrected)
+    keeper.hears(far("n2", "a", record("a", WALL - 5, "n2")), wall_us=corrected)
+    assert keeper.values() == {}
+
+
+def test_removal_from_a_clock_that_is_weeks_behind_holds_everywhere_and_is_forgotten_everywhere() -> None:
+    behind, right, late = Keeper("n1"), Keeper("n2"), Keeper("n3")
+    today = WALL + 14 * int(REMOVAL_S * 1e6)
+    behind.put("a")
+    settle([behind, right, late], wall_us=today)
+    behind.remove("a")
+    settle([behind, right], wall_us=today)
+    assert right.values() == {}
+    for keepers in ([behind, right], [behind, right, late], [behind, right, late], [behind, right, late]):
+        settle(keepers, wall_us=today)
+        assert [keeper.values() for keeper in keepers] == [{}] * len(keepers)
+        for keeper in keepers:
+            keeper.waits(REMOVAL_S / 2, today)
+    assert behind.here == right.here == late.here == {}
+
+
 def test_newest_removals_are_remembered_whatever_the_order_in_which_they_come(monkeypatch: pytest.MonkeyPatch) -> None:
     cost = ENTRY_BYTES + len("t30") + len(removal(WALL, "n2"))
     monkeypatch.setattr(retained_order, "REMOVAL_BYTES", 10 * cost)
