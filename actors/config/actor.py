@@ -439,6 +439,7 @@ class ConfigActor(MajulaActor):
         """Read the file again when the runner requests it, and when the file has changed. Not every file system reports changes,
         so this checks by one stat() a second."""
         while True:
+            self._tokens.follow_clock()
             await self._temporary.close_ended()
             try:
                 async with asyncio.timeout(CHECK_FILE_S):

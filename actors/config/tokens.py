@@ -47,6 +47,7 @@ ACKNOWLEDGE_S = 2.0
 
 # How often expired tokens leave the table. Gateways check the time themselves.
 SWEEP_S = 30.0
+_STEP_S = 5.0  # a smaller step of the wall clock waits for the sweep
 
 # Entries whose ids are remembered, so that their copies are not written too; also the most that wait for the disk.
 _RECENT_ENTRIES = 16_384
@@ -106,6 +107,7 @@ class TokenWriter:
         self._recent: dict[str, asyncio.Future[None]] = {}
         self._batches = self._refused = self._audit_lost = 0
         self._sweep_at, self._is_sweep_due = now + SWEEP_S, False
+        self._clock_offset_s = self._least_offset_s = _clock_offset_s()
         self._publish(_entries(token_store, time.time()))
         if self._revocations:
             self._disk.begin()
@@ -236,6 +238,19 @@ class TokenWriter:
             self._disk.begin()
         self._carry_out(self._tables.timer(now))
 
+    def follow_clock(self) -> None:
+        """Publish the table anew if the wall clock has stepped: tokens have expired, or are valid again. Call it each second."""
+        if self._note_step():
+            self._disk.begin()
+
+    def _note_step(self) -> bool:
+        offset_s = _clock_offset_s()
+        if abs(offset_s - self._clock_offset_s) <= _STEP_S:
+            return False
+        self._clock_offset_s, self._least_offset_s = offset_s, min(offset_s, self._least_offset_s)
+        self._is_sweep_due = True
+        return True
+
     async def close(self) -> None:
         """Write what waits, unless the disk fails."""
         if await self._disk.wait(CLOSE_S) is None:
@@ -314,6 +329,7 @@ class TokenWriter:
         Raises:
             MajulaError: entries or revocations still wait.
         """
+        self._note_step()
         batch, wall = list(self._waiting), time.time()
         self._waiting.clear()
         async with self._reading:
@@ -360,7 +376,8 @@ class TokenWriter:
         if not (revocations or requests or is_sweep):
             return None
         changes = [*revocations, *(change for change, _ in requests)]
-        results, entries = await asyncio.to_thread(_commit, self._files, changes, wall)
+        stepped_s = max(0.0, wall - time.monotonic() - self._least_offset_s)
+        results, entries = await asyncio.to_thread(_commit, self._files, changes, wall, stepped_s)
         failure = None
         for revocation, result in zip(revocations, results, strict=False):
             if isinstance(result, ChangeResult | NotFound):
@@ -420,11 +437,15 @@ class TokenWriter:
         self._actor.arm(deadline if deadline < inf else None)
 
 
+def _clock_offset_s() -> float:
+    return time.time() - time.monotonic()
+
+
 def _commit(
-    token_store: TokenStore, changes: list[Change], wall: float
+    token_store: TokenStore, changes: list[Change], wall: float, stepped_s: float
 ) -> tuple[list[ChangeResult | MajulaError], dict[str, bytes]]:
     """In a thread: the result of each change, and the table after them."""
-    return token_store.commit(changes, wall), _entries(token_store, wall)
+    return token_store.commit(changes, wall, stepped_s=stepped_s), _entries(token_store, wall)
 
 
 def _read_audit(token_store: TokenStore, request: AuditRequest) -> AuditAnswer | MajulaError:

@@ -151,11 +151,12 @@ class TokenStore:
         except OSError as error:
             raise ConfigError(f"{error.filename or self.directory} cannot be read: {error.strerror}") from error
 
-    def commit(self, changes: Sequence[Change], wall: float) -> list[ChangeResult | MajulaError]:
+    def commit(self, changes: Sequence[Change], wall: float, *, stepped_s: float = 0.0) -> list[ChangeResult | MajulaError]:
         """Apply changes in order, and store them together. Returns the result of each; one with an error had no effect.
 
         Args:
             wall: seconds since 1970.
+            stepped_s: how far that clock has stepped forward while the node ran. The step may be wrong, so it deletes no token.
         Raises:
             OSError: the directory could not be synced, so the state on disk is unknown. Open the store again.
         """
@@ -171,7 +172,7 @@ class TokenStore:
         if not notes and not (self._has_new_uses and wall - self._saved_at >= USES_WRITTEN_S):
             self.registry = draft  # only the times of last uses differ
             return results
-        draft.forget(wall)
+        draft.forget(wall - stepped_s)
         try:
             self._store(draft, notes, wall)
         except _NotStored as failure:

@@ -5,6 +5,7 @@ libfaketime (Debian: faketime) shows every process of the node another wall cloc
 
 from __future__ import annotations
 
+import asyncio
 import ctypes.util
 import time
 from collections.abc import AsyncIterator
@@ -15,13 +16,17 @@ import pytest
 import pytest_asyncio
 
 import majula
+from majula.actors.config.tokens import SWEEP_S
+from majula.api.sdk.raft_group import RaftGroup
 from majula.errors import Unauthorized
+from tests.cluster.findings_rig import eventually
 from tests.cluster.node_clients import Clients, Load, running_node
 from tests.cluster.node_rig import record_recovery
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 HOUR_S = 3_600
+YEAR_S = 365 * 24 * HOUR_S
 
 
 def library() -> str:
@@ -127,3 +132,42 @@ async def test_token_expires_by_the_wall_clock_and_not_before_its_leeway(clients
         await client.publish("a", 1, ack=True)  # over, and within the minute of leeway
     assert (await operator.token(made.token.id)).state == "expired"
     assert (await clients.node.status())["state"] == "serving"
+
+
+async def test_token_outlives_a_clock_that_was_years_ahead(clients: Clients, clock: Clock) -> None:
+    clock.set(0)
+    operator = await clients.connect(0)
+    made = await operator.create_token(["publish:*"], expires_in_s=HOUR_S)
+    address = f"ws://127.0.0.1:{clients.node.ports[1]}/majula/ws"
+    clock.set(2 * YEAR_S)
+    await operator.create_token(["publish:*"])  # a write of the file forgets old tokens
+    with pytest.raises(Unauthorized):
+        await majula.connect(address, token=made.secret)
+    clock.set(0)
+    assert (await operator.token(made.token.id)).state == "active"
+    async with asyncio.timeout(SWEEP_S / 2):
+        await (await eventually(lambda: majula.connect(address, token=made.secret))).close()
+
+
+async def test_steps_of_years_end_no_key_no_lock_and_no_retained_value(clients: Clients, clock: Clock) -> None:
+    clock.set(-2 * YEAR_S)
+    client = await clients.connect(0)
+    await client.change_config({"raft": [{"group": "g", "peers": [client.node_id]}]})
+    group = client.raft("g")
+    await eventually(lambda: group.put("kept", 1, ttl_s=HOUR_S))
+    await client.publish("kept", 1, retain=True, ack=True)
+    async with group.lock("kept") as duty:
+        for by_s in (2 * YEAR_S, 0):
+            clock.set(by_s)
+            assert await is_off_by(clients, by_s)
+            await group.put("short", 1, ttl_s=0.1, duty=duty)
+            await eventually(is_gone, group, "short")  # so the timers have run
+            assert (await group.get("kept")).value == 1
+    await clients.node.kill("raft_group:g")
+    assert (await eventually(group.get, "kept")).value == 1
+    receiver = await clients.connect(1)
+    assert (await anext(await receiver.subscribe("kept", retained=True))).payload == 1
+
+
+async def is_gone(group: RaftGroup, key: str) -> None:
+    assert key not in [row.key async for row in group.scan()]
