@@ -14,7 +14,7 @@ import asyncio
 import logging
 import secrets
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ from msgspec.structs import asdict, replace
 
 from majula import findings, roles
 from majula.actors.config.disk import ConfigDisk
+from majula.actors.config.engines import StoreCounter
 from majula.actors.config.temporary import TemporaryPorts, audit_notes
 from majula.actors.config.tokens import TokenWriter
 from majula.actors.config.withdrawals import WithdrawalSender
@@ -55,6 +56,7 @@ from majula.messages.config import (
     Settings,
     SettingsApplied,
     Voters,
+    WaitingCounted,
 )
 from majula.messages.link import TrustApplied, TrustChanged
 from majula.messages.operations import Caller
@@ -113,6 +115,7 @@ class ConfigActor(MajulaActor):
         self._all_applied = asyncio.Event()
         self._preparing: dict[int, asyncio.Future[str]] = {}
         self._prepared = 0
+        self._stores = StoreCounter(self)
         self._live = await asyncio.to_thread(self._open, config)
         self._tokens = TokenWriter(self, token_store, self._unstored.revocations, self._hand_over_unstored)
         folders = [Path(config.data_dir), *([Path(config.file).parent] if config.file else [])]
@@ -142,6 +145,8 @@ class ConfigActor(MajulaActor):
             case Prepared():
                 if (answer := self._preparing.pop(message.number, None)) is not None and not answer.done():
                     answer.set_result(message.problem)
+            case WaitingCounted():
+                self._stores.answered(message)
             case Withdrawn():
                 self._withdrawals.confirmed(message)
             case TrustChanged():
@@ -244,7 +249,7 @@ class ConfigActor(MajulaActor):
     # --- the configuration
 
     def _open(self, settings: ConfigActorSettings) -> LiveConfiguration:
-        live = open_live(settings, self.node_id, _certificate, self._prepare)
+        live = open_live(settings, self.node_id, _certificate, self._prepare, self._count_waiting)
         error = live.begin(is_first=self.incarnation == 1, at=time.time(), now=time.monotonic(), unstored=self._unstored.revision)
         if error is not None:
             _log.warning("config.not_kept", extra={"reason": error.message})
@@ -253,6 +258,10 @@ class ConfigActor(MajulaActor):
     def _prepare(self, listening: tuple[Listening, ...]) -> str:
         """In the thread that changes the configuration: have the runner bind these sockets. Why it cannot; empty: it has."""
         return asyncio.run_coroutine_threadsafe(self._ask_runner(listening), self.loop).result()
+
+    def _count_waiting(self, names: Sequence[str]) -> list[WaitingCounted]:
+        """In the thread that changes the configuration."""
+        return asyncio.run_coroutine_threadsafe(self._stores.count(names), self.loop).result()
 
     async def _ask_runner(self, listening: tuple[Listening, ...]) -> str:
         self._prepared += 1

@@ -16,7 +16,7 @@ Modules in reading order. `files`, `load` and `revisions` alone access the file 
 - `families`: listening on IPv4 and IPv6 at once.
 - `tunnel_schema`: the section `tunnel`; `tunnels`: operations on it; `temporary`: tunnels of programs, which are not in the file.
 - `live`: the configuration of a running node and its changes; `compare`: differences, and which of them need a restart;
-  `outcome`: the answer to a change; `narrowing`: changes that only withdraw access;
+  `outcome`: the answer to a change; `narrowing`: changes that only withdraw access; `engines`: those that would hide messages;
   `editing`: edits of the operator's file; `revisions`: earlier configurations; `actor`: settings of the config actor.
 - `entries`: names of the entries of its lists, for the audit.
 - `operations`: the declared operations; `reference` and `template`: the documentation and the templates, from the schema;

@@ -14,7 +14,7 @@ one at a time.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -35,6 +35,7 @@ from majula.config.decode import Places
 from majula.config.derive import gateway_role, settings_of
 from majula.config.document import Problems, by_key
 from majula.config.editing import edited
+from majula.config.engines import Count, refused_engines
 from majula.config.files import file_signature, replace_file, shown, unusable
 from majula.config.learners import learner_change
 from majula.config.load import LoadedConfig, Surroundings, client_files, read_file, read_node_config
@@ -63,7 +64,7 @@ from majula.config.tunnels import TunnelChange, tunnel_change
 from majula.config.watched import watched_paths
 from majula.errors import ConfigError, Conflict, InvalidRequest, MajulaError, NotFound
 from majula.messages.base import Role
-from majula.messages.config import Condition, Listening, RunnerSettings, Voters
+from majula.messages.config import Condition, Listening, RunnerSettings, Voters, WaitingCounted
 from majula.operations import ConfigChangeAnswer, rfc3339
 from majula.proxy.installation import missing_programs
 from majula.raft.member_operations import ConfigureRequest
@@ -79,6 +80,10 @@ Derive = Callable[..., Mapping[Role, Struct]]
 
 Prepare = Callable[[tuple[Listening, ...]], str]
 """Binds these sockets and keeps those in use. Returns why one cannot be bound; empty: all are."""
+
+
+def _count_nothing(names: Sequence[str]) -> list[WaitingCounted]:
+    return [WaitingCounted(0)] * len(names)
 
 
 class UnstoredRevision(Struct, frozen=True):
@@ -101,6 +106,7 @@ class LiveConfiguration:
         derive: see `Derive`.
         certificate: see `check.Certificate`.
         prepare: see `Prepare`. Called before a change, and again with the old sockets if the change fails.
+        count: see `engines.Count`.
     """
 
     def __init__(
@@ -113,9 +119,10 @@ class LiveConfiguration:
         derive: Derive = settings_of,
         certificate: Certificate = lambda cert_file, key_file: "",
         prepare: Prepare = lambda listening: "",
+        count: Count = _count_nothing,
     ) -> None:
         self._file, self._read, self._store, self._derive = file, read, store, derive
-        self._certificate, self._prepare = certificate, prepare
+        self._certificate, self._prepare, self._count = certificate, prepare, count
         self._started = self._newest = started
         self._running = started.config  # active, without temporary tunnels
         self._entry = Entry(revision=0, at=0.0, who="", source="file")
@@ -405,7 +412,11 @@ class LiveConfiguration:
         loaded = self._read(text)
         certificates = unusable_certificates(loaded, self._certificate, self._awaited_certificates(loaded.config))
         refusals = loaded.refusals or certificates or self._new_missing_files(loaded) or self._unsafe_until_restart(loaded)
-        reasons = refused_peers(self.config.raft, self._active(loaded.config).raft, self._voters_of)
+        active = self._active(loaded.config)
+        reasons = [
+            *refused_peers(self.config.raft, active.raft, self._voters_of),
+            *refused_engines(self.config, active, self._count),
+        ]
         refusals = (*refusals, *(f"{loaded.source}:1:1: {reason}" for reason in reasons))
         if refusals:
             raise ConfigError(problems=refusals)
@@ -416,7 +427,7 @@ class LiveConfiguration:
         is_new = not is_dry and (text != self._newest.text or bool(items))
         warnings = new_warnings(self._newest, loaded) + effect_warnings(items)
         warnings += tuple(abandoned_groups(self.config, loaded.config, self._voters_of))
-        held, wanted = listening_of(self.config), listening_of(self._active(loaded.config))
+        held, wanted = listening_of(self.config), listening_of(active)
         if wanted != held and (problem := self._prepare(wanted)):
             lines = problem.splitlines()
             if loaded.config.proxy != self.config.proxy:  # so that the next attempt does not fail for these
@@ -550,12 +561,16 @@ def _values(config: NodeConfig) -> dict[str, Any]:
 
 
 def open_live(
-    settings: ConfigActorSettings, node_id: str, certificate: Certificate, prepare: Prepare = lambda listening: ""
+    settings: ConfigActorSettings,
+    node_id: str,
+    certificate: Certificate,
+    prepare: Prepare = lambda listening: "",
+    count: Count = _count_nothing,
 ) -> LiveConfiguration:
     """The configuration of a running node; call its `begin`. Reads files: call it in a thread.
 
     Args:
-        certificate: see `check.Certificate`. prepare: see `Prepare`.
+        certificate: see `check.Certificate`. prepare: see `Prepare`. count: see `engines.Count`.
     Raises:
         ConfigError: the configuration of the start cannot be read again.
     """
@@ -572,6 +587,7 @@ def open_live(
         derive=partial(settings_of, transports=settings.transports, version=settings.version, boot_epoch=settings.boot_epoch),
         certificate=certificate,
         prepare=prepare,
+        count=count,
     )
 
 

@@ -61,7 +61,7 @@ def _problems_of(store: Store, *, has_nats: bool) -> Iterator[tuple[str, str]]:
 
 def store_roles(config: NodeConfig, socket: str) -> dict[Role, msgspec.Struct]:
     """The settings of each store and of their catalog; empty without stores. socket: see `own_socket`."""
-    stores = _with_dead_letters(config.stores)
+    stores = with_dead_letters(config.stores)
     found: dict[Role, msgspec.Struct] = {
         roles.STORES + store.name: StoreRoleSettings(
             store=store,
@@ -78,10 +78,10 @@ def store_roles(config: NodeConfig, socket: str) -> dict[Role, msgspec.Struct]:
 
 def store_names(config: NodeConfig) -> tuple[str, ...]:
     """Of the node's stores, with its queues of dead letters."""
-    return tuple(store.name for store in _with_dead_letters(config.stores))
+    return tuple(store.name for store in with_dead_letters(config.stores))
 
 
-def _with_dead_letters(entries: tuple[Store, ...]) -> tuple[StoreSettings, ...]:
+def with_dead_letters(entries: tuple[Store, ...]) -> tuple[StoreSettings, ...]:
     """The configured stores, and for each a queue of dead letters unless that is configured too."""
     found = {entry.name: msgspec.convert(entry, StoreSettings, from_attributes=True) for entry in entries}
     for name, store in list(found.items()):

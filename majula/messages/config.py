@@ -119,3 +119,17 @@ class Voters(Message, frozen=True, array_like=True, tag="config.Voters"):
     group: str
     path: str
     nodes: tuple[str, ...]
+
+
+class CountWaiting(Message, frozen=True, array_like=True, tag="config.CountWaiting"):
+    """To a store whose engine is to change: how many messages wait in it? number: chosen by the sender."""
+
+    number: int
+
+
+class WaitingCounted(Message, frozen=True, array_like=True, tag="config.WaitingCounted"):
+    """The answer. problem: why they cannot be counted; empty: they are."""
+
+    number: int
+    messages: int = 0
+    problem: str = ""
