@@ -187,7 +187,7 @@ def print_fields(fields: Iterable[tuple[str, object]]) -> None:
 def print_json(value: Any, *, is_line: bool = False) -> None:
     """Print a value as one JSON object; `is_line`: on one line. A float that is not finite is `null`, as in the REST API."""
     indent = None if is_line else 2
-    text = json.dumps(msgspec.to_builtins(value), indent=indent, default=str)
+    text = json.dumps(msgspec.to_builtins(value, enc_hook=str), indent=indent, default=str)
     if "NaN" in text or "Infinity" in text:
         text = json.dumps(json.loads(text, parse_constant=lambda _: None), indent=indent)
     click.echo(text)
