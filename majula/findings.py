@@ -327,6 +327,12 @@ STORE_LOSS: Final = _declare(
     "The stream of a store was deleted or has gone back, or its file was deleted while it ran.",
     "Append the messages again if you can, then run `majula store accept-loss NAME`.",
 )
+MESSAGES_HIDDEN: Final = _declare(
+    "messages_hidden",
+    "problem",
+    "A store has changed its `engine`, and messages wait in the former one.",
+    "Set the former engine and consume them, or give them up by `majula store accept-loss NAME`.",
+)
 QUEUE_FULL: Final = _declare(
     "queue_full",
     "problem",

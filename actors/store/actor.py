@@ -18,6 +18,7 @@ from majula.actors.store.capture import Capture
 from majula.actors.store.forward import Forwarder
 from majula.actors.store.functions import StoreFunctions
 from majula.actors.store.jetstream import JetStreamEngine
+from majula.actors.store.other_engine import OtherEngine
 from majula.actors.store.sqlite import SqliteEngine
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
@@ -28,6 +29,7 @@ from majula.api.sdk.state import State
 from majula.errors import Conflict, InvalidRequest, MajulaError, Unavailable
 from majula.findings import Finding
 from majula.messages.base import Address, Message
+from majula.messages.config import CountWaiting
 from majula.messages.operations import Caller
 from majula.messages.store import DescribeStore, StoreDescribed
 from majula.store import offers
@@ -65,6 +67,8 @@ class StoreActor(MajulaActor):
         self._unread_reported, self._unread_reported_at = 0, -inf
         self._forwarder: Forwarder | None = None
         self._engine = self._start_engine()
+        self._other_engine = OtherEngine(Path(config.data_dir, "stores"), self._store, self._engine)
+        self.spawn(self._other_engine.look(), name="store.other_engine")
         self._functions = StoreFunctions(self._store, self._engine, message_bytes=config.message_bytes, bury=self._bury)
         self._capture = Capture(self._store, self._functions.store, record_bytes=self._functions.record_bytes)
         self.spawn(self._capture.write(), name="store.capture")
@@ -95,6 +99,7 @@ class StoreActor(MajulaActor):
     async def on_stop(self) -> None:
         if self._client is not None:
             await self._client.close()
+        await self._other_engine.leave()
         await self._engine.close()
 
     # --- the functions
@@ -204,7 +209,7 @@ class StoreActor(MajulaActor):
 
     @serves(declared.ACCEPT_LOSS, bound=Bound(4, "the store is already dealing with its loss"))
     async def accept_loss(self, request: AcceptLossRequest, caller: Caller) -> AcceptLossAnswer:
-        loss = await self._engine.accept_loss()
+        loss = await self._engine.accept_loss() or await self._other_engine.accept()
         if loss:
             self.event("store.loss_accepted", store=self._store.name, loss=loss)
             await self._measure()
@@ -218,6 +223,8 @@ class StoreActor(MajulaActor):
         """Where the store does not work as configured."""
         if loss := self._engine.loss:
             yield findings.STORE_LOSS(f"{loss}: acknowledge that by `{declared.accept_command(self._store.name)}`")
+        if hidden := self._other_engine.problem:
+            yield findings.MESSAGES_HIDDEN(hidden)
         if self._conflict:
             yield findings.STORE_CONFLICT(self._conflict)
         problem = self._engine.problem or self._unmeasured
@@ -239,6 +246,11 @@ class StoreActor(MajulaActor):
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, DescribeStore):
             self.spawn(self._describe(message.number, sender), name="store.describe")
+        elif isinstance(message, CountWaiting):
+            self.spawn(self._count_waiting(message.number, sender), name="store.count")
+
+    async def _count_waiting(self, number: int, sender: Address) -> None:
+        self.send(sender, await self._other_engine.count(number))
 
     async def _describe(self, number: int, sender: Address) -> None:
         """While the engine fails or hangs, the figures are the last known ones."""

@@ -16,7 +16,7 @@ from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, show
 from majula.api.cli.traffic import HEADER, RAW, only
-from majula.api.cli.values import Duration, Size, read_lines, read_pairs, read_value
+from majula.api.cli.values import Duration, Size, naming_line, read_lines, read_pairs, read_value
 from majula.config import operations as config
 from majula.errors import Conflict, DeadlineExceeded, InvalidRequest
 from majula.store import operations as stores
@@ -128,7 +128,8 @@ def append(
             async for payload in payloads:
                 number += 1
                 own_id = f"{id}.{number}" if id and lines else id
-                sequence = await target.append(topic, payload, id=own_id, headers=pairs, timeout_s=_patience_s(options))
+                with naming_line(number if lines else 0):
+                    sequence = await target.append(topic, payload, id=own_id, headers=pairs, timeout_s=_patience_s(options))
                 if options.as_json:
                     print_json({"sequence": sequence}, is_line=True)
                 else:

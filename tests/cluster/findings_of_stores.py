@@ -138,6 +138,17 @@ async def nats_is_away_while_a_forwarded_log_overflows(stage):
     await eventually(all_are_accounted_for)
 
 
+@scene(Expected(findings.MESSAGES_HIDDEN, "store:events", "1 waiting message in the stream events"))
+async def store_is_removed_and_added_with_another_engine(stage):
+    _, client = await start_with_nats(stage, STREAM)
+    await client.store("events").append("event", 1, timeout_s=PATIENCE_S)
+    yield
+    for stores in (None, [STREAM | {"engine": "sqlite"}]):
+        await client.change_config({"stores": stores}, timeout_s=PATIENCE_S)
+    yield
+    await run_named_command(stage.watched, findings.MESSAGES_HIDDEN)
+
+
 @scene(Expected(findings.STORE_LOSS, "store:events", "was deleted or wiped"))
 async def stream_is_wiped(stage):
     server, client = await start_with_nats(stage, STREAM)
