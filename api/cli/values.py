@@ -21,8 +21,6 @@ from majula.errors import InvalidRequest, MajulaError
 _CHUNK_BYTES = 1 << 16
 # `[::1]:9000` is an address, not a list.
 _YAML = re.compile(r"(?!\[[^\[\]]*\]:[0-9]+$)\s*[\[{]|'.*'$|(?:True|TRUE|False|FALSE)$")
-# One in fifty of Git's short ids is a number with an exponent to JSON. They have seven characters or more, `25e6` has not.
-_COMMIT_ID = re.compile(r"(?=\w{7})[0-9]+e[0-9]+")
 _INTEGERS = range(-(1 << 63), 1 << 64)  # of MessagePack
 
 
@@ -42,10 +40,8 @@ def read_json(text: str) -> object:
     """The value of a JSON text.
 
     Raises:
-        ValueError: it is no JSON, as `NaN`; it has a number that 64 bits cannot hold; or all of it looks like a commit id.
+        ValueError: it is no JSON, as `NaN`, or it has a number that 64 bits cannot hold.
     """
-    if _COMMIT_ID.fullmatch(text.strip()):
-        raise ValueError("a commit id")
     try:
         return _decode_json(text)
     except RecursionError:

@@ -24,7 +24,7 @@ def test_message_is_json_where_it_is_json_and_text_elsewhere(text: str, value: o
 @pytest.mark.parametrize(
     "text",
     [
-        *("NaN", "Infinity", "-Infinity", "12e3456", "-1.5E+999", "1e-400", "1234e56", "0e12345", "77950e8\n"),
+        *("NaN", "Infinity", "-Infinity", "12e3456", "-1.5E+999", "1e-400"),
         *(str(2**64), str(-(2**63) - 1), "9" * 5_000, '{"a": [NaN]}', '{"commit": 12e3456}', f"[{2**64}]", "[" * 100_000),
     ],
     ids=lambda text: text[:24],
@@ -36,7 +36,7 @@ def test_word_that_would_be_changed_as_a_number_stays_text(text: str) -> None:
 
 @pytest.mark.parametrize(
     "text",
-    [str(2**64 - 1), str(-(2**63)), "1234567", "25e6", "1e-09", "1.234e56", "1234e+56", "[1234e56]", "-0.0e-400", "5e-324"],
+    [str(2**64 - 1), str(-(2**63)), "1234567", "25e6", "1e-09", "1.234e56", "1234e+56", "1234e56", "-0.0e-400", "5e-324"],
 )
 def test_number_that_64_bits_hold_stays_a_number(text: str) -> None:
     assert read_value(text, raw=False) == json.loads(text)
