@@ -2,16 +2,19 @@
 
 Each round appends messages of 128 bytes with ids, 64 at a time. The cost is the CPU time of this process and the node or server.
 The server syncs each message, as the store does; that needs nats-server 2.10 or newer in PATH. Then a queue is filled to 100,000
-and to 1,000,000 messages. At both sizes a consumer fetches and settles 100 at a time.
+and to 1,000,000 messages. At both sizes a consumer fetches and settles 100 at a time. Last, single messages are appended and
+fetched in turns at an empty queue, and at one with 1,000,000 delayed messages.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import random
 import statistics
 import subprocess
 import time
+from collections import defaultdict
 from functools import partial
 from shutil import which
 
@@ -24,6 +27,8 @@ from benchmarks.scope import Scope
 
 _PAYLOAD = bytes(128)
 _BACKLOGS = (100_000, 1_000_000)
+_DELAYED = 1_000_000
+_SINGLES = 1_000
 _FETCHES = 200
 _BATCH = 100
 _FILL = 250
@@ -48,6 +53,8 @@ class StoreRun(msgspec.Struct, kw_only=True):
     syncs: bool
     cpu_us: dict[str, list[float]] = {}
     backlogs: list[Backlog] = []
+    beside_delayed_ms: dict[str, list[float]] = {}
+    """Medians without delayed messages and with them, by request."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -61,11 +68,12 @@ def run(arguments: argparse.Namespace) -> None:
     record = StoreRun(machine=machine.describe(), began=report.now(), syncs=_server_can_sync())
     with Scope(pinned_cores=arguments.pin) as scope:
         more = {"jetstream": {"store_dir": str(scope.directory / "streams"), "sync_interval": "always"}} if record.syncs else {}
-        started = node.start(scope, more="stores: [{name: bench, kind: log}, {name: backlog}]\n")
+        started = node.start(scope, more="stores: [{name: bench, kind: log}, {name: backlog}, {name: plain}, {name: delayed}]\n")
         pids = [started.process.pid, *machine.descendants(started.process.pid)]
         with NatsServers(scope.directory, jetstream=True, more=more) as servers:
             majula.run(_compare(record, started.unix, servers.urls, [*pids, servers[0].pid], arguments))
         majula.run(_fetch_from_backlogs(record, started.unix, pids))
+        majula.run(_work_beside_delayed(record, started.unix))
     path = arguments.out or report.RESULTS / f"store-{record.began}.json"
     report.write(record, path)
     print(f"{render(record)}\nRecord: {path}")
@@ -84,10 +92,13 @@ def render(record: StoreRun) -> str:
         targets.STORE_APPEND.row(us[MAJULA] / us[PLAIN] if record.syncs else None),
         targets.STORE_BACKLOG_TIME.row(large.fetch_ms / small.fetch_ms),
         targets.STORE_BACKLOG_MEMORY.row(large.memory_mb / small.memory_mb),
+        targets.STORE_DELAYED_TIME.row(max((many / none for none, many in record.beside_delayed_ms.values()), default=None)),
     ]
+    delayed = [[request, *(f"{ms:.2f}" for ms in medians)] for request, medians in record.beside_delayed_ms.items()]
     tables = [
         report.table("CPU time of all processes for one append", ["system", "µs"], costs),
         report.table("100 messages of a queue", ["backlog", "fetch ms", "settle ms", "node MB"], rows),
+        report.table("one message beside delayed ones", ["request", "none ms", f"{_DELAYED:,} ms"], delayed),
         report.table("targets", targets.HEAD, verdicts),
     ]
     return "\n".join(tables)
@@ -140,3 +151,30 @@ async def _fetch_from_backlogs(record: StoreRun, address: str, pids: list[int]) 
                 settle_s.append(time.perf_counter() - began - fetch_s[-1])
             medians = statistics.median(fetch_s) * 1e3, statistics.median(settle_s) * 1e3
             record.backlogs.append(Backlog(backlog, *medians, machine.pss_mb(pids)))
+
+
+async def _work_beside_delayed(record: StoreRun, address: str) -> None:
+    async with majula.connect(address) as client:
+        stores = client.store("plain"), client.store("delayed")
+
+        def delayed() -> majula.NewMessage:
+            return majula.NewMessage("t", _PAYLOAD, delay_s=random.uniform(3_600, 86_400))
+
+        async def fill(batches: int) -> None:
+            for _ in range(batches):
+                await stores[1].append_many((delayed() for _ in range(_FILL)), timeout_s=_PATIENCE_S)
+
+        await asyncio.gather(*(fill(_DELAYED // _FILL // 8) for _ in range(8)))
+        spent_s: dict[str, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
+        for _ in range(_SINGLES):
+            for side, store in enumerate(stores):
+                began = time.perf_counter()
+                await store.append("t", _PAYLOAD)
+                appended = time.perf_counter()
+                messages = await store.fetch("reader", limit=_BATCH)
+                fetched = time.perf_counter()
+                assert len(messages) == 1
+                await store.settle("reader", messages)
+                spent_s["append"][side].append(appended - began)
+                spent_s["fetch"][side].append(fetched - appended)
+        record.beside_delayed_ms = {name: [statistics.median(side) * 1e3 for side in sides] for name, sides in spent_s.items()}

@@ -203,6 +203,9 @@ IDLE_LINK = Target(title="idle link, a month", must=1.0, goal=0.3, is_ceiling=Tr
 FAILOVER_FAST = Target(title="the same with fast heartbeats", must=0.5, is_ceiling=True, unit=" s")
 STORE_APPEND = Target(title="CPU time of an append, to a server that syncs", must=0.5, is_ceiling=True, unit=" x")
 STORE_BACKLOG_TIME = Target(title="time of a fetch, large to small backlog", must=1.25, is_ceiling=True, unit=" x")
+STORE_DELAYED_TIME = Target(
+    title="time of an append or fetch, many delayed messages to none", must=1.5, is_ceiling=True, unit=" x"
+)
 STORE_BACKLOG_MEMORY = Target(title="memory, large to small backlog", must=1.05, is_ceiling=True, unit=" x")
 JETSTREAM_APPEND = Target(title="CPU time of an append, to plain nats-py", must=3, is_ceiling=True, unit=" x")
 JETSTREAM_CONSUME = Target(title="CPU time of fetch and settle, to plain nats-py", must=1.5, is_ceiling=True, unit=" x")

@@ -8,7 +8,7 @@ from itertools import count
 
 import pytest
 
-from majula.errors import Conflict, NoProvider, Unavailable
+from majula.errors import Conflict, Draining, NoProvider, Unavailable
 from majula.testing import Mesh, Node
 from tests.cluster.mesh_rig import PATIENT
 
@@ -161,3 +161,15 @@ async def test_program_with_the_id_of_a_store_does_not_keep_it_from_working():
         await client.change_config({"stores": [{"name": "jobs"}]}, timeout_s=40)
         assert await client.store("jobs").append("t", 1, timeout_s=40) == 1
         assert not node.said("child.restarting")
+
+
+async def test_waiting_fetch_ends_when_its_gateway_stops():
+    async with Node(extra=f"{JOBS}processes: compact\ndrain_s: 600") as node:
+        client = await node.connect()
+        await client.store("jobs").fetch("c")
+        waiting = client.start_call("@store.jobs.fetch", {"consumer": "c", "wait_s": 60}, timeout_s=90)
+        await client.store("jobs").forget("other")  # the gateway has the fetch now
+        node.process.terminate()
+        with pytest.raises(Draining, match="fetch again"):
+            await waiting
+        await node.ended()

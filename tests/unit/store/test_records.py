@@ -1,10 +1,14 @@
 """The records of engines, and the messages that are made of them."""
 
+import pytest
+from msgspec import msgpack
 from msgspec.structs import replace
 
-from majula.store.engine import Delivery
+from majula.errors import InvalidRequest
+from majula.store.engine import Delivery, Record
 from majula.store.operations import NewMessage
-from majula.store.records import dead_letter, record_of
+from majula.store.records import answer_of, dead_letter, dead_parts, record_of, revived
+from majula.wire.headers import JSON, RAW
 
 
 def test_dead_letter_repeats_its_id_only_for_the_same_message():
@@ -13,3 +17,27 @@ def test_dead_letter_repeats_its_id_only_for_the_same_message():
     deliveries = [Delivery(1, 3, "receipt", record_of(message, 1_000)) for message in messages]
     assert len({dead_letter("c", delivery).id for delivery in deliveries}) == 4
     assert dead_letter("c", replace(deliveries[0], attempt=4, receipt="later")).id == dead_letter("c", deliveries[0]).id
+
+
+def test_revived_job_has_its_id_and_headers_and_is_no_repetition_of_it():
+    job = NewMessage("t", {"a": 1}, headers={"h": "v"}, id="order-1")
+    letter = dead_letter("c", Delivery(1, 3, "receipt", record_of(job, 1_000), cause_of_death="ValueError"))
+    first, second = (revived(Delivery(at, 0, "", record_of(letter, 1_000)), is_log=False) for at in (1, 2))
+    assert replace(first, repeat_key="") == job
+    assert len({job.id, letter.id, first.repeat_key, second.repeat_key}) == 4
+    assert revived(Delivery(1, 0, "", record_of(letter, 1_000)), is_log=True).headers == {"h": "v", "Majula-For": "c"}
+
+
+def test_parts_of_a_dead_letter_have_all_of_it_and_cannot_go_back():
+    parts = dead_parts("c", Delivery(1, 0, "receipt", Record("odd *", RAW, bytes(2_500), {"h": "v"}, "x")), 1_000)
+    assert [part.headers["Majula-Part"] for part in parts] == ["1/3", "2/3", "3/3"]
+    assert len({part.id for part in parts}) == 3
+    whole = msgpack.decode(b"".join(part.data for part in parts))
+    assert whole == {"topic": "odd *", "id": "x", "headers": {"h": "v"}, "data": bytes(2_500)}
+    with pytest.raises(InvalidRequest, match="part 1/3"):
+        revived(Delivery(1, 0, "", record_of(parts[0], 2_000)), is_log=False)
+
+
+def test_answer_ends_before_json_that_has_grown_beyond_it():
+    floats = Delivery(1, 1, "receipt", Record("t", JSON, b"[" + b"0.1," * 1_000 + b"0]"))  # 9,000 bytes as msgpack
+    assert [len(answer_of([floats] * 3, size)) for size in (4_500, 16_000, 30_000)] == [0, 2, 3]
