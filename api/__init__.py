@@ -1,7 +1,7 @@
 """The edges: what the outside touches (native port, HTTP, WebSocket, SDK, CLI).
 
 `generate` writes those parts that follow from the declarations of operations. `streams` reads a streamed result, for the Python
-client and for HTTP. This folder is the package `majula.api`; a second
+client and for HTTP. `tls` makes every context that verifies a server. This folder is the package `majula.api`; a second
 import name would make second classes of every message.
 """
 

@@ -18,6 +18,7 @@ from itertools import cycle, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from majula.api.tls import verifying_context
 from majula.errors import TooLarge, Unavailable
 from majula.nats.settings import NatsSettings
 
@@ -222,7 +223,7 @@ def _credentials(path: str) -> Any:
 
 def _tls_context(given: NatsSettings) -> ssl.SSLContext:
     try:
-        context = ssl.create_default_context(cafile=given.ca_file or None)
+        context = verifying_context(given.ca_file)
     except OSError as error:
         raise ValueError(f"nats.ca_file {given.ca_file} cannot be used: {error.strerror}") from None
     if given.cert_file:

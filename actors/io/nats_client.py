@@ -11,6 +11,8 @@ from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.errors import Error
 
+from majula.api.tls import verifying_context
+
 
 class SingleUseClient(Client):
     """A client that is not used again after its connection.
@@ -49,6 +51,12 @@ class SingleUseClient(Client):
     async def _flush_pending(self, force_flush: bool = False) -> Any:
         with _keeping_cancellation():
             return await super()._flush_pending(force_flush)
+
+    async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
+        """A server may demand TLS at a `nats://` address. nats-py would then make a context of its own."""
+        if initial_connection and info.get("tls_required") and "tls" not in self.options:
+            self.options["tls"] = await asyncio.to_thread(verifying_context)
+        await super()._process_info(info, initial_connection)
 
     async def _process_pong(self) -> None:
         """nats-py stops reading at the answer to a `flush` that was given up."""

@@ -19,12 +19,24 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from josepy import errors as jose_errors
 from josepy.jwa import ES256
 from josepy.jwk import JWK, JWKEC
+from requests.adapters import HTTPAdapter
 
 from majula.actorsystem.process import signal_at_end_of_parent
+from majula.api.tls import verifying_context
 from majula.proxy.acme import Order, OrderResult
 from majula.storage import read_file, write_file
 
 _REQUEST_S = 20
+
+
+class _VerifyingAdapter(HTTPAdapter):
+    """Gives each pool of connections a `verifying_context`. urllib3 would make its own, which is strict from Python 3.13 on."""
+
+    def cert_verify(self, conn: Any, url: str, verify: Any, cert: Any) -> None:
+        super().cert_verify(conn, url, verify, cert)  # chooses the authorities: `ca_file`, REQUESTS_CA_BUNDLE or certifi's
+        if conn.scheme == "https" and "ssl_context" not in conn.conn_kw:
+            context = conn.conn_kw["ssl_context"] = verifying_context(conn.ca_certs, conn.ca_cert_dir)
+            context.hostname_checks_common_name = False  # as urllib3 has it
 
 
 def place(order: Order) -> OrderResult:
@@ -40,6 +52,7 @@ def place(order: Order) -> OrderResult:
     try:
         network = client.ClientNetwork(_account_key(order), alg=ES256, user_agent="majula", timeout=_REQUEST_S)
         network.verify_ssl = order.ca_file or True  # type: ignore[assignment]  # `requests` takes a path too
+        network.session.mount("https://", _VerifyingAdapter())
         network.session.hooks["response"].append(note_pause)
         authority = client.ClientV2(client.ClientV2.get_directory(order.directory, network), network)
         _log_in(authority, order.email)

@@ -27,7 +27,7 @@ from majula.actors.proxy.passwords import write_password_files
 from majula.actors.proxy.ports import Ports
 from majula.actors.proxy.sites import Claim, Sites
 from majula.actors.proxy.store import EntryStore
-from majula.actors.proxy.targets import Targets, verifying_context
+from majula.actors.proxy.targets import Targets, checking_context
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.actorsystem.sockets import RETRY_S
@@ -410,7 +410,7 @@ class ProxyManagerActor(MajulaActor):
         try:
             await asyncio.to_thread(authorities.read, self._settings.ca_file)
             if authorities.file != self._machine.ca_file:
-                self._targets.verifying = await asyncio.to_thread(verifying_context, authorities.whole)
+                self._targets.verifying = await asyncio.to_thread(checking_context, authorities.whole)
         except OSError as error:
             raise Unavailable(f"the authorities cannot be copied to run_dir: {error.strerror}") from None
         self._machine = replace(self._machine, ca_file=authorities.file, ca_folder=authorities.folder)

@@ -17,6 +17,7 @@ from majula import roles
 from majula.actors.io.loopback import Endpoint, reserve
 from majula.actors.proxy.direct_dials import DirectDials, Withdrawal
 from majula.actorsystem.actor import MajulaActor
+from majula.api.tls import verifying_context
 from majula.errors import DeadlineExceeded, Unavailable
 from majula.messages.base import Message
 from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome, ProxySocket
@@ -266,14 +267,14 @@ class Targets:
             return problem_of_answer(proxy, await reader.readuntil(b"\n"))
 
 
-def verifying_context(ca_file: str | None) -> ssl.SSLContext:
+def checking_context(ca_file: str | None) -> ssl.SSLContext:
     """For `Targets.verifying`. It blocks, and raises OSError."""
-    return _like_nginx(ssl.create_default_context(cafile=ca_file))
+    return _like_nginx(verifying_context(ca_file))
 
 
 def _like_nginx(context: ssl.SSLContext) -> ssl.SSLContext:
-    """Make a context accept the same as nginx. Python has fewer ciphers, and from 3.13 on other rules for chains."""
+    """Make a context accept the same as nginx. Python has fewer ciphers, and from 3.13 on takes partial chains."""
     context.check_hostname = False  # see `has_name`
-    context.verify_flags &= ~(ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN)
+    context.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
     context.set_ciphers("DEFAULT")
     return context

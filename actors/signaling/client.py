@@ -23,6 +23,7 @@ from majula.actors.io.dialing import DIAL_S, describe, joined
 from majula.actors.io.udp import Ancillary, BatchSocket, tell_destinations
 from majula.actors.signaling.websocket import HandshakeRefused, SignalingSocket
 from majula.actorsystem.actor import MajulaActor
+from majula.api.tls import verifying_context
 from majula.errors import ProtocolError, Unavailable
 from majula.identity.trust import Trust
 from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED
@@ -305,7 +306,7 @@ class SignalingClient:
 
 def _trusting(ca_file: str) -> ssl.SSLContext:
     try:
-        return ssl.create_default_context(cafile=ca_file or None)
+        return verifying_context(ca_file)
     except OSError as error:
         cause = "it has no certificate in PEM" if isinstance(error, ssl.SSLError) else describe(error)
         raise OSError(f"signaling_server.ca_file cannot be used, {cause}: {ca_file}") from None

@@ -133,8 +133,6 @@ def _hint(error: MajulaError) -> str:
         given = _given_authorities()
         if not given:
             return "If a private authority signed the certificate, name its PEM file with --ca FILE or MAJULA_CA."
-        if error.detail.get("needs_extension"):
-            return f"{given} names the authority. Issue its certificate again, as the message says."
         return f"Only the authorities in {given} were accepted."
     if isinstance(error, Distrusted):
         return ""

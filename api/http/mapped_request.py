@@ -14,6 +14,7 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from majula.api.http.service_connection import ServiceReader, connect, reset, until_delivered
+from majula.api.tls import verifying_context
 from majula.errors import DeadlineExceeded, MajulaError, Unavailable
 from majula.gateway.mapped_paths import MappedTarget, may_switch, returned_head
 from majula.gateway.transport import GatewayContext
@@ -25,6 +26,8 @@ SILENT_S = 600.0
 """Seconds without a byte in either direction until the request ends; also the default of proxies."""
 
 _READ_BYTES = 1 << 18
+
+_verifying = lru_cache(maxsize=1)(verifying_context)
 
 
 def mapped_target(context: GatewayContext, head: Head) -> MappedTarget | None:
@@ -165,10 +168,3 @@ class MappedRequest:
         self._moved_at = self._context.loop.time()
         self._client.write(data)
         await self.is_writable.wait()
-
-
-@lru_cache(maxsize=1)
-def _verifying(ca_file: str) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=ca_file or None)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # of Python 3.13; nginx, curl and browsers do not ask for it
-    return context

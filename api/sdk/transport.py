@@ -129,9 +129,8 @@ def attempt_error(
     attempt: from 0; the addresses take turns. is_first: there was no connection yet. wait: for a gateway that comes later.
     """
     address, others = addresses[attempt % len(addresses)], len(addresses) > 1
-    code: int = getattr(error, "verify_code", 0)
-    if code:  # ssl.SSLCertVerificationError, without loading that module
-        error = unknown_certificate(address, code, getattr(error, "verify_message", "") or str(error), trust)
+    if getattr(error, "verify_code", 0):  # ssl.SSLCertVerificationError, without loading that module
+        error = unknown_certificate(address, getattr(error, "verify_message", "") or str(error), trust)
     if isinstance(error, OSError):
         is_final = (not wait and attempt + 1 >= len(addresses)) or (error.errno in {EACCES, EPERM} and not others)
         return Unreachable(f"no connection to {address.text}: {reason_of(error)}") if is_final and is_first else None

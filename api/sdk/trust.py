@@ -38,16 +38,6 @@ class UnknownCertificate(Distrusted):
     """The gateway's certificate is not signed by a trusted authority, or not valid for this name and time."""
 
 
-_NEEDED = {
-    85: "the gateway's certificate needs an authorityKeyIdentifier",
-    86: "the authority's certificate needs a subjectKeyIdentifier",
-    89: "the authority's certificate needs basicConstraints=critical,CA:TRUE",
-    92: "the authority's certificate needs keyUsage=critical,keyCertSign",
-}
-"""Extensions that Python requires since 3.13 (VERIFY_X509_STRICT), by OpenSSL's code for the missing one. Private authorities
-often lack them."""
-
-
 class Trust(Struct, frozen=True):
     """How a client verifies its gateway.
 
@@ -220,9 +210,11 @@ def tls_context(trust: Trust) -> ssl.SSLContext:
     """
     import ssl  # noqa: PLC0415  # as above
 
+    from majula.api.tls import verifying_context  # noqa: PLC0415
+
     try:
-        context = ssl.create_default_context(cafile=os.path.expanduser(trust.ca_file) or None)
-    except (OSError, ssl.SSLError) as error:
+        context = verifying_context(os.path.expanduser(trust.ca_file))
+    except OSError as error:  # ssl.SSLError is one
         raise InvalidRequest(f"the authorities in {trust.ca_file} cannot be read: {error}") from None
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if trust.digest():
@@ -231,23 +223,12 @@ def tls_context(trust: Trust) -> ssl.SSLContext:
     return context
 
 
-def unknown_certificate(address: Address, code: int, reason: str, trust: Trust) -> UnknownCertificate:
-    """The error for a certificate that was not verified: which argument was used, and what to do.
-
-    Args:
-        code, reason: OpenSSL's.
-    """
-    given = f"ca_file={trust.ca_file!r}" if trust.ca_file else ""
-    needed = _NEEDED.get(code, "")
-    if needed:
-        whose = f" (see {given})" if given and code != 85 else ""
-        advice = f"since Python 3.13 {needed}{whose}: issue it again with the same key, or set Trust.pin"
-    elif given:
-        advice = f"it was checked with {given}; see also Trust.pin"
-    else:
-        advice = "see Trust.ca_file and Trust.pin"
-    text = f"the certificate of {address.text} is not trusted: {reason}; {advice}"
-    return UnknownCertificate(text, needs_extension=True) if needed else UnknownCertificate(text)
+def unknown_certificate(address: Address, reason: str, trust: Trust) -> UnknownCertificate:
+    """The error for a certificate that was not verified: OpenSSL's reason, which argument was used, and what to do."""
+    advice = "see Trust.ca_file and Trust.pin"
+    if trust.ca_file:
+        advice = f"it was checked with ca_file={trust.ca_file!r}; see also Trust.pin"
+    return UnknownCertificate(f"the certificate of {address.text} is not trusted: {reason}; {advice}")
 
 
 def check_certificate(connection: ssl.SSLObject | None, trust: Trust) -> None:

@@ -171,12 +171,11 @@ def test_certificate_that_is_not_known_is_not_answered_by_asking_for_a_token(cap
 
 
 @pytest.mark.parametrize(("arguments", "given"), [(["--ca", "a.pem"], "--ca a.pem"), ([], "MAJULA_CA=b.pem")])
-@pytest.mark.parametrize("detail", [{}, {"needs_extension": True}])
-def test_hint_names_the_authorities_that_were_given(arguments: list[str], given: str, detail: dict[str, bool]) -> None:
+def test_hint_names_the_authorities_that_were_given(arguments: list[str], given: str) -> None:
     @click.command()
     @node_options
     def look(options: NodeOptions) -> None:
-        raise UnknownCertificate("the certificate is not trusted", **detail)
+        raise UnknownCertificate("the certificate is not trusted")
 
     told = CliRunner().invoke(look, arguments, env={"MAJULA_CA": "b.pem"}).output
     assert given in told and "--ca FILE" not in told

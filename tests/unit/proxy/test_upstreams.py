@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from majula.actors.io.loopback import Peer, SharedAddresses, listening, peer_of, reserve
 from majula.actors.proxy.direct_dials import DirectDials, Withdrawal
-from majula.actors.proxy.targets import verifying_context
+from majula.actors.proxy.targets import checking_context
 from majula.actorsystem import linux
 from majula.proxy.directives import Machine, Route
 from majula.proxy.entries import service_of, target_socket
@@ -88,8 +88,8 @@ def test_target_that_is_not_tried_is_down_and_a_lone_one_is_its_own_backup():
 def test_checks_verify_chains_as_nginx_does_on_every_python(monkeypatch):
     newer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     newer.verify_flags |= (added := ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN)
-    monkeypatch.setattr(ssl, "create_default_context", lambda cafile: newer)
-    context = verifying_context(None)
+    monkeypatch.setattr(ssl, "create_default_context", lambda **_: newer)
+    context = checking_context(None)
     assert (context.verify_flags & added, context.verify_mode) == (0, ssl.CERT_REQUIRED)
 
 

@@ -7,18 +7,11 @@ import hashlib
 import socket
 import ssl
 from collections.abc import AsyncIterator
-from datetime import UTC, datetime, timedelta
-from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
 import trustme
 import uvloop
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from cryptography.x509.oid import NameOID
 
 from majula.api.sdk import Trust, connect
 from majula.api.sdk.trust import check_peer, read_token
@@ -85,51 +78,6 @@ async def test_a_gateway_that_does_not_is_told_nothing(encrypted: Encrypted, tru
 async def test_a_certificate_for_another_name_is_not_believed(encrypted: Encrypted) -> None:
     with pytest.raises(Unauthorized):
         await connect(encrypted.gateway.address, trust=Trust(ca_file=encrypted.ca_file, server_name="elsewhere.example"))
-
-
-@pytest.mark.parametrize("scheme", ["majulas", "https", "wss"])
-async def test_authority_that_python_refuses_since_3_13_is_named_with_the_missing_extension(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, scheme: str
-) -> None:
-    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "private")])
-    begins = datetime.now(UTC) - timedelta(hours=1)
-    dated = x509.CertificateBuilder().issuer_name(name).not_valid_before(begins).not_valid_after(begins + timedelta(days=1))
-    dated = dated.public_key(key.public_key())
-    authority = (
-        dated.subject_name(name)
-        .serial_number(1)
-        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        .sign(key, hashes.SHA256())
-    )
-    issued = (
-        dated.subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "gateway")]))
-        .serial_number(2)
-        .add_extension(x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))]), critical=False)
-        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()), critical=False)
-        .sign(key, hashes.SHA256())
-    )
-    ca_file, cert_file, key_file = tmp_path / "ca.pem", tmp_path / "cert.pem", tmp_path / "key.pem"
-    ca_file.write_bytes(authority.public_bytes(Encoding.PEM))
-    cert_file.write_bytes(issued.public_bytes(Encoding.PEM))
-    key_file.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
-    served, default_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.create_default_context
-    served.load_cert_chain(cert_file, key_file)
-
-    def strict_context(**options: str | None) -> ssl.SSLContext:
-        """As Python makes it since 3.13."""
-        context = default_context(**options)  # type: ignore[arg-type] # only `cafile` is passed
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", strict_context)
-    server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=served)
-    try:
-        with pytest.raises(Unauthorized, match="keyUsage=critical,keyCertSign") as refused:
-            await connect(f"{scheme}://127.0.0.1:{server.sockets[0].getsockname()[1]}", trust=Trust(ca_file=str(ca_file)))
-    finally:
-        server.close()
-    assert f"ca_file='{ca_file}'" in str(refused.value) and "Trust.pin" in str(refused.value)
 
 
 @pytest.mark.parametrize("scheme", ["https", "wss"])

@@ -1,0 +1,21 @@
+"""The one maker of TLS contexts that verify a server, for the clients and for every role of a node."""
+
+from __future__ import annotations
+
+import ssl
+
+
+def verifying_context(ca_file: str | None = None, ca_folder: str | None = None) -> ssl.SSLContext:
+    """A context that verifies the chain and the name of a server. It blocks while it reads the authorities.
+
+    Since 3.13, Python also demands the extensions of RFC 5280, which an authority of plain `openssl req -x509` lacks. Earlier
+    versions, nginx, curl and browsers accept such an authority, and so does this context.
+
+    Args:
+        ca_file, ca_folder: the authorities, in PEM or as `openssl rehash` lays them out; both empty: the system's.
+    Raises:
+        OSError: they cannot be read.
+    """
+    context = ssl.create_default_context(cafile=ca_file or None, capath=ca_folder or None)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
