@@ -13,6 +13,7 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from importlib import metadata
 from importlib.util import find_spec
 from itertools import cycle, pairwise
 from pathlib import Path
@@ -28,6 +29,9 @@ if TYPE_CHECKING:
     from majula.actors.io.nats_client import SingleUseClient
 
 MISSING_EXTRA = "NATS needs the extra `nats`: run pip install 'majula[nats]', and restart the node"
+
+NATS_PY = "2.17"
+"""The minor version whose private methods `nats_client` overrides. With another one, messages could be lost without a word."""
 
 VIOLATION = re.compile(r'permissions violation for (publish|subscription)\b.*?"(.*?)"')
 REFUSAL_SHOWN_S = 60.0
@@ -102,9 +106,9 @@ class NatsConnection:
         return self.client()
 
     async def run(self) -> None:
-        """Keep the connection until cancelled. Without the extra it returns, and `problem` says so."""
-        if find_spec("nats") is None or (self._settings.credentials_file and find_spec("nkeys") is None):
-            self._report(MISSING_EXTRA)
+        """Keep the connection until cancelled. Without the extra's packages it returns, and `problem` says so."""
+        if problem := await asyncio.to_thread(_problem_of_packages, self._settings):
+            self._report(problem)
             return
         loop = asyncio.get_running_loop()
         servers = random.sample(self._settings.servers, len(self._settings.servers))
@@ -208,6 +212,18 @@ def check_size(client: Client, data: bytes, headers: Mapping[str, str] | None) -
             f"the message has {size} bytes with its headers, and the NATS server's max_payload is {client.max_payload}",
             limit_bytes=client.max_payload,
         )
+
+
+def _problem_of_packages(given: NatsSettings) -> str:
+    if find_spec("nats") is None or (given.credentials_file and find_spec("nkeys") is None):
+        return MISSING_EXTRA
+    try:
+        version = metadata.version("nats-py")
+    except metadata.PackageNotFoundError:  # other distributions have a package `nats` too
+        return MISSING_EXTRA
+    if version.startswith(f"{NATS_PY}."):
+        return ""
+    return f"NATS needs nats-py {NATS_PY}, not {version}: run pip install 'nats-py=={NATS_PY}.*', and restart the node"
 
 
 def _credentials(path: str) -> Any:

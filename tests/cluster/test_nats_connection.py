@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
+import re
 import sys
+import tomllib
 from contextlib import asynccontextmanager
+from importlib import metadata
 
 import pytest
+from nats.aio import client as nats_client
+from nats.aio import subscription, transport
+from nats.protocol import parser
 
-from majula.actors.io.nats import NatsConnection, check_size
+from majula.actors.io.nats import NATS_PY, NatsConnection, check_size
+from majula.actors.io.nats_client import SingleUseClient
 from majula.errors import TooLarge, Unavailable
 from majula.nats.settings import NatsSettings
 from tests.nats_servers import NatsServers
+from tests.unit.test_project import ROOT
 
 
 @asynccontextmanager
@@ -34,6 +43,32 @@ async def test_missing_extra_is_named(monkeypatch):
     async with attempted("nats://127.0.0.1:1") as connection:
         with pytest.raises(Unavailable, match=r"majula\[nats\]"):
             connection.client()
+
+
+@pytest.mark.parametrize("version", ["2.16.9", "2.18.0", "2.170.0", "3.0.0"])
+async def test_another_minor_version_of_nats_py_is_named_and_not_used(monkeypatch, tmp_path, version):
+    monkeypatch.setattr(metadata, "version", lambda _: version)
+    async with attempted(NatsServers(tmp_path).urls[0]) as connection:
+        assert f"needs nats-py {NATS_PY}, not {version}: run pip install" in connection.problem
+
+
+def test_every_extra_caps_nats_py_at_that_minor_version():
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    major, minor = map(int, NATS_PY.split("."))
+    required = {one for extra in extras.values() for one in extra if one.startswith("nats-py")}
+    assert required == {f"nats-py[nkeys]>={NATS_PY},<{major}.{minor + 1}"}
+
+
+def test_nats_py_has_and_uses_every_private_name_that_the_client_overrides_or_uses():
+    def form(method):
+        return list(inspect.signature(method).parameters), inspect.iscoroutinefunction(method)
+
+    theirs = "".join(map(inspect.getsource, (nats_client, parser, subscription, transport)))
+    for name, method in vars(SingleUseClient).items():
+        if re.match(r"_[a-z]", name):
+            assert form(method) == form(getattr(nats_client.Client, name)), name
+    used = set(re.findall(r"[.\"](_[a-z]\w+)", inspect.getsource(inspect.getmodule(SingleUseClient))))
+    assert used and {name for name in used if not re.search(rf"\.{name}\b", theirs)} == set()
 
 
 async def test_tls_verifies_the_server_and_presents_a_certificate(tmp_path):
