@@ -418,8 +418,8 @@ def read_call(chunk: bytes, span: Span) -> tuple[int, bytes]:
 
 
 def call_tail(header: Call) -> bytes:
-    """The bytes of a CALL header after its number."""
-    return encode_header(msgspec.structs.replace(header, call=0))[3:]  # array of 11, the type, the number 0
+    """The bytes of a CALL header after its number. Raises as `encode_header`, for the longest number."""
+    return encode_header(msgspec.structs.replace(header, call=0xFFFFFFFF))[_TO_NUMBER_BYTES:]
 
 
 def call_frame(number: int, tail: bytes, body: bytes) -> bytes:

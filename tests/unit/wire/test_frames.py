@@ -17,6 +17,8 @@ from majula.wire.frames import (
     SEND_TYPE,
     TYPE_AT,
     FrameReader,
+    call_frame,
+    call_tail,
     count_run,
     cut_run,
     encode_frame,
@@ -131,6 +133,13 @@ def test_a_frame_that_comes_in_tiny_pieces_costs_no_more_than_it_holds() -> None
     chunk, ((start, _, end),) = reader.feed(frame[last:])
     assert chunk[start:end] == frame
     assert held_bytes < 3 * len(frame)
+
+
+def test_a_call_whose_header_is_near_the_limit_is_written_or_too_large() -> None:
+    with pytest.raises(TooLarge):
+        for size in range(65_480, 65_536):
+            header = Call(1, "f", headers={"a": "b" * size})
+            assert split_frame(call_frame(1, call_tail(header), b"")) == (header, b"")
 
 
 def test_a_number_beyond_64_bits_is_no_header() -> None:
