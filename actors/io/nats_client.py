@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 from nats.aio.client import Client
 from nats.aio.msg import Msg
-from nats.errors import Error
+from nats.errors import Error, SlowConsumerError
+from nats.protocol.parser import Parser
 
 from majula.api.tls import verifying_context
+from majula.nats.headers import read_headers
+
+# Subject, subscription, reply subject, bytes of the headers, bytes in all.
+_MESSAGE = re.compile(rb"MSG ([^ ]+) +(\d+) +(?:([^ ]+) +)?()(\d+)")
+_MESSAGE_WITH_HEADERS = re.compile(rb"HMSG ([^ ]+) +(\d+) +(?:([^ ]+) +)?(\d+) +(\d+)")
 
 
 class SingleUseClient(Client):
@@ -24,6 +31,7 @@ class SingleUseClient(Client):
     def __init__(self) -> None:
         super().__init__()
         self.ended = asyncio.Event()
+        self._ps = MessageParser(self)
 
     async def is_confirmed(self) -> bool:
         """Wait until the server has handled all that was sent. False: the connection has ended before."""
@@ -72,12 +80,53 @@ class SingleUseClient(Client):
             writer.transport.abort()
         await super()._close(status, do_cbs)
 
+    async def _process_msg(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: bytes) -> None:
+        """nats-py bounds the payloads that wait in a subscription, but not their headers. Here each waiting message counts with
+        the headers of the new one."""
+        sub = self._subs.get(sid)
+        if headers and sub and 0 < sub._pending_bytes_limit < len(headers) * (sub.pending_msgs + 1):
+            await self._error_cb(SlowConsumerError(_readable(subject).decode(), _readable(reply).decode(), sid, sub))
+        else:
+            await super()._process_msg(sid, subject, reply, data, headers)
+
+    async def _process_headers(self, headers: bytes) -> dict[str, str] | None:
+        """Servers pass on any bytes as headers. nats-py stops reading at a short block, or a status line that is not UTF-8."""
+        return (read_headers(headers) or None) if headers else None
+
     def _build_message(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: dict[str, str] | None) -> Any:
         """Servers pass on subjects that are not UTF-8, at which nats-py stops reading. Such bytes become a blank here, which
         no valid subject has."""
         if not (subject.isascii() and reply.isascii()):
             subject, reply = _readable(subject), _readable(reply)
         return super()._build_message(sid, subject, reply, data, headers)
+
+
+class MessageParser(Parser):
+    """Servers pass on subjects with a carriage return, a form feed or a vertical tab. nats-py splits the line there, and then
+    closes the connection or takes a part of the subject for the subscription. So it gets only the lines that are no messages."""
+
+    def __init__(self, client: Client) -> None:
+        super().__init__(client)
+        self.other_lines = Parser(client)
+
+    async def parse(self, data: bytes = b"") -> None:
+        buffer = self.buf
+        buffer += data
+        while (line_end := buffer.find(b"\r\n")) >= 0:
+            start = line_end + 2
+            found = _MESSAGE_WITH_HEADERS.fullmatch(buffer, 0, line_end) or _MESSAGE.fullmatch(buffer, 0, line_end)
+            if found is None:
+                line = bytes(buffer[:start])
+                del buffer[:start]
+                await self.other_lines.parse(line)
+                continue
+            subject, sid, reply, header_bytes, all_bytes = found.groups(b"")
+            middle, end = start + int(header_bytes or 0), start + int(all_bytes)
+            if len(buffer) < end + 2:
+                return
+            headers, payload = bytes(buffer[start:middle]), bytes(buffer[middle:end])
+            del buffer[: end + 2]
+            await self.nc._process_msg(int(sid), subject, reply, payload, headers)
 
 
 @contextmanager

@@ -21,10 +21,12 @@ from majula.errors import (
     Overloaded,
     PermissionDenied,
     ProviderLost,
+    TooLarge,
 )
 from majula.nats import envelopes, subjects
 from majula.nats.settings import BridgeSettings
 from majula.topics.names import matches
+from majula.wire.headers import check_name
 from majula.wire.values import Encoded
 
 if TYPE_CHECKING:
@@ -73,7 +75,7 @@ class OutgoingCalls:
                 self._counts.refuse(call.function, error)
                 raise
             if function:
-                return await _call(self._client, function, data, headers)
+                return await _call(self._client, function, *_arguments(function, data, headers), headers)
             reply = await self._request(subject, data, headers)
             return envelopes.unpack_reply(subject, reply.data, envelopes.spelled(reply.headers))
         except MajulaError as error:
@@ -151,7 +153,7 @@ class IncomingCalls:
             self._counts.refuse(request.subject, busy)
             await self._reply(request, *envelopes.pack_error(busy))
             return
-        self._running_bytes += len(request.data)
+        self._running_bytes += _size(request)
         task = self._actor.spawn(self._serve(request), name="call from NATS")
         self._running.add(task)
         task.add_done_callback(self._running.discard)
@@ -159,15 +161,30 @@ class IncomingCalls:
     async def _serve(self, request: Msg) -> None:
         self._counts.calls_served += 1
         try:
-            function = subjects.check_subject(request.subject).removeprefix(self._prefix)
-            result = await _call(self._client, function, request.data, envelopes.spelled(request.headers))
-            data, headers = envelopes.pack(result.encoding, result.data, None)
-            check_size(self._nats, data, headers)
+            data, headers = await self._result_of(request)
         except MajulaError as error:
             data, headers = envelopes.pack_error(error)
         finally:
-            self._running_bytes -= len(request.data)
+            self._running_bytes -= _size(request)
         await self._reply(request, data, headers)
+
+    async def _result_of(self, request: Msg) -> tuple[bytes, dict[str, str]]:
+        """Payload and headers of the reply. What cannot cross is counted; an error of the function is not."""
+        headers = envelopes.spelled(request.headers)
+        try:
+            function = subjects.check_subject(request.subject).removeprefix(self._prefix)
+            arguments, timeout_s = _arguments(function, request.data, headers)
+        except CallerError as error:
+            self._counts.refuse(request.subject, error)
+            raise
+        try:
+            result = await _call(self._client, function, arguments, timeout_s, headers)
+            data, headers = envelopes.pack(result.encoding, result.data, None)
+            check_size(self._nats, data, headers)
+        except TooLarge as error:
+            self._counts.refuse(request.subject, error)
+            raise
+        return data, headers
 
     async def _reply(self, request: Msg, data: bytes, headers: dict[str, str]) -> None:
         if len(data) + 200 > self._nats.max_payload and envelopes.ERROR in headers:
@@ -176,11 +193,19 @@ class IncomingCalls:
             await self._nats.publish(request.reply, data, headers=headers)
 
 
-async def _call(client: Client, function: str, data: bytes, headers: dict[str, str]) -> Encoded:
-    """Call a function of this mesh for a request of NATS."""
-    if function.startswith("@"):  # so that calls neither circle nor reach stores
+def _size(request: Msg) -> int:
+    return len(request.data) + sum(len(name) + len(value) for name, value in (request.headers or {}).items())
+
+
+def _arguments(function: str, data: bytes, headers: dict[str, str]) -> tuple[Encoded, float]:
+    """Check a request for a function of this mesh; see `unpack_request`."""
+    if check_name(function).startswith("@"):  # so that calls neither circle nor reach stores
         raise NoProvider("functions whose name begins with @ are not served to NATS")
-    arguments, timeout_s = envelopes.unpack_request(data, headers)
+    return envelopes.unpack_request(data, headers)
+
+
+async def _call(client: Client, function: str, arguments: Encoded, timeout_s: float, headers: dict[str, str]) -> Encoded:
+    """Call a function of this mesh for a request of NATS."""
     try:
         result: Encoded = await client.call(function, arguments, timeout_s=timeout_s, headers=headers or None, type=Encoded)
     except ConnectionLost:

@@ -11,6 +11,8 @@ from majula.rates import EventThrottle
 
 Loss = Literal["buffer", "slow", "gap", "duty", "node"]
 
+_LARGEST_COUNT = (1 << 63) - 1  # what a message between actors carries; other clients of NATS state the gaps
+
 
 class Counts:
     """The counts of one bridge. Each reason has one event a minute at most."""
@@ -30,6 +32,6 @@ class Counts:
     def lose(self, reason: Loss, subject: str, messages: int) -> None:
         """messages: 0 if their number is unknown."""
         if messages:
-            self.lost[reason] += messages
+            self.lost[reason] = min(self.lost[reason] + messages, _LARGEST_COUNT)
         if occurred := self._throttle.occurred((reason, messages > 0), self._actor.loop.time()):
             self._actor.event("nats.lost", subject=subject, reason=reason, messages=messages or "unknown", repeated=occurred - 1)

@@ -17,7 +17,7 @@ from majula.errors import CallerError, MajulaError
 from majula.nats import envelopes
 from majula.nats.order import LATE, Numbering, Order
 from majula.nats.settings import BridgeSettings
-from majula.nats.subjects import check_subject, queue_group
+from majula.nats.subjects import check_import, check_subject, queue_group
 from majula.wire.reserved import NATS
 
 if TYPE_CHECKING:
@@ -33,6 +33,7 @@ _BURST_MESSAGES = 262_144
 _TURN = 256  # messages after which the sender lets the event loop read and write
 
 _check_subject = lru_cache(maxsize=4_096)(check_subject)
+_check_import = lru_cache(maxsize=4_096)(check_import)
 
 
 def _size(message: Message) -> int:
@@ -147,14 +148,14 @@ class Importer:
         if headers.get(envelopes.SITE) == self._site:
             return
         try:
-            _check_subject(topic)
+            _check_import(topic, self._settings.imports)
             missed = self._order.missed_before(topic, headers.pop(envelopes.SEQUENCE, ""))
             if missed == LATE:
                 return  # it was counted as a gap
             if missed:
                 self._counts.lose("gap", topic, missed)
             payload = envelopes.unpack(message.data, headers)
-            headers[envelopes.IMPORTED] = topic
+            envelopes.mark_imported(topic, headers)
             await self._client.publish(topic, payload, headers=headers)
         except CallerError as error:
             self._counts.refuse(topic, error)

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from majula.errors import BY_CODE, InvalidRequest, MajulaError, NoProvider, NotNow, RemoteError, from_code
+from majula.errors import BY_CODE, InvalidRequest, MajulaError, NoProvider, NotNow, RemoteError, TooLarge, from_code
 from majula.wire.headers import JSON, MSGPACK, RAW, Encoding, Fault
 from majula.wire.values import BASE64, Encoded, decode_value, from_exact_json, to_json
 
@@ -22,6 +22,7 @@ ERROR: Final = "Majula-Error"
 
 DEFAULT_TIMEOUT_S: Final = 10.0
 _LONGEST_TIMEOUT_MS = 3_600_000
+_HEADER_BYTES = 65_000  # the header of a frame has 65,535, also for the topic and the queue group that a gateway adds
 
 _OWN = {name.lower(): name for name in (CONTENT_TYPE, SITE, SEQUENCE, IMPORTED, TIMEOUT, ERROR)}
 _USUAL = frozenset(_OWN.values())
@@ -31,6 +32,7 @@ _TOKEN = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")  # RFC 9110, 5.6.2
 _NULL = Encoded(JSON, b"null")
 
 _encode_json = msgspec.json.Encoder().encode
+_encode_msgpack = msgspec.msgpack.Encoder().encode
 
 
 class _Failure(msgspec.Struct, omit_defaults=True):
@@ -83,6 +85,17 @@ def spelled(headers: Mapping[str, str] | None) -> dict[str, str]:
     return {_OWN.get(name.lower(), name): value for name, value in headers.items()}
 
 
+def mark_imported(topic: str, headers: dict[str, str]) -> None:
+    """Complete the headers of a message for the mesh.
+
+    Raises:
+        TooLarge: a gateway might refuse them, which its publisher would not learn.
+    """
+    headers[IMPORTED] = topic
+    if (size := len(_encode_msgpack(headers))) > _HEADER_BYTES:
+        raise TooLarge(f"the headers have {size} bytes, and the mesh carries {_HEADER_BYTES}", limit_bytes=_HEADER_BYTES)
+
+
 def unpack(data: bytes, headers: dict[str, str]) -> Encoded:
     """A received payload. Its `Content-Type` is removed from the `spelled` headers, unless it tells more than the encoding.
 
@@ -124,7 +137,7 @@ def unpack_request(data: bytes, headers: dict[str, str]) -> tuple[Encoded, float
         InvalidRequest: as `unpack`, or the timeout is invalid.
     """
     given = headers.pop(TIMEOUT, None)
-    if given is not None and not (given.isdecimal() and len(given) < 20 and int(given)):
+    if given is not None and not (given.isascii() and given.isdecimal() and len(given) < 20 and int(given)):
         raise InvalidRequest(f"{TIMEOUT} is a whole number of milliseconds above 0, not {given[:32]!r}")
     timeout_s = DEFAULT_TIMEOUT_S if given is None else min(int(given), _LONGEST_TIMEOUT_MS) / 1e3
     return (unpack(data, headers) if data or CONTENT_TYPE in headers else _NULL), timeout_s

@@ -6,6 +6,7 @@ A number is `START.N`: START names a series of one exporter and topic, and N cou
 
 from __future__ import annotations
 
+import re
 from collections import OrderedDict
 from typing import Final
 
@@ -14,7 +15,8 @@ REMEMBERED: Final = 65_536
 
 LATE: Final = -1
 
-_NUMBER_CHARACTERS = 48
+_NUMBER = re.compile(r"([^.]{0,46})\.([0-9]{1,15})")
+_LARGEST_GAP = 1 << 32  # more than an hour at a million messages a second
 
 
 class Numbering:
@@ -44,12 +46,19 @@ class Order:
         self._newest: OrderedDict[tuple[str, str], int] = OrderedDict()
 
     def missed_before(self, topic: str, number: str) -> int:
-        """Note a message. Returns how many are missing before it, or `LATE`. What is no number counts as in order."""
-        start, _, digits = number.partition(".")
-        if not digits.isdecimal() or len(number) > _NUMBER_CHARACTERS:
+        """Note a message. Returns how many are missing before it, or `LATE`.
+
+        Any client of NATS can write the number. An invalid one, or one beyond a credible gap, counts as in order and is not
+        noted, so that the messages behind it are not late.
+        """
+        found = _NUMBER.fullmatch(number)
+        if found is None:
             return 0
-        key, count = (topic, start), int(digits)
+        key, count = (topic, found[1]), int(found[2])
         newest = self._newest.pop(key, count - 1)
+        if count - newest > _LARGEST_GAP:
+            self._newest[key] = newest
+            return 0
         self._newest[key] = max(count, newest)
         if len(self._newest) > REMEMBERED:
             self._newest.popitem(last=False)

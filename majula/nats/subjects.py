@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 from majula.errors import InvalidRequest, PermissionDenied
-from majula.topics.names import check_topic
+from majula.topics.names import check_topic, matches
 from majula.wire.reserved import NATS_PREFIX
 
 CALLS: Final = "call"
@@ -26,6 +27,18 @@ def check_subject(topic: str) -> str:
     if not _SUBJECT.fullmatch(topic):
         raise InvalidRequest(f"{topic!r} is no NATS subject: it must have no blank, no empty level, no `*` and no `>`")
     return topic
+
+
+def check_import(subject: str, patterns: Iterable[str]) -> None:
+    """Check a received subject. JetStream delivers a message to any subscription that a client names, under its stored subject.
+
+    Raises:
+        InvalidRequest: as `check_subject`.
+        PermissionDenied: it matches none of the patterns.
+    """
+    check_subject(subject)
+    if not any(matches(pattern, subject) for pattern in patterns):
+        raise PermissionDenied(f"{subject!r} is not in nats.import: a consumer of JetStream delivers it to a subject that is")
 
 
 def is_private(subject: str) -> bool:

@@ -29,6 +29,11 @@ def test_importer_remembers_a_bounded_number_of_topics():
     assert [order.missed_before(topic, "x.1") for topic in ("1", "0")] == [LATE, 0]
 
 
+def test_number_beyond_a_credible_gap_is_not_noted():
+    order = Order()
+    assert [order.missed_before("a", f"x.{count}") for count in (1, 10**14, 3, 2)] == [0, 0, 1, LATE]
+
+
 def test_messages_without_a_valid_number_pass():
     order = Order()
     assert {order.missed_before("a", number) for number in ["", "x", "x.-1", "x.²", "x." + "9" * 5_000] * 2} == {0}
