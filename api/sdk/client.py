@@ -75,7 +75,9 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             timeout_s: seconds to wait for all of this.
         Raises:
             DeadlineExceeded: something was left, and is cut off; the log says what.
+            ConnectionLost: the connection broke during the drain, and running calls with it.
         """
+        cut_off_before = self._provider.cut_off
         token = callback_task.set(callback_task.get() or asyncio.current_task())  # for the tasks of `gather`
         try:
             async with asyncio.timeout(timeout_s):
@@ -92,6 +94,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
                 while self._outbox.waiting_messages:
                     await self._wait_for_room()
                 await self._flows.settle()
+            if cut_off := self._provider.cut_off - cut_off_before:
+                raise ConnectionLost(f"the connection broke during the drain; {cut_off} calls were cut off")
         except TimeoutError:
             raise DeadlineExceeded(f"the client had not finished after {timeout_s:g} s") from None
         finally:
@@ -139,7 +143,6 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             waiting.cancel()
 
     async def _drain_unless(self, signal: asyncio.Future[None], timeout_s: float) -> None:
-        cut_off = self._provider.cut_off
         draining = asyncio.create_task(self.drain(timeout_s=timeout_s), name="majula drain")
         try:
             await asyncio.wait([draining, signal], return_when=asyncio.FIRST_COMPLETED)
@@ -149,8 +152,6 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         if draining.cancelled():
             raise Cancelled("a second signal has cut off the drain")
         draining.result()
-        if self._provider.cut_off > cut_off:
-            raise ConnectionLost(f"the connection broke during the drain; {self._provider.cut_off - cut_off} calls were cut off")
 
     def _raise_refusal(self) -> None:
         """Raise the error by which the gateway has closed this client, if it has."""

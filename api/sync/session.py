@@ -100,6 +100,7 @@ class Session(Wrapper[AsyncClient]):
             timeout_s: seconds to wait for all of this.
         Raises:
             DeadlineExceeded: something was left, and is cut off; the log says what.
+            ConnectionLost: the connection broke during the drain, and running calls with it.
         """
         try:
             self._thread.wait(self._async.drain(timeout_s=timeout_s))

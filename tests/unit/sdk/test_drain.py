@@ -222,6 +222,20 @@ async def test_a_client_that_loses_its_connection_while_it_drains_ends_in_order(
     assert client.state.name == "closed"
 
 
+async def test_a_drain_raises_if_a_lost_connection_cancels_a_handler(slow: Slow, gateway: FakeGateway, clients: Clients) -> None:
+    client, peer = await clients.connect(), await clients.connect()
+    await client.register("f", slow)
+    call = peer.start_call("f", "a")
+    await slow.has_begun.wait()
+    draining = asyncio.ensure_future(client.drain())
+    await gateway.until(lambda: bool(gateway.of(Unregister)))
+    gateway.cut()
+    with pytest.raises(ConnectionLost, match="1 calls were cut off"):
+        await draining
+    assert (client.state.name, slow.finished) == ("closed", [])
+    await asyncio.gather(call, return_exceptions=True)
+
+
 async def test_a_handler_may_drain_the_client(clients: Clients) -> None:
     client, peer = await clients.connect(), await clients.connect()
     done = asyncio.Event()
