@@ -403,11 +403,11 @@ class Session:
             else:
                 ticket.set_exception(effect.error)
 
-    async def _wait_for_room(self) -> None:
-        """Return when the outbox was emptied, or the connection was lost."""
+    async def _wait_for_room(self, *, timeout_s: float | None = None) -> None:
+        """Return when the outbox was emptied, or the connection was lost, or after `timeout_s`."""
         if self._room is None:
             self._room = self._running_loop().create_future()
-        await asyncio.shield(self._room)  # others may wait for it, too
+        await asyncio.wait([self._room], timeout=timeout_s)  # it is never cancelled: others may wait for it, too
 
     def _check_not_closed(self) -> None:
         if self._core.phase is Phase.CLOSED:

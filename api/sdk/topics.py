@@ -57,6 +57,7 @@ class Topics(Session):
             InvalidRequest: the topic, payload or headers cannot be sent.
             TooLarge: the payload is over the gateway's `message_bytes` (default 1 MiB).
             Overloaded: the buffer is full and there is no connection.
+            DeadlineExceeded: with `ack`, no answer within 30 s, which include the wait for the buffer.
             ConnectionLost: with `ack`, the connection broke before the answer; or the client is closed.
         Promise: docs/promises.md, P1. Wire: docs/protocol.md, frame PUBLISH.
         """
@@ -226,8 +227,11 @@ class Topics(Session):
         encoding, data = self._encode(payload)
         self._outbox.check_size(data)
         header = wire.Publish(topic, encoding, RETAIN if retain else 0, headers=headers or None)
-        deadline = self._running_loop().time() + REQUEST_S
+        loop = self._running_loop()
+        deadline = loop.time() + REQUEST_S
         while self._is_open and not self._outbox.has_room(len(data)):
-            await self._wait_for_room()
+            if loop.time() >= deadline:
+                raise DeadlineExceeded(f"the buffer of this client was full for {REQUEST_S:g} s; the message was not sent")
+            await self._wait_for_room(timeout_s=deadline - loop.time())
         await self._request(lambda ticket: events.SendRequest(header, ticket, deadline, encode_run([data])))
         self._acknowledged += 1

@@ -398,6 +398,24 @@ async def test_a_publisher_waits_while_the_gateway_does_not_read(gateway: FakeGa
     assert await flooding == 40
 
 
+async def test_a_publisher_that_wants_an_ack_waits_for_the_buffer_only_until_its_deadline(
+    gateway: FakeGateway, clients: Clients, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("majula.api.sdk.topics.REQUEST_S", 0.05)
+    client = await clients.connect(buffer_bytes=1 << 20)
+    gateway.sessions[0].transport.pause_reading()
+    with pytest.raises(Overloaded):
+        while True:
+            client.publish_nowait("t", bytes(500_000))
+            await asyncio.sleep(0)
+    with pytest.raises(DeadlineExceeded, match="the message was not sent"):
+        await client.publish("late", bytes(500_000), ack=True)
+    gateway.sessions[0].transport.resume_reading()
+    monkeypatch.undo()
+    await client.publish("t", bytes(500_000), ack=True)
+    assert {header.topic for header in gateway.of(headers.Publish)} == {"t"}
+
+
 async def test_a_message_over_the_gateways_limit_is_refused_here(gateway: FakeGateway, clients: Clients) -> None:
     gateway.limits = {"message_bytes": 100}
     client = await clients.connect()
