@@ -129,6 +129,14 @@ def ends_task(error: BaseException, task: asyncio.Task[Any] | None) -> bool:
     return isinstance(error, SystemExit | KeyboardInterrupt) or bool(task and task.cancelling())
 
 
+def error_text(error: BaseException) -> str:
+    """The message of an exception, short enough for a header and valid UTF-8. A program's own `__str__` may raise."""
+    try:
+        return str(error)[:8_000].encode("utf-8", "replace").decode()
+    except BaseException:
+        return "(its __str__ raised an exception)"
+
+
 def end_program(error: SystemExit | KeyboardInterrupt) -> None:
     """Raise it in a turn of the event loop of its own. Raised through a connection, uvloop would only close that connection."""
     asyncio.get_running_loop().call_soon(_raise, error)

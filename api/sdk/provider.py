@@ -16,7 +16,7 @@ from time import monotonic
 from types import CoroutineType
 from typing import Any
 
-from majula.api.sdk.callbacks import callers, ends_task, is_generator
+from majula.api.sdk.callbacks import callers, ends_task, error_text, is_generator
 from majula.api.sdk.contexts import within
 from majula.api.sdk.functions import Function
 from majula.api.sdk.incoming import arrival
@@ -49,7 +49,7 @@ class Refusal(Exception):  # an answer, as StopIteration is
     def __init__(self, error: MajulaError) -> None:
         super().__init__(error.message)
         kind = error.type if isinstance(error, RemoteError) else ""
-        self.fault = Fault(error.code, _text(error), kind, error.retry_after_s if isinstance(error, NotNow) else 0.0)
+        self.fault = Fault(error.code, error_text(error), kind, error.retry_after_s if isinstance(error, NotNow) else 0.0)
         self.data = error.data if isinstance(error, InvalidRequest) else None
 
 
@@ -205,7 +205,7 @@ class Provider:
             else:
                 arguments, keywords = function.bind(decode_payload(header.encoding, body))
         except InvalidRequest as error:
-            self.send_fault(number, Fault(error.code, _text(error)), self._refusal_data(function, error.data))
+            self.send_fault(number, Fault(error.code, error_text(error)), self._refusal_data(function, error.data))
             return
         except BaseException as error:  # of the code of an annotated type
             self._raised(number, function, error)
@@ -335,7 +335,7 @@ class Provider:
         """Count and log what a function has raised. Returns what its caller is told."""
         self.failed += 1
         if isinstance(error, CallRefused):
-            return Fault(InvalidRequest.code, _text(error)), self._refusal_data(function, error.data)
+            return Fault(InvalidRequest.code, error_text(error)), self._refusal_data(function, error.data)
         if isinstance(error, Refusal):
             return error.fault, self._refusal_data(function, error.data)
         if isinstance(error, Oversized):
@@ -343,13 +343,13 @@ class Provider:
             return Fault(TooLarge.code, str(error), TooLarge.__name__), b""
         level = logging.INFO if isinstance(error, SystemExit | KeyboardInterrupt) else logging.ERROR
         _log.log(level, "handler.failed function=%s error=%s", function.name, type(error).__name__, exc_info=error)
-        return Fault(RemoteError.code, _text(error), type(error).__name__), b""
+        return Fault(RemoteError.code, error_text(error), type(error).__name__), b""
 
     def _refusal_data(self, function: Function, data: object) -> bytes:
         try:
             return encode_refusal_data(data, limit_bytes=self.message_bytes)
         except Exception as problem:  # InvalidRequest, or what the data's own code raises
-            _log.error("refusal.data_dropped function=%s error=%s", function.name, _text(problem))
+            _log.error("refusal.data_dropped function=%s error=%s", function.name, error_text(problem))
             return b""
 
     def _raised(self, number: int, function: Function, error: BaseException) -> None:
@@ -365,11 +365,3 @@ class Provider:
 
 def _follows_stream(header: Call) -> bool:
     return header.headers is not None and STREAM in header.headers and not is_opening(header)
-
-
-def _text(error: BaseException) -> str:
-    """The message of an exception, short enough for a header and valid UTF-8. A program's own `__str__` may raise."""
-    try:
-        return str(error)[:8_000].encode("utf-8", "replace").decode()
-    except BaseException:
-        return "(its __str__ raised an exception)"

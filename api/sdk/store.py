@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import secrets
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from functools import partial
+from math import inf
 from typing import Any
 
 import msgspec
@@ -34,14 +36,22 @@ PATIENCE_S = 15.0
 
 _PAUSES = Retry(attempts=1 << 30, limit_s=0.5)
 _LAST_ATTEMPT_S = 0.25  # with less time, `deadline_exceeded` would hide why the earlier attempts failed
+_YEAR_S = 366 * 86_400
+_OLD_S = 10.0  # for so long a store that has refused a hint gets none; its node may be upgraded at any time
+_HINTS = ("worker", "error")  # fields without which a request still works
+_UNKNOWN_FIELD = re.compile(r"unknown field `(\w+)`|Invalid enum value '(alone)'")
+_NO_DELAY = NewMessage("").delay_s  # msgspec omits only this very object, and an old store refuses the field
 _NO_MIDDLEWARE = Chain()
 _random = secrets.SystemRandom()  # differs between forked workers
 
 
 def _checked(request: msgspec.Struct) -> None:
     """Raise InvalidRequest for what the store would refuse, so that the error does not wait for an absent store."""
+    fields = msgspec.structs.asdict(request)
+    if fields.get("peek"):
+        del fields["consumer"]
     try:
-        msgspec.convert(msgspec.structs.asdict(request), type(request))
+        msgspec.convert(fields, type(request))
     except msgspec.ValidationError as error:
         raise InvalidRequest(str(error)) from None
 
@@ -56,8 +66,30 @@ def check_store_name(name: str, *, what: str = "store") -> None:
         raise InvalidRequest(f"the name of a {what} has 1 to 64 letters, digits, _ and -, unlike {name!r:.80}") from None
 
 
+def _is_number(value: object) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool)
+
+
+def _without_hints(request: msgspec.Struct) -> msgspec.Struct:
+    return msgspec.structs.replace(request, **{name: "" for name in _HINTS if hasattr(request, name)})
+
+
+def _unknown_field(error: MajulaError) -> str:
+    """What a store of an earlier version has not understood; empty: the error has another cause."""
+    found = _UNKNOWN_FIELD.search(error.message) if isinstance(error, InvalidRequest) else None
+    return found[1] or found[2] if found else ""
+
+
 def _prepared(message: NewMessage) -> NewMessage:
-    """The message with an id, and with bytes in the field that keeps them bytes in JSON."""
+    """The message with an id, and with bytes in the field that keeps them bytes in JSON.
+
+    Raises:
+        InvalidRequest: its delay is invalid.
+    """
+    if (delay_s := message.delay_s) is not _NO_DELAY:
+        if not (_is_number(delay_s) and 0 <= delay_s <= declared.LONGEST_DELAY_S):
+            raise InvalidRequest(f"delay_s is a number of seconds from 0 to {declared.LONGEST_DELAY_S:.0f}, not {delay_s!r:.80}")
+        message = msgspec.structs.replace(message, delay_s=float(delay_s) or _NO_DELAY)
     if isinstance(message.payload, bytes | bytearray | memoryview) and message.data is None:
         message = msgspec.structs.replace(message, payload=None, data=bytes(message.payload))
     return message if message.id else msgspec.structs.replace(message, id=secrets.token_urlsafe(12))
@@ -76,6 +108,7 @@ class Store:
         self._client = client
         self._consumers = consumers
         self._middleware = middleware
+        self._is_old_until = -inf
 
     @property
     def name(self) -> str:
@@ -83,7 +116,14 @@ class Store:
         return self._name
 
     async def append(
-        self, topic: str, payload: object, *, id: str = "", headers: dict[str, str] | None = None, timeout_s: float = PATIENCE_S
+        self,
+        topic: str,
+        payload: object,
+        *,
+        id: str = "",
+        headers: dict[str, str] | None = None,
+        delay_s: float = 0.0,
+        timeout_s: float = PATIENCE_S,
     ) -> int:
         """Store a message, and return its sequence number once the store has confirmed it.
 
@@ -92,6 +132,7 @@ class Store:
             payload: bytes, or any value that msgpack can encode.
             id: a message with the same id is not stored again within two minutes. Empty: a random one.
             headers: strings for the application.
+            delay_s: no worker gets it before so many seconds have passed, at most 366 days. Only for a queue on SQLite.
             timeout_s: seconds to keep trying, at most 120.
         Raises:
             LimitReached: the queue is full.
@@ -99,15 +140,15 @@ class Store:
             NoProvider, Unavailable, DeadlineExceeded: no confirmation in time. If `outcome` in the detail is `unknown`, the
                 message may be stored; `ids` there has the id with which to repeat it.
         """
-        (sequence,) = await self.append_many([NewMessage(topic, payload, None, headers, id)], timeout_s=timeout_s)
+        (sequence,) = await self.append_many([NewMessage(topic, payload, None, headers, id, delay_s)], timeout_s=timeout_s)
         return sequence
 
     async def append_many(self, messages: Iterable[NewMessage], *, timeout_s: float = PATIENCE_S) -> list[int]:
         """Store 1 to 256 messages in order, with one call, and return their sequence numbers. Raises as `append`.
 
         Args:
-            messages: `majula.NewMessage(topic, payload)` each; together at most `message_bytes`. After an error, some may be
-                stored.
+            messages: `majula.NewMessage(topic, payload)` each, with `id`, `headers` and `delay_s` as for `append`; together
+                at most `message_bytes`. After an error, some may be stored.
             timeout_s: seconds to keep trying, at most 120.
         """
         if timeout_s > declared.DUPLICATES_S:
@@ -129,6 +170,7 @@ class Store:
         concurrency: int = 1,
         start: Start = "first",
         backoff_s: float = 1.0,
+        handler_timeout_s: float | None = None,
         timeout_s: float = PATIENCE_S,
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
@@ -136,12 +178,16 @@ class Store:
         A message is done when the handler returns. If it raises, the message comes again, up to the store's `attempts`. A handler
         may take longer than `ack_s`. It may get a message twice. Each runs in a fresh copy of the present `contextvars` context.
 
+        A message whose last worker died runs alone: the worker first lets its other handlers finish, for `ack_s` at most.
+
         Args:
             consumer: the name under which the store keeps the progress. Workers with the same name share the messages.
             handler: plain (must not block the loop) or async.
             concurrency: most messages that this worker handles at one time, 1 to 1,000. It fetches no more than that.
             start: where a new consumer of a log begins: `first`, `new`, or a sequence number.
             backoff_s: the pause after the first failure of a message. It doubles with each attempt, up to 256 times as long.
+            handler_timeout_s: None: no limit. Else seconds after which the attempt fails, and an async handler is cancelled. One
+                that goes on, as a thread does, counts against `concurrency` until it returns. Its result is ignored.
             timeout_s: seconds to wait for the store at the beginning.
         Raises:
             Conflict: the store is a queue, and has a consumer of another name.
@@ -153,15 +199,38 @@ class Store:
             raise InvalidRequest(f"concurrency is 1 to {declared.MOST_UNSETTLED}, not {concurrency}")
         if not 0 <= backoff_s <= 86_400:
             raise InvalidRequest(f"backoff_s is 0 to 86400, not {backoff_s}")
-        first = await self.fetch(consumer, limit=min(concurrency, declared.MOST_MESSAGES), start=start, timeout_s=timeout_s)
+        if handler_timeout_s is not None and not (_is_number(handler_timeout_s) and 0 < handler_timeout_s <= _YEAR_S):
+            raise InvalidRequest(f"handler_timeout_s is None, or seconds above 0 and up to a year, not {handler_timeout_s!r:.80}")
+        concurrency = min(concurrency, getattr(handler, "majula_threads", concurrency))  # of the synchronous client
+        worker = secrets.token_urlsafe(12)
+        limit = min(concurrency, declared.MOST_MESSAGES)
+        first = await self.fetch(consumer, limit=limit, start=start, worker=worker, timeout_s=timeout_s)
         handler = self._middleware.around_callback(handler, partial(self._consuming, consumer))
-        made = Consumer(self, consumer, handler, self._client, concurrency=concurrency, start=start, backoff_s=backoff_s)
+        made = Consumer(
+            self,
+            consumer,
+            handler,
+            self._client,
+            concurrency=concurrency,
+            start=start,
+            backoff_s=backoff_s,
+            handler_timeout_s=handler_timeout_s,
+            worker=worker,
+            neighbours=self._consumers,
+        )
         self._consumers.add(made)
         made.begin(first, on_end=self._consumers.discard)
         return made
 
     async def fetch(
-        self, consumer: str, *, limit: int = 1, wait_s: float = 0.0, start: Start = "first", timeout_s: float = PATIENCE_S
+        self,
+        consumer: str,
+        *,
+        limit: int = 1,
+        wait_s: float = 0.0,
+        start: Start = "first",
+        worker: str = "",
+        timeout_s: float = PATIENCE_S,
     ) -> Fetched:
         """Take messages, for a program that settles them itself. The list may be empty although messages wait.
 
@@ -169,15 +238,33 @@ class Store:
             consumer, start: as for `consume`.
             limit: most messages, 1 to 256.
             wait_s: seconds to wait for the first one, at most 60.
+            worker: a random name. With it, the program promises to settle a message that has `alone` as `alone` before it runs
+                it. Without it, the store assumes that such a message runs alone at once.
             timeout_s: further seconds to keep trying.
         Returns:
             A list of `StoredMessage`. Its attribute `ack_s` has the seconds in which to settle them.
         """
         check_store_name(consumer, what="consumer")
-        request = declared.FetchRequest(consumer, limit, wait_s, start)
+        request = declared.FetchRequest(consumer, limit, wait_s, start, worker)
         _checked(request)
         answer = await self._call("fetch", request, wait_s + check_timeout(timeout_s), type=declared.FetchAnswer)
         return Fetched(answer)
+
+    async def peek(self, start: int = 1, *, limit: int = 100, timeout_s: float = PATIENCE_S) -> list[StoredMessage]:
+        """Show the messages that the store keeps, in order, and take none. It needs the right to fetch.
+
+        The list may be shorter than `limit` although more follow: go on after its last `sequence`, until it is empty.
+
+        Args:
+            start: the lowest sequence number.
+            limit: most messages, 1 to 256.
+            timeout_s: seconds to keep trying.
+        Raises:
+            InvalidRequest: the store's node is too old.
+        """
+        request = declared.FetchRequest(limit=limit, start=start, peek=True)
+        _checked(request)
+        return list(Fetched(await self._call("fetch", request, timeout_s, type=declared.FetchAnswer)))
 
     async def settle(
         self,
@@ -186,6 +273,8 @@ class Store:
         how: How = "done",
         *,
         delay_s: float = 0.0,
+        error: str = "",
+        worker: str = "",
         timeout_s: float = PATIENCE_S,
     ) -> None:
         """Tell the store what became of fetched messages.
@@ -193,14 +282,22 @@ class Store:
         Args:
             consumer: that fetched them.
             messages: at most 1,000.
-            how: `done`; `retry`: deliver them again after `delay_s`; `working`: their `ack_s` starts anew.
+            how: `done`; `retry`: deliver them again after `delay_s`; `working`: their `ack_s` starts anew; `alone`:
+                the same, and the program now runs this message and no other.
             delay_s: for `retry`, at most a day.
+            error: for `retry`, why they failed. A dead letter keeps the first 1,000 characters.
+            worker: the fetch with this name returns now, if one waits. `messages` may be empty then.
             timeout_s: seconds to keep trying.
+        Raises:
+            InvalidRequest: a message is from `peek`.
         """
-        request = declared.SettleRequest(consumer, [message.receipt for message in messages], how, delay_s)
+        request = declared.SettleRequest(consumer, [message.receipt for message in messages], how, delay_s, error, worker)
         _checked(request)
-        if request.receipts:
-            await self._call("settle", request, timeout_s)
+        if not all(request.receipts):
+            raise InvalidRequest("a message from `peek` cannot be settled, because it has no receipt; take it with `fetch`")
+        if request.receipts or worker:
+            error = error[: declared.ERROR_CHARACTERS].encode("utf-8", "replace").decode()
+            await self._call("settle", msgspec.structs.replace(request, error=error), timeout_s)
 
     async def forget(self, consumer: str, *, timeout_s: float = PATIENCE_S) -> None:
         """Delete the progress of a consumer, but no message. Stop its workers first: their next fetch creates it anew."""
@@ -228,8 +325,7 @@ class Store:
         while True:
             attempt += 1
             try:
-                left_s = max(deadline - loop.time(), 1e-3)
-                return await self._client.call(function, request, timeout_s=left_s, type=type, headers=Passed())
+                return await self._call_any_version(function, request, deadline, type)
             except MajulaError as error:
                 may_have_run |= isinstance(error, ProviderLost | ConnectionLost | DeadlineExceeded | Unavailable)
                 pause_s = self._pause_s(attempt, error)
@@ -243,6 +339,26 @@ class Store:
                     raise
                 cause = error.message
             await asyncio.sleep(pause_s)
+
+    async def _call_any_version(self, function: str, request: msgspec.Struct, deadline: float, type: Any) -> Any:
+        """One attempt. A store of version 0.2 refuses a request with a field that it does not know, and does nothing."""
+        loop = asyncio.get_running_loop()
+        is_old = loop.time() < self._is_old_until
+        while True:
+            sent = _without_hints(request) if is_old else request
+            try:
+                left_s = max(deadline - loop.time(), 1e-3)
+                return await self._client.call(function, sent, timeout_s=left_s, type=type, headers=Passed())
+            except MajulaError as error:
+                if isinstance(error, ProviderLost | ConnectionLost | NoProvider):
+                    self._is_old_until = -inf  # another version may come back
+                field = _unknown_field(error)
+                if not field:
+                    raise
+                if is_old or field not in _HINTS:
+                    raise InvalidRequest(f"the node of the store {self._name} is too old for `{field}`; upgrade it") from None
+            is_old = True
+            self._is_old_until = loop.time() + _OLD_S
 
     def _pause_s(self, attempt: int, error: MajulaError) -> float | None:
         """None: another attempt does not help."""

@@ -20,7 +20,9 @@ class Consumer(Wrapper[AsyncConsumer]):
         self._thread.wait(self._async.wait())
 
     def drain(self, *, timeout_s: float = DRAIN_S) -> None:
-        """Fetch no more, and return when the messages at hand are handled and settled.
+        """Fetch no more, and return when the messages at hand, and those on their way, are handled and settled.
+
+        It does not wait for a handler that is past its `handler_timeout_s`.
 
         Raises:
             DeadlineExceeded: some are still being handled, and go on.

@@ -13,6 +13,7 @@ import logging
 import os
 import sys
 import threading
+import time
 import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
@@ -21,6 +22,7 @@ from typing import Any, ParamSpec, TypeVar
 
 from majula.api.sdk import blocking
 from majula.api.sdk.callbacks import callback_task, is_async, is_generator, is_left
+from majula.api.sdk.consumer import OVERDUE
 from majula.api.sdk.message import Message
 from majula.api.sdk.pool import Pool
 from majula.api.sdk.subscription import RunCallback
@@ -49,7 +51,7 @@ class LoopThread:
 
     Args:
         name: of the thread.
-        threads: limit for callbacks and functions that run at one time.
+        threads: limit for callbacks and functions that run at one time, and for the handlers of each worker of a store.
     """
 
     def __init__(self, name: str, *, threads: int) -> None:
@@ -66,6 +68,7 @@ class LoopThread:
         self._gate = threading.Lock()  # no work may reach a stopping loop, which would never finish it
         self._thread = threading.Thread(target=self._run_as_greenlet if self._is_greenlet else self._run, name=name, daemon=True)
         self._workers = Pool(f"{name} callbacks", threads=threads)
+        self._handlers = _HandlerPool(f"{name} handlers")
         # One thread for states and errors, to keep their order. It starts with the first.
         self._reporter = Pool(f"{name} reports", threads=1)
         self._thread.start()
@@ -127,6 +130,22 @@ class LoopThread:
         vars(run)["majula_threads"] = self._threads  # for `describe`
         return run
 
+    def in_handler_thread(self, handler: Callable[..., Any]) -> Callable[..., Any]:
+        """The same for the handler of a store's worker. It never waits for a thread, because another worker could run its job.
+
+        Raises:
+            InvalidRequest: the handler is async, or not callable.
+        """
+        _check_plain(handler)
+
+        async def run(*arguments: Any) -> None:
+            _, error = await self._handlers.run(copy_context().run, _outcome, asyncio.current_task(), handler, arguments, {})
+            if error is not None:
+                raise error
+
+        vars(run)["majula_threads"] = self._threads  # for `consume`
+        return run
+
     def in_runs(self, callback: Callable[[Message], Any]) -> RunCallback:
         """The same for a callback for messages. It gets several at a time, because a change of threads costs as much as twenty.
 
@@ -154,16 +173,17 @@ class LoopThread:
             return  # the threads are the parent's
         self._reporter.shutdown(wait=False)
         self._workers.shutdown(wait=False, cancel_futures=True)
+        self._handlers.shutdown(wait=False, cancel_futures=True)
         with self._gate:
             is_first, self._is_stopping = not self._is_stopping, True
             if is_first:
-                _awaited_at_exit.update((self._workers, self._reporter))
+                _awaited_at_exit.update((self._workers, self._handlers, self._reporter))
                 self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(_STOP_S)
 
     def abandon_callbacks(self) -> None:
         """After `stop`: the program may end while callbacks and functions still run."""
-        _awaited_at_exit.discard(self._workers)
+        _awaited_at_exit.difference_update((self._workers, self._handlers))
 
     def _run(self) -> None:
         try:
@@ -230,6 +250,35 @@ def join_callbacks(until: float) -> None:
     for pool in list(_awaited_at_exit):
         if not pool.join(until):
             _log.warning("callback.cut_off reason=the program ends, and a callback or function has not returned")
+
+
+class _HandlerPool(Pool):
+    """The threads for the handlers of stores. Each worker bounds its own handlers."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name, threads=sys.maxsize)
+        self._awaited: set[concurrent.futures.Future[Any]] = set()  # those that run, and are not past their timeout
+
+    async def run(self, function: Callable[..., R], /, *arguments: Any) -> R:
+        """Run a function in a thread. Cancelled at the handler's timeout, it still waits for the thread, to keep its slot."""
+        job = self.submit(function, *arguments)
+        self._awaited.add(job)
+        job.add_done_callback(self._awaited.discard)
+        result = asyncio.wrap_future(job)
+        try:
+            return await asyncio.shield(result)
+        except asyncio.CancelledError as cancelled:
+            if cancelled.args != (OVERDUE,):
+                result.cancel()
+                raise
+        self._awaited.discard(job)
+        return await result
+
+    def join(self, until: float) -> bool:
+        """The end of the program does not wait for a handler whose attempt has failed."""
+        if os.getpid() != self._pid:
+            return True
+        return not concurrent.futures.wait(self._awaited.copy(), max(0.0, until - time.monotonic())).not_done
 
 
 class _ThreadCallback(RunCallback):

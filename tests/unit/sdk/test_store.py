@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
+from datetime import timedelta
+from math import inf, nan
 from typing import NamedTuple
 
+import msgspec
 import pytest
 
 from majula.api.sdk.callbacks import Tasks
@@ -20,7 +24,7 @@ from majula.errors import (
     ProviderLost,
     Unavailable,
 )
-from majula.store.operations import FetchAnswer, FetchedMessage
+from majula.store.operations import ERROR_CHARACTERS, LONGEST_DELAY_S, FetchAnswer, FetchedMessage, NewMessage
 
 
 class Asked(NamedTuple):
@@ -45,18 +49,60 @@ class Scripted:
 
     async def answer(self, verb, answer=None):
         """Answer the next call of a verb, and return its request."""
-        asked = await self.asked[verb].get()
+        while (asked := await self.asked[verb].get()).answer.cancelled():
+            pass
         (asked.answer.set_exception if isinstance(answer, Exception) else asked.answer.set_result)(answer)
         return asked.request
 
     async def consume(self, handler, first, **more):
         starting = asyncio.create_task(self.store.consume("workers", handler, **more))
-        await self.answer("fetch", first)
+        self.first_fetch = await self.answer("fetch", first)
         return await starting
 
+    async def verdict(self):
+        """Answer heartbeats and the next other settle, and return that."""
+        while (request := await self.answer("settle")).how == "working":
+            pass
+        return request
 
-def fetched(*sequences, attempt=1, ack_s=3_000.0):
-    return FetchAnswer([FetchedMessage(one, attempt, f"r{one}", "t", one) for one in sequences], ack_s)
+
+class Handler:
+    """Each message waits until the test lets it return."""
+
+    def __init__(self, *, is_stubborn=False):
+        self.begun = asyncio.Queue()
+        self.cancelled = asyncio.Queue()
+        self.finish = defaultdict(asyncio.Event)
+        self.is_stubborn = is_stubborn
+
+    async def __call__(self, message):
+        self.begun.put_nowait(message.sequence)
+        try:
+            await self.finish[message.sequence].wait()
+        except asyncio.CancelledError:
+            self.cancelled.put_nowait(message.sequence)
+            if not self.is_stubborn:
+                raise
+            await self.finish[message.sequence].wait()
+
+
+async def idle():
+    """Let all tasks run that wait for neither an answer nor a timer."""
+    for _ in range(20):
+        await asyncio.sleep(0)
+
+
+def fields(request):
+    """As the store gets them."""
+    return msgspec.msgpack.decode(msgspec.msgpack.encode(request))
+
+
+def unknown(field):
+    return InvalidRequest(f"@store.jobs.fetch: Object contains unknown field `{field}`")
+
+
+def fetched(*sequences, attempt=1, ack_s=3_000.0, alone=False):
+    return FetchAnswer([FetchedMessage(one, attempt, f"r{one}", "t", one, alone=alone) for one in sequences], ack_s)
 
 
 @pytest.fixture
@@ -100,6 +146,12 @@ async def test_invalid_arguments_do_not_wait_for_a_store(client):
         client.store.fetch("c", limit=257),
         client.store.consume("c", print, start="last"),
         client.store.consume("c", print, concurrency=0),
+        *(client.store.consume("c", print, handler_timeout_s=wrong) for wrong in (0, -1, nan, inf, "5", True)),
+        *(client.store.append("t", 1, delay_s=wrong) for wrong in (-1, nan, inf, LONGEST_DELAY_S + 1, "5", None, True)),
+        client.store.append_many([NewMessage("t"), NewMessage("t", delay_s=timedelta(1))]),
+        client.store.peek(0),
+        client.store.peek(limit=257),
+        client.store.settle("c", [], "retry", error=OSError()),
     ):
         with pytest.raises(InvalidRequest):
             await attempt
@@ -171,3 +223,246 @@ async def test_a_failed_message_is_not_reported_as_being_worked_on(client):
         pass
     working = await client.answer("settle")
     assert (working.how, working.receipts) == ("working", ["r2"])
+
+
+# --- errors, delays, peeks
+
+
+class UnprintableError(Exception):
+    def __str__(self):
+        raise RuntimeError
+
+
+@pytest.mark.parametrize(
+    ("error", "text"),
+    [
+        (OSError("no such mailbox"), "OSError: no such mailbox"),
+        (KeyError(), "KeyError"),
+        (ValueError("é\udcff" * 5_000), ("ValueError: " + "é?" * 5_000)[:ERROR_CHARACTERS]),
+        (UnprintableError(), "UnprintableError: (its __str__ raised an exception)"),
+        (asyncio.CancelledError(), "CancelledError"),
+    ],
+    ids=["plain", "empty", "long", "unprintable", "cancelled"],
+)
+async def test_a_failure_is_settled_with_the_type_and_text_of_its_exception(client, caplog, error, text):
+    caplog.set_level("ERROR", "majula.sdk")  # xdist cannot report a log with surrogates
+
+    def handler(message):
+        raise error
+
+    await client.consume(handler, fetched(1))
+    assert fields(await client.verdict())["error"] == text
+
+
+async def test_only_a_delay_above_zero_is_sent(client):
+    delays = [0, float("0"), -0.0, 5]
+    appending = asyncio.create_task(client.store.append_many(NewMessage("t", delay_s=one) for one in delays))
+    request = await client.answer("append", {"sequences": [1, 2, 3, 4]})
+    await appending
+    assert [message.get("delay_s") for message in fields(request)["messages"]] == [None, None, None, 5.0]
+
+
+async def test_a_peeked_message_has_its_times_and_cannot_be_settled(client):
+    peeking = asyncio.create_task(client.store.peek(7, limit=2))
+    request = await client.answer("fetch", FetchAnswer([FetchedMessage(7, 0, "", "t", stored_at=10.0, due_at=20.0)], 30.0))
+    (message,) = await peeking
+    assert fields(request) == {"start": 7, "limit": 2, "peek": True}
+    assert (message.sequence, message.stored_at, message.due_at) == (7, 10.0, 20.0)
+    with pytest.raises(InvalidRequest, match="from `peek` cannot be settled"):
+        await client.store.settle("c", [message])
+
+
+# --- suspects
+
+
+async def test_each_worker_gives_its_own_name_with_every_fetch(client):
+    await client.consume(print, fetched())
+    name = client.first_fetch.worker
+    assert name and (await client.asked["fetch"].get()).request.worker == name
+    await client.consume(print, fetched())
+    assert client.first_fetch.worker not in ("", name)
+
+
+async def test_a_suspect_runs_after_the_others_and_after_the_store_knows_and_nothing_is_fetched_meanwhile(client):
+    handler = Handler()
+    await client.consume(handler, fetched(1), concurrency=8)
+    await client.answer("fetch", fetched(2, alone=True))
+    await idle()
+    assert client.asked["settle"].empty()
+    handler.finish[1].set()
+    assert (await client.verdict()).receipts == ["r1"]
+    announced = await client.asked["settle"].get()
+    await idle()
+    assert (announced.request.how, announced.request.receipts, handler.begun.qsize()) == ("alone", ["r2"], 1)
+    announced.answer.set_result(None)
+    handler.finish[2].set()
+    done = await client.asked["settle"].get()
+    await idle()
+    assert done.request.how == "done" and client.asked["fetch"].empty()
+    done.answer.set_result(None)
+    assert (await client.answer("fetch", fetched())).limit == 8
+
+
+async def test_a_suspect_that_has_waited_for_ack_s_runs_beside_the_others_and_does_not_claim_to_be_alone(client):
+    handler = Handler()
+    handler.finish[2].set()
+    await client.consume(handler, fetched(1, ack_s=0.06), concurrency=2)
+    await client.answer("fetch", fetched(2, alone=True, ack_s=0.06))
+    while "r2" not in (heartbeat := await client.answer("settle")).receipts:
+        pass
+    verdict = await client.verdict()
+    assert (heartbeat.how, verdict.how, verdict.receipts) == ("working", "done", ["r2"])
+
+
+async def test_the_suspects_of_two_workers_of_one_client_take_turns(client):
+    handler = Handler()
+    await client.consume(handler, fetched(1, alone=True))
+    await client.consume(handler, fetched(2, alone=True))
+    verdicts = [await client.verdict()]
+    await idle()
+    assert client.asked["settle"].empty()
+    handler.finish[1].set()
+    verdicts += [await client.verdict(), await client.verdict()]
+    assert [(one.how, *one.receipts) for one in verdicts] == [("alone", "r1"), ("done", "r1"), ("alone", "r2")]
+
+
+async def test_a_suspect_runs_also_if_its_announcement_fails(client):
+    await client.consume(print, fetched(1, alone=True))
+    await client.answer("settle", DiskFull())
+    assert (await client.verdict()).how == "done"
+
+
+# --- drain
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+async def test_a_drain_ends_the_open_fetch_at_the_store_and_handles_what_it_brings(client, monkeypatch, is_alone):
+    monkeypatch.setattr("majula.api.sdk.consumer._LAST_FETCH_S", 600)
+    consumer = await client.consume(lambda message: 1 / 0, fetched(), concurrency=4)
+    fetch = await client.asked["fetch"].get()
+    draining = asyncio.create_task(consumer.drain(timeout_s=600))
+    ending = await client.answer("settle")
+    assert (ending.receipts, ending.worker) == ([], fetch.request.worker)
+    fetch.answer.set_result(fetched(1, alone=is_alone))
+    if is_alone:
+        assert (await client.verdict()).how == "alone"
+    await idle()
+    assert not draining.done()
+    assert (await client.verdict()).how == "retry"
+    await draining
+    await consumer.wait()
+    assert client.asked["fetch"].empty()
+
+
+@pytest.mark.parametrize("timeout_s", [0, 0.05])
+async def test_a_drain_without_a_store_cancels_its_fetch_and_does_not_fail(client, timeout_s):
+    consumer = await client.consume(print, fetched())
+    fetch = await client.asked["fetch"].get()
+    await consumer.drain(timeout_s=timeout_s)
+    assert fetch.answer.cancelled() and (await client.asked["settle"].get()).answer.cancelled()
+
+
+async def test_a_worker_ends_although_its_drain_was_cancelled(client):
+    consumer = await client.consume(print, fetched())
+    await client.asked["fetch"].get()
+    draining = asyncio.create_task(consumer.drain(timeout_s=0.05))
+    await client.asked["settle"].get()
+    draining.cancel()
+    await consumer.wait()
+
+
+async def test_a_handler_may_drain_its_worker(client):
+    async def handler(message):
+        await consumer.drain()
+
+    consumer = await client.consume(handler, fetched(), concurrency=2)
+    await client.answer("fetch", fetched(1))
+    await client.answer("fetch", fetched())
+    while not (verdict := await client.verdict()).receipts:
+        pass
+    assert verdict.how == "done"
+    await consumer.wait()
+
+
+# --- handler_timeout_s
+
+
+async def test_a_hung_handler_is_cancelled_and_its_attempt_fails(client):
+    handler = Handler()
+    await client.consume(handler, fetched(1), handler_timeout_s=0.01)
+    verdict = await client.verdict()
+    assert (verdict.how, await handler.cancelled.get()) == ("retry", 1) and verdict.delay_s >= 1
+    assert verdict.error == "TimeoutError: the handler has not returned within its handler_timeout_s of 0.01 s"
+    assert (await client.answer("fetch", fetched())).limit == 1
+    assert client.asked["settle"].empty()
+
+
+@pytest.mark.parametrize("raises", [False, True])
+async def test_a_handler_that_outlasts_its_cancellation_keeps_its_slot_but_not_its_message(client, raises):
+    stubborn = Handler(is_stubborn=True)
+
+    async def handler(message):
+        await stubborn(message)
+        if raises:
+            raise OSError
+
+    await client.consume(handler, fetched(1, ack_s=0.003), handler_timeout_s=0.01)
+    assert (await client.verdict()).how == "retry"
+    with pytest.raises(TimeoutError):  # ten heartbeats would be due
+        await asyncio.wait_for(client.answer("settle"), 0.01)
+    assert client.asked["fetch"].empty()
+    stubborn.finish[1].set()
+    await client.answer("fetch", fetched())
+    assert client.asked["settle"].empty()
+
+
+@pytest.mark.parametrize("ending", ["drain", "stop"])
+async def test_a_worker_ends_without_a_handler_that_is_past_its_timeout(client, ending):
+    handler = Handler(is_stubborn=True)
+    consumer = await client.consume(handler, fetched(1), handler_timeout_s=0.01)
+    await handler.begun.get()
+    if ending == "stop":
+        await client.verdict()
+        await consumer.stop()
+    else:
+        await asyncio.gather(consumer.drain(timeout_s=600), client.verdict())
+    await consumer.wait()
+
+
+async def test_the_wait_of_a_suspect_does_not_count_against_its_timeout(client):
+    await client.consume(lambda message: asyncio.sleep(0), fetched(1, alone=True, ack_s=0.3), handler_timeout_s=0.05)
+    announced = await client.asked["settle"].get()
+    assert (await client.answer("settle")).how == "working"
+    announced.answer.set_result(None)
+    assert (await client.verdict()).how == "done"
+
+
+async def test_a_suspect_is_not_alone_beside_a_handler_that_is_past_its_timeout(client):
+    handler = Handler(is_stubborn=True)
+    handler.finish[2].set()
+    await client.consume(handler, fetched(1), concurrency=2, handler_timeout_s=0.01)
+    await client.verdict()
+    await client.answer("fetch", fetched(2, alone=True, ack_s=0.01))
+    assert (await client.verdict()).how == "done"
+
+
+# --- a store of version 0.2
+
+
+async def test_a_worker_leaves_out_what_an_old_store_refuses_until_that_store_is_replaced(client):
+    starting = asyncio.create_task(client.store.consume("workers", lambda message: 1 / 0))
+    await client.answer("fetch", unknown("worker"))
+    assert "worker" not in fields(await client.answer("fetch", fetched(1)))
+    await starting
+    assert fields(await client.verdict()).keys() == {"consumer", "receipts", "how", "delay_s"}
+    assert not (await client.answer("fetch", ProviderLost())).worker
+    assert (await client.answer("fetch", fetched(2))).worker
+    assert (await client.answer("settle", unknown("error"))).error
+    assert fields(await client.verdict()).keys() == {"consumer", "receipts", "how", "delay_s"}
+
+
+async def test_a_worker_finds_out_that_its_store_was_upgraded_between_two_calls(client, monkeypatch):
+    monkeypatch.setattr("majula.api.sdk.store._OLD_S", 0)
+    await client.consume(print, fetched())
+    await client.answer("fetch", unknown("worker"))
+    assert [bool((await client.answer("fetch", fetched())).worker) for _ in range(2)] == [False, True]

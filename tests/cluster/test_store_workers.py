@@ -1,0 +1,227 @@
+"""Workers that crash, are replaced or hang, at real stores of both engines and of the last release."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import queue
+import sys
+import threading
+from contextlib import asynccontextmanager
+
+import pytest
+
+import majula
+import majula.sync
+from benchmarks.before import unpack
+from majula import NewMessage
+from majula.errors import InvalidRequest
+from majula.testing import Node, SyncNode
+from tests.nats_servers import NatsServers
+
+PATIENCE_S = 60
+ENGINES = ("sqlite", "nats")
+OF_EACH_ENGINE = {
+    "crash-1": {"attempts": 1, "ack_s": 1},
+    "crash-3": {"attempts": 3, "ack_s": 1},
+    "drained": {"attempts": 1},
+}
+
+CRASHING = """
+import asyncio, os, sys, majula
+async def handle(message):
+    await asyncio.sleep(0.01 if message.payload == "poison" else 0.03)
+    if message.payload == "poison":
+        os._exit(9)
+async def main():
+    async with majula.connect(sys.argv[1]) as client:
+        await client.store(sys.argv[2]).consume("workers", handle, concurrency=8)
+        await client.run_until_stopped()
+majula.run(main())
+"""
+
+HANGING = """
+import sys, threading, majula.sync
+with majula.sync.connect(sys.argv[1]) as client:
+    never = threading.Event()
+    client.store("hung").consume("workers", lambda _: never.wait(), concurrency=2, handler_timeout_s=0.05, backoff_s=0)
+    sys.stdin.readline()
+    client.drain()
+"""
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    common = {"replicas": 1, "max_bytes": 1 << 25, "ack_s": 600}
+    stores = [
+        common | {"name": f"{name}-{engine}", "engine": engine} | settings
+        for name, settings in OF_EACH_ENGINE.items()
+        for engine in ENGINES
+    ]
+    stores += [common | {"name": name, "attempts": 1} for name in ("threads", "slot", "hung", "delayed", "large")]
+    with NatsServers(tmp_path_factory.mktemp("nats"), jetstream=True) as servers:
+        extra = f"processes: compact\nnats: {{servers: {servers.urls}, site: test}}\nstores: {json.dumps(stores)}"
+        with SyncNode(extra=extra, entry="limits: {message_bytes: 16MiB}") as started:
+            yield started
+
+
+@pytest.fixture
+async def client(node):
+    async with majula.connect(node.address()) as connected:
+        yield connected
+
+
+@asynccontextmanager
+async def running(program, *arguments):
+    pipe = asyncio.subprocess.PIPE
+    process = await asyncio.create_subprocess_exec(sys.executable, "-c", program, *arguments, stdin=pipe)
+    try:
+        yield process
+    finally:
+        if process.returncode is None:
+            process.kill()
+        await process.communicate()
+
+
+async def first_dead_letter(client, name):
+    while not (found := await client.store(f"{name}-dead").fetch("operator", wait_s=10)):
+        pass
+    return found[0]
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_a_job_that_kills_its_worker_is_the_only_dead_letter(node, client, engine):
+    async def restart_for_ever(name, exits):
+        while True:
+            async with running(CRASHING, node.address(), name) as worker:
+                exits.append(await worker.wait())
+
+    async def exits_and_dead_letters(name):
+        store, exits = client.store(name), []
+        await store.append_many(NewMessage("job", "poison" if at == 3 else at) for at in range(8))
+        async with asyncio.TaskGroup() as tasks:
+            restarting = tasks.create_task(restart_for_ever(name, exits))
+            while await store.peek():
+                await asyncio.sleep(0.1)
+            restarting.cancel()
+        return exits, [one.payload for one in await client.store(f"{name}-dead").peek()]
+
+    async with asyncio.timeout(PATIENCE_S):
+        results = await asyncio.gather(*(exits_and_dead_letters(f"crash-{attempts}-{engine}") for attempts in (1, 3)))
+    assert results == [([9] * 2, ["poison"]), ([9] * 3, ["poison"])]  # the first crash proves nothing
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_workers_that_are_drained_again_and_again_run_each_job_at_its_first_attempt(node, client, engine, caplog):
+    """With an `ack_s` of ten minutes, a job that a drain has dropped would not come back."""
+    name, attempts, is_due = f"drained-{engine}", {}, asyncio.Event()
+    await client.store(name).append_many(NewMessage("job", at) for at in range(200))
+
+    async def handle(message):
+        attempts[message.payload] = message.attempt
+        if message.payload % 20 == 19:
+            is_due.set()
+        await asyncio.sleep(message.payload % 8 / 500)
+
+    async with asyncio.timeout(PATIENCE_S):
+        while len(attempts) < 200:
+            async with majula.connect(node.address()) as worker:
+                is_due.clear()
+                await worker.store(name).consume("workers", handle, concurrency=8)
+                await is_due.wait()
+                await worker.drain()
+    assert attempts == dict.fromkeys(range(200), 1)
+    assert await client.store(name).peek() == [] and "cut_off" not in caplog.text
+
+
+def test_a_synchronous_worker_holds_only_jobs_that_it_has_begun_also_while_callbacks_fill_the_threads(node):
+    begun, finish = queue.Queue(), threading.Event()
+
+    def block(message):
+        begun.put(message.payload)
+        finish.wait(PATIENCE_S)
+
+    with majula.sync.connect(node.address(), threads=2) as client:
+        try:
+            for topic in ("a", "b"):
+                client.subscribe(topic, block)
+                client.publish(topic, topic)
+                assert begun.get(timeout=PATIENCE_S) == topic
+            store = client.store("threads")
+            store.append_many(NewMessage("job", at) for at in range(10))
+            store.consume("workers", block, concurrency=8)
+            store.consume("workers", block, concurrency=1)
+            assert {begun.get(timeout=PATIENCE_S) for _ in range(3)} == {0, 1, 2}
+            assert [one.payload for one in store.fetch("workers", limit=10)] == list(range(3, 10))
+        finally:
+            finish.set()
+        client.drain()
+
+
+def test_a_thread_that_is_past_its_timeout_fails_its_attempt_and_keeps_its_slot(node):
+    begun, finish = queue.Queue(), threading.Event()
+
+    def handle(message):
+        begun.put((message.payload, finish.is_set()))
+        finish.wait(PATIENCE_S)
+
+    with majula.sync.connect(node.address()) as client:
+        store = client.store("slot")
+        store.append("job", "hangs")
+        store.consume("workers", handle, handler_timeout_s=0.05)
+        (dead,) = client.store("slot-dead").fetch("operator", wait_s=PATIENCE_S)
+        store.append("job", "next")
+        store.append("job", "for another worker")
+        assert [one.payload for one in store.fetch("workers")] == ["next"]
+        finish.set()
+        assert [begun.get(timeout=PATIENCE_S) for _ in range(2)] == [("hangs", False), ("for another worker", True)]
+        assert "handler_timeout_s" in dead.headers["Majula-Error"]
+        client.drain()
+
+
+async def test_a_program_ends_without_waiting_for_a_thread_that_is_past_its_timeout(node, client):
+    await client.store("hung").append("job", 1)
+    async with running(HANGING, node.address()) as worker, asyncio.timeout(25):  # less than it waits for other threads
+        await first_dead_letter(client, "hung")
+        await worker.communicate(b"\n")
+    assert worker.returncode == 0
+
+
+async def test_a_delayed_job_is_seen_by_peek_and_not_by_a_worker(client):
+    store = client.store("delayed")
+    await store.append("job", "later", delay_s=600)
+    await store.append("job", "now", delay_s=0)
+    later, now = await store.peek()
+    assert (round(later.due_at - later.stored_at), now.due_at) == (600, 0)
+    assert [one.payload for one in await store.fetch("workers", limit=2)] == ["now"]
+
+
+async def test_a_message_that_is_larger_than_the_buffer_of_its_client_is_stored(node):
+    async with majula.connect(node.address(), buffer_bytes=1 << 16) as client:
+        appends = (client.store("large").append("scan", bytes(1 << 20), timeout_s=PATIENCE_S) for _ in range(3))
+        assert sorted(await asyncio.gather(*appends)) == [1, 2, 3]
+
+
+async def test_a_worker_uses_a_store_of_the_last_release_and_goes_on_when_its_node_is_upgraded(tmp_path):
+    unpack("04baf4e1", tmp_path / "release")
+    old = {"PYTHONPATH": str(tmp_path / "release")}
+    async with Node(
+        extra="processes: compact\nstores: [{name: jobs, attempts: 1}]", environment=old, prefix=("env", "-C", "/")
+    ) as node:
+        client = await node.connect()
+        store = client.store("jobs")
+        for refused in (store.append("job", 0, delay_s=1), store.peek()):
+            with pytest.raises(InvalidRequest, match="the node of the store jobs is too old"):
+                await refused
+        await store.append("job", "before", delay_s=0)
+        worker = await store.consume("workers", lambda message: 1 / 0, backoff_s=0)
+        dead = await first_dead_letter(client, "jobs")
+        assert dead.payload == "before"
+        await client.store("jobs-dead").settle("operator", [dead])
+        await node.stop()
+        (tmp_path / "release").rename(tmp_path / "replaced")
+        await node.start()
+        await store.append("job", "after", timeout_s=PATIENCE_S)
+        dead = await first_dead_letter(client, "jobs")
+        assert dead.payload == "after" and dead.headers["Majula-Error"] == "ZeroDivisionError: division by zero"
+        await worker.drain()
