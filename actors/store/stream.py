@@ -50,6 +50,7 @@ class Stream:
         self._problem = f"the stream {self._name} is not open yet"
         self._is_open = False
         self._unread = UnreadCount(settings)
+        self._purges = 0
         self._stored_at: dict[int, float] = {}  # of the oldest message of each consumer, by sequence
         self._watching = asyncio.create_task(self._watch(), name=f"stream {self._name}")
 
@@ -60,9 +61,11 @@ class Stream:
 
     async def contents(self) -> Contents:
         self.require_open()
+        purges = self._purges
         stream = await self._api.ask("STREAM.INFO")
         state, consumers = stream["state"], await self._consumers()
-        self._unread.look(stream, consumers, time.monotonic())
+        if purges == self._purges:
+            self._unread.look(stream, consumers, time.monotonic())
         oldest = {one["name"]: _oldest_sequence(one, state["first_seq"]) for one in consumers if _backlog(one)}
         known = {**self._stored_at, state["first_seq"]: _seconds(state["first_ts"])} if state["messages"] else {}
         stored_at = {sequence: known.get(sequence) or await self._time_of(sequence) for sequence in set(oldest.values())}
@@ -74,6 +77,11 @@ class Stream:
         oldest_s = _age_s(known[state["first_seq"]]) if state["messages"] else 0.0
         unread = self._unread.total, time.monotonic() - self._unread.last_at
         return Contents(state["messages"], state["bytes"], state["last_seq"], oldest_s, tuple(lines), *unread)
+
+    def purged(self) -> None:
+        """Call it as soon as a purge or deletion by this node is answered: those messages do not count as `unread_deleted`."""
+        self._purges += 1
+        self._unread.purged()
 
     async def close(self) -> None:
         self._watching.cancel()

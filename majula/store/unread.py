@@ -41,6 +41,10 @@ class UnreadCount:
         else:
             self._places.setdefault(_key(consumer), _place_of(consumer))
 
+    def purged(self) -> None:
+        """This node has deleted messages on purpose, so the next look is compared with none."""
+        self._places.clear()
+
     def look(self, stream: Mapping[str, Any], consumers: Sequence[Mapping[str, Any]], now: float) -> None:
         """Note the answers to `STREAM.INFO`, and to a later `CONSUMER.LIST`."""
         if not self._deletes:
@@ -57,7 +61,7 @@ class UnreadCount:
             former = before.get(key, _Place(passed, place.deliveries))
             skipped = passed - former.passed - max(place.deliveries - former.deliveries, 0)
             lost = max(lost, skipped, gone - max(former.passed, place.passed))
-            if self._is_queue:  # a former consumer has left gaps where it has finished messages
+            if self._is_queue or state.get("num_deleted"):  # gaps: a former consumer has finished messages, or they were deleted
                 passed = max(passed, state["last_seq"] - waiting)
             self._places[key] = _Place(max(passed, former.passed), max(place.deliveries, former.deliveries))
         if lost:
