@@ -1,74 +1,48 @@
-"""A record as a NATS message, and what a node knows of the messages that it has pulled."""
+"""A record as a NATS message. Other NATS clients may publish any bytes, and each such message is a record too."""
 
 from __future__ import annotations
 
+import base64
 import re
 import string
-from collections.abc import Iterable, Mapping
-from typing import Final
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Final
 from urllib.parse import quote, unquote
 
 import msgspec
 
+from majula.nats.headers import read_headers
 from majula.store.engine import Record
-from majula.store.operations import MOST_MESSAGES, MOST_UNSETTLED
 from majula.store.streams import subject_of
 from majula.wire.headers import JSON, MSGPACK, RAW, Encoding
 
 _ID: Final = "Nats-Msg-Id"
+_OWN_ID: Final = "Majula-Message-Id"
+"""The id of a record whose `repeat_key` is in `_ID`."""
 _CONTENT_TYPE: Final = "Content-Type"
 _ESCAPED: Final = "Majula-Headers"
 """A JSON map of the headers that NATS would change, refuse or obey."""
 
 _CONTENT_TYPES: Final = {RAW: "application/octet-stream", MSGPACK: "application/msgpack", JSON: "application/json"}
 _ENCODINGS: Final = {name: encoding for encoding, name in _CONTENT_TYPES.items()}
-_RESERVED: Final = frozenset({_CONTENT_TYPE.lower(), _ESCAPED.lower(), "status", "description"})
+_RESERVED: Final = frozenset({_CONTENT_TYPE.lower(), _ESCAPED.lower(), _OWN_ID.lower(), "status", "description"})
 # Server 2.9 finds its own headers by searching the whole block for their names, so no value may contain this either.
 _SERVERS: Final = "Nats-"
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
 _PLAIN_VALUE: Final = re.compile(r"[!-~]([ -~]*[!-~])?")
 _PLAIN_IN_ID: Final = string.punctuation.replace("%", "")
-
-
-class LargeMessages:
-    """The sizes of the large messages that consumers have fetched at this node and not finished.
-
-    If a message that is due again exceeds the bytes left in a pull, server 2.9.10 skips it until `ack_s` has passed, and repeats
-    a finished one. So a pull asks for no more messages than would fit if each were the largest of these.
-    """
-
-    def __init__(self) -> None:
-        self._sizes: dict[str, dict[int, int]] = {}
-
-    def batch(self, consumer: str, limit: int, limit_bytes: int) -> int:
-        """How many messages the next pull may ask for."""
-        largest = max(self._sizes.get(consumer, {}).values(), default=1)
-        return max(min(limit, limit_bytes // largest), 1)
-
-    def note(self, consumer: str, sequence: int, size: int, limit_bytes: int) -> None:
-        """A message was fetched."""
-        if size * MOST_MESSAGES > limit_bytes:
-            sizes = self._sizes.setdefault(consumer, {})
-            sizes[sequence] = size
-            if len(sizes) > MOST_UNSETTLED:  # some were finished at other nodes
-                del sizes[next(iter(sizes))]
-
-    def finish(self, consumer: str, sequences: Iterable[int]) -> None:
-        """These messages are done."""
-        if sizes := self._sizes.get(consumer):
-            for sequence in sequences:
-                sizes.pop(sequence, None)
-
-    def clear(self, consumer: str) -> None:
-        """The consumer has no unsettled message."""
-        self._sizes.pop(consumer, None)
+_FRACTION: Final = re.compile(r"\.(\d+)")
 
 
 def headers_of(record: Record) -> dict[str, str]:
     """The NATS headers of a record. `record_of` gives back exactly its id and headers."""
     headers = {_CONTENT_TYPE: _CONTENT_TYPES[record.encoding]}
-    if record.id:
-        headers[_ID] = quote(record.id, safe=_PLAIN_IN_ID).replace(_SERVERS, "%4Eats-")
+    if record.repeat_key:
+        headers[_ID], headers[_OWN_ID] = _quoted(record.repeat_key), _quoted(record.id)
+    elif record.id:
+        headers[_ID] = _quoted(record.id)
     escaped = {}
     for name, value in (record.headers or {}).items():
         if _is_plain(name, value):
@@ -80,13 +54,40 @@ def headers_of(record: Record) -> dict[str, str]:
     return headers
 
 
-def record_of(store: str, subject: str, headers: Mapping[str, str], data: bytes) -> Record:
+def record_of(store: str, subject: str, headers: Mapping[str, str], data: bytes, mark: int) -> Record:
     """The record in a NATS message, which any NATS client may have published."""
-    own = {name: value for name, value in headers.items() if name not in (_ID, _CONTENT_TYPE)}
+    own = {name: value for name, value in headers.items() if name not in (_ID, _OWN_ID, _CONTENT_TYPE)}
     if _ESCAPED in own:
         own.update(_unescaped(own.pop(_ESCAPED)))
     encoding = _encoding_of(headers.get(_CONTENT_TYPE, _CONTENT_TYPES[JSON]), data)
-    return Record(subject.removeprefix(subject_of(store, "")), encoding, data, own or None, unquote(headers.get(_ID, "")))
+    id = unquote(headers.get(_OWN_ID, headers.get(_ID, "")))
+    return Record(subject.removeprefix(subject_of(store, "")), encoding, data, own or None, id, mark)
+
+
+def stored_record(store: str, message: Mapping[str, Any]) -> Record:
+    """The record in the `message` of an answer to `STREAM.MSG.GET`."""
+    headers = read_headers(base64.b64decode(message.get("hdrs") or ""))
+    return record_of(store, message["subject"], headers, base64.b64decode(message.get("data") or ""), _mark_of(message["time"]))
+
+
+def size_of(record: Record) -> int:
+    """The bytes of topic, data, headers and id in the answer of a fetch."""
+    size = len(record.data)
+    if record.encoding == JSON:  # as msgpack, `0.5,` has nine bytes
+        with suppress(OverflowError, RecursionError):  # it stays bytes
+            size = max(size, len(msgspec.msgpack.encode(msgspec.json.decode(record.data))))
+    return size + len(msgspec.msgpack.encode((record.topic, record.headers, record.id)))
+
+
+def _mark_of(timestamp: str) -> int:
+    """Nanoseconds since 1970, which neither `datetime` nor a float can hold."""
+    fraction = _FRACTION.search(timestamp)
+    seconds = int(datetime.fromisoformat(_FRACTION.sub("", timestamp)).timestamp())
+    return seconds * 10**9 + (int(fraction[1].ljust(9, "0")) if fraction else 0)
+
+
+def _quoted(id: str) -> str:
+    return quote(id, safe=_PLAIN_IN_ID).replace(_SERVERS, "%4Eats-")
 
 
 def _is_plain(name: str, value: str) -> bool:

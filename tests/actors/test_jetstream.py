@@ -9,6 +9,7 @@ import re
 import shutil
 from itertools import count
 
+import msgspec
 import pytest
 
 from majula.actors.io.nats import NatsConnection
@@ -87,6 +88,10 @@ async def fetch(engine, consumer="c", limit=256, limit_bytes=1 << 20):
     return await engine.fetch(consumer, limit=limit, limit_bytes=limit_bytes, wait_s=PATIENCE_S, start="first")
 
 
+def as_appended(deliveries):
+    return [msgspec.structs.replace(one.record, mark=0) for one in deliveries]
+
+
 async def fetch_all(engine, number, **options):
     found = []
     while len(found) < number:
@@ -108,14 +113,14 @@ async def test_headers_and_ids_come_back_unchanged_and_command_nothing(open_engi
     headers = {"Nats-Rollup": "all", "a": "Nats-Expected-Stream: x", "Status": "404", "b c": " ü\r\n", "Content-Type": "", "": ""}
     records = [record(headers=headers, id=" ü%41\n"), record(id="Nats-Rollup: all"), record(headers={"traceparent": "00-1"})]
     assert await engine.append(records) == [1, 2, 3]
-    assert [one.record for one in await fetch_all(engine, 3)] == records
+    assert as_appended(await fetch_all(engine, 3)) == records
 
 
 async def test_messages_of_a_plain_nats_client_are_json_or_else_bytes(open_engine, connection, name):
     engine = await open_engine()
     await connection.client().request(f"store.{name}.t", b'{"a": 1}', PATIENCE_S)
     await connection.client().request(f"store.{name}.t", b"{", PATIENCE_S, headers={"Content-Type": "application/json"})
-    assert [one.record for one in await fetch_all(engine, 2)] == [Record("t", JSON, b'{"a": 1}'), Record("t", RAW, b"{")]
+    assert as_appended(await fetch_all(engine, 2)) == [Record("t", JSON, b'{"a": 1}'), Record("t", RAW, b"{")]
 
 
 async def test_fetch_keeps_its_limit_in_bytes_but_returns_a_larger_first_message(open_engine):
@@ -168,7 +173,7 @@ async def test_message_refused_by_a_full_queue_is_stored_when_it_is_repeated_wit
         while (await engine.contents()).messages:
             await asyncio.sleep(0.01)
     assert await engine.append([late]) == [2]
-    assert [one.record for one in await fetch(engine)] == [late]
+    assert as_appended(await fetch(engine)) == [late]
 
 
 async def test_sequence_0_is_no_confirmation(servers, name):

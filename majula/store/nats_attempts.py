@@ -1,0 +1,192 @@
+"""The attempts of messages in JetStream, as far as one node knows them.
+
+The servers count deliveries and nothing else. So a node remembers what became of those that went through it. Any other delivery
+counts as a failure, but never as the last one: the message then runs once more, as a suspect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from math import inf
+from typing import Final
+
+import msgspec
+
+from majula.store.attempts import ALONE, OUT, WAITING, Attempts
+from majula.store.operations import MOST_UNSETTLED, How
+
+MOST_UNEXPLAINED: Final = 10
+"""Deliveries beyond `attempts` of a message that a node meets for the first time since its start."""
+
+_REMEMBERED: Final = 2 * MOST_UNSETTLED  # some are finished at other nodes
+
+
+class Receipt(msgspec.Struct, frozen=True, gc=False):
+    """The subject by which a delivery is acknowledged, and its parts.
+
+    number: of the delivery, as the server counts. mark: when the message was stored, in nanoseconds since 1970.
+    """
+
+    subject: str
+    sequence: int
+    number: int
+    mark: int
+
+
+class _Known(msgspec.Struct, gc=False):
+    """One message.
+
+    seen: the number of its last delivery. held: that of the last one that a worker may have. is_doubted: another message may have
+    its sequence by now.
+    """
+
+    mark: int
+    seen: int = 0
+    held: int = 0
+    attempts: Attempts = Attempts()
+    size_bytes: int = 0
+    is_doubted: bool = False
+
+
+class ConsumerAttempts:
+    """The unsettled messages of one consumer that went through this node.
+
+    Args:
+        limit: the store's `attempts`.
+        started_mark: the time of this node's start, as in a receipt.
+    """
+
+    def __init__(self, limit: int, started_mark: int) -> None:
+        self._limit = limit
+        self._started_mark = started_mark
+        self._known: dict[int, _Known] = {}  # by sequence; the least recently used is first
+        self._done: dict[int, Receipt] = {}
+        self._due_suspects: set[int] = set()
+        self._skipped_until = -inf
+
+    # --- pulls
+
+    def batch(self, limit: int, limit_bytes: int, now: float) -> int:
+        """How many messages the next pull may ask for.
+
+        If a message that is due again exceeds the bytes left in a pull, server 2.9.10 skips it until `ack_s` has passed, and
+        repeats a finished one. So a pull asks for no more messages than would fit if each were the largest unsettled one.
+        """
+        if self._due_suspects or now < self._skipped_until:
+            return 1
+        largest = max((known.size_bytes for known in self._known.values()), default=0)
+        return max(min(limit, limit_bytes // max(largest, 1)), 1)
+
+    def expect_large(self, until: float) -> None:
+        """The server has skipped a message that is larger than a pull. It would do so each time, so pulls ask for one message."""
+        self._skipped_until = until
+
+    def nothing_is_due(self) -> None:
+        """A pull was empty, or has brought a new message. So other nodes have taken the suspects that were handed back."""
+        self._due_suspects.clear()
+
+    def arrived(self, receipt: Receipt, size_bytes: int) -> tuple[Attempts, str]:
+        """A pull has brought a message. Returns its former attempts, and its cause of death, if any.
+
+        It counts only when it is `given`.
+        """
+        self._done.pop(receipt.sequence, None)
+        self._due_suspects.discard(receipt.sequence)
+        known = self._known.get(receipt.sequence)
+        if known is not None and (receipt.number == 1 or receipt.number < known.seen):  # the consumer was made anew or restored
+            del self._known[receipt.sequence]
+        known = self._use(receipt)
+        known.size_bytes = size_bytes
+        is_first_meeting = not known.seen and receipt.mark < self._started_mark
+        cause = known.attempts.cause_of_death(self._limit)
+        if not cause:
+            self._catch_up(known, receipt.number)
+        if is_first_meeting and self._limit and known.attempts.count >= self._limit + MOST_UNEXPLAINED:
+            cause = (
+                f"it was delivered {known.attempts.count} times before this node started or at other nodes, and never finished; "
+                "it may kill its node"
+            )
+        if cause:
+            known.attempts = known.attempts.given_up(cause)
+        known.seen = receipt.number
+        return known.attempts, cause
+
+    def given(self, receipt: Receipt, *, announces: bool) -> int:
+        """A message that has arrived leaves the engine. Returns its `attempt`. announces: see `Attempts.delivered`."""
+        known = self._use(receipt)
+        known.held = known.seen = receipt.number
+        if not known.attempts.cause_of_death(self._limit):
+            known.attempts = known.attempts.delivered(announces=announces)
+        return known.attempts.count
+
+    def handed_back(self, receipt: Receipt) -> None:
+        """A message that has arrived is due again at once."""
+        if self._use(receipt).attempts.is_suspect:
+            self._due_suspects.add(receipt.sequence)
+
+    # --- receipts
+
+    def vouches_for(self, receipt: Receipt) -> bool | None:
+        """Whether the message of a receipt is the one that has its sequence. None: this node knows no message with that."""
+        known = self._known.get(receipt.sequence)
+        return None if known is None else known.mark == receipt.mark and not known.is_doubted
+
+    def doubt(self, sequences: Iterable[int] | None = None) -> None:
+        """Other messages may have these sequences by now. None: any."""
+        for sequence in self._known if sequences is None else sequences:
+            if sequence in self._known:
+                self._known[sequence].is_doubted = True
+
+    def attempts_of(self, receipt: Receipt) -> Attempts | None:
+        """The attempts up to a delivery that is under way. None: it is settled already, or a later one has overtaken it."""
+        done = self._done.get(receipt.sequence)
+        if done is not None and done.mark == receipt.mark:
+            return None
+        known = self._use(receipt)
+        if receipt.number > known.seen:  # it was fetched at another node
+            self._catch_up(known, receipt.number)
+            known.attempts = known.attempts.delivered(announces=True)
+            known.held = known.seen = receipt.number
+        return known.attempts if receipt.number >= known.held else None
+
+    def settled(self, receipt: Receipt, how: How, error: str = "") -> None:
+        """Note what a worker says. Only `done` counts also from one that was overtaken."""
+        if how == "done":
+            self._known.pop(receipt.sequence, None)
+            self._due_suspects.discard(receipt.sequence)
+            self._done[receipt.sequence] = receipt
+            if len(self._done) > MOST_UNSETTLED:
+                del self._done[next(iter(self._done))]
+            return
+        attempts = self.attempts_of(receipt)
+        if attempts is not None and attempts.stage != WAITING and how != "working":
+            self._use(receipt).attempts = attempts.failed(error, self._limit) if how == "retry" else attempts.begun_alone()
+
+    def finished_up_to(self, sequence: int) -> None:
+        """The server says that no message up to this one is unsettled."""
+        self._known = {later: known for later, known in self._known.items() if later > sequence}
+
+    def _use(self, receipt: Receipt) -> _Known:
+        """The entry of a message that is in the stream."""
+        known = self._known.pop(receipt.sequence, None)
+        if known is None or known.mark != receipt.mark:
+            known = _Known(receipt.mark)
+        known.is_doubted = False
+        self._known[receipt.sequence] = known
+        if len(self._known) > _REMEMBERED:
+            del self._known[next(iter(self._known))]
+        return known
+
+    def _catch_up(self, known: _Known, number: int) -> None:
+        """Count the deliveries before this one that did not go through this node."""
+        missed, before = number - 1 - known.seen, known.attempts
+        if missed <= 0:
+            return
+        count = before.count + missed
+        known.held = number - 1
+        if before.stage == OUT:
+            known.attempts = Attempts(count, OUT, before.excused)
+        elif before.stage == ALONE or 0 < self._limit <= count - before.excused + 1:
+            known.attempts = Attempts(count, OUT, before.excused - 1)  # a suspect, of which `delivered` then excuses nothing
+        else:
+            known.attempts = Attempts(count, WAITING, before.excused)
