@@ -342,8 +342,8 @@ QUEUE_FULL: Final = _declare(
 CONSUMER_STALLED: Final = _declare(
     "consumer_stalled",
     "problem",
-    "A consumer has 1,000 unfinished messages, and for 5 s has got none of those that wait behind them.",
-    "Find out why its handlers fail or hang, or shorten the delay of their retries.",
+    "A consumer is at its limit of unfinished messages, usually 1,000, and for 5 s has got none of those that wait behind them.",
+    "Find out why its handlers fail or hang. On JetStream, also shorten the delay of retries, or raise `max_ack_pending`.",
 )
 UNREAD_DELETED: Final = _declare(
     "unread_deleted",

@@ -47,7 +47,7 @@ class StoreHealth:
         before, self._at_limit = self._at_limit, {}
         for consumer in contents.consumers:
             waiting = consumer.backlog - consumer.unsettled
-            if consumer.unsettled >= MOST_UNSETTLED and waiting:
+            if consumer.unsettled >= consumer.most_unsettled and waiting > contents.delayed:
                 reached = contents.last_sequence - waiting
                 former, since = before.get(consumer.name, (-1, now))
                 # JetStream's two figures are not of one moment, so during appends `reached` may be too low.
@@ -94,10 +94,15 @@ class StoreHealth:
         settings, contents = self._settings, self._contents
         if full := self._why_full(now):
             yield findings.QUEUE_FULL(full)
-        for name, (_, since) in self._at_limit.items():
-            if self._measured_at - since >= _STALLED_S:
-                cause = f"{MOST_UNSETTLED:,} of its messages wait for a retry or are with workers, so it gets no new ones"
-                yield findings.CONSUMER_STALLED(f"the consumer {name} stands still: {cause}", subject=name)
+        for consumer in contents.consumers:
+            name = consumer.name
+            if name in self._at_limit and self._measured_at - self._at_limit[name][1] >= _STALLED_S:
+                cause = f"{MOST_UNSETTLED:,} of its messages are with workers"
+                if settings.engine == "nats":
+                    cause = f"{consumer.most_unsettled:,} of its messages (max_ack_pending) wait for a retry or are with workers"
+                yield findings.CONSUMER_STALLED(
+                    f"the consumer {name} stands still: {cause}, so it gets no new ones", subject=name
+                )
         if self.last_loss_at + LOSS_SHOWN_S > now:
             keys = ["`max_bytes`"] * (settings.kind == "log") + ["`max_age_s`"] * bool(settings.max_age_s)
             count = f"{contents.unread_deleted:,} so far"

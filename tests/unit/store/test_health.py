@@ -132,6 +132,19 @@ def test_consumer_stands_still_only_if_its_limit_keeps_messages_from_it(delivere
     assert codes(health, 5) == expected
 
 
+@pytest.mark.parametrize(
+    ("unsettled", "most", "delayed", "expected"),
+    [(10, 10, 0, ["consumer_stalled"]), (1_500, 2_000, 0, []), (10, 10, 3, []), (10, 10, 2, ["consumer_stalled"])],
+    ids=["low limit", "high limit", "all others are delayed", "one other is due"],
+)
+def test_consumer_is_judged_by_its_own_limit_and_by_the_messages_that_are_due(unsettled, most, delayed, expected):
+    health = health_of()
+    line = ConsumerLine("workers", unsettled + 3, unsettled, most_unsettled=most)
+    for now in range(6):
+        health.measured(Contents(last_sequence=unsettled + 3, consumers=(line,), delayed=delayed), now)
+    assert codes(health, 5) == expected
+
+
 def test_loss_is_a_finding_for_ten_minutes():
     health = health_of(kind="log")
     health.measured(Contents(unread_deleted=1_200, unread_deleted_ago_s=100), 1_000)
