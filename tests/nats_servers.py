@@ -35,7 +35,7 @@ class NatsServer:
     def __init__(self, folder: Path, ports: Sequence[int]) -> None:
         self.name = folder.name
         self.folder = folder
-        self.port, self.monitor_port, self.cluster_port, self.mqtt_port = ports
+        self.port, self.monitor_port, self.cluster_port, self.mqtt_port, self.leaf_port = ports
         self.url = f"nats://{_HOST}:{self.port}"
         self.settings: dict[str, Any] = {
             "server_name": self.name,
@@ -94,6 +94,9 @@ class NatsServers:
         users: as in the server's file: `{"user": …, "password": …, "permissions": …}`.
         tls: clients must speak TLS; `ca_file` is the certificate of `authority`, which also issues those of clients.
         mqtt: listen at each server's `mqtt_port`. MQTT needs JetStream, so it turns that on.
+        domain: of its JetStream.
+        is_hub: listen for leaf nodes at each server's `leaf_port`.
+        hub_port: be a leaf node of the server there.
         more: further settings of each server, such as `max_payload`.
     """
 
@@ -106,16 +109,24 @@ class NatsServers:
         users: Sequence[Mapping[str, Any]] = (),
         tls: bool = False,
         mqtt: bool = False,
+        domain: str = "",
+        is_hub: bool = False,
+        hub_port: int = 0,
         more: Mapping[str, Any] | None = None,
     ) -> None:
-        ports = free_ports(4 * count)
-        self._servers = [NatsServer(folder / f"nats{number}", ports[4 * number : 4 * number + 4]) for number in range(count)]
+        ports = free_ports(5 * count)
+        self._servers = [NatsServer(folder / f"nats{number}", ports[5 * number : 5 * number + 5]) for number in range(count)]
         self._has_jetstream = jetstream or mqtt
         self.ca_file = folder / "nats-ca.pem"
         self.authority = trustme.CA() if tls else None
         for server in self:
             if self._has_jetstream:
-                server.settings["jetstream"] = {"store_dir": str(server.folder)}
+                server.settings["jetstream"] = {"store_dir": str(server.folder)} | ({"domain": domain} if domain else {})
+            if is_hub:
+                server.settings["leafnodes"] = {"listen": f"{_HOST}:{server.leaf_port}", "no_advertise": True}
+            if hub_port:
+                server.settings["server_name"] = f"leaf-{server.name}"
+                server.settings["leafnodes"] = {"remotes": [{"url": f"nats://{_HOST}:{hub_port}"}]}
             if users:
                 server.settings["authorization"] = {"users": list(users)}
             if tls:

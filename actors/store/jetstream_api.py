@@ -7,13 +7,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from majula.actors.io.nats import NatsConnection, check_size
-from majula.errors import DiskFull, LimitReached, MajulaError, TooLarge, Unavailable
+from majula.actors.store.stream_probe import StreamProbe
+from majula.errors import Conflict, DiskFull, LimitReached, MajulaError, TooLarge, Unavailable
 from majula.store import nats_messages, streams
 from majula.store.engine import Record
 
@@ -26,6 +30,9 @@ ANSWER_S: Final = 2.0
 
 _TOO_LARGE: Final = (10054, 10097)  # for the stream: the message, its headers
 _NO_RESOURCES: Final = (10002, 10023, 10028, 10047)  # of the account, the server, its memory, its disk
+_READING: Final = ("STREAM.INFO", "STREAM.MSG.GET", "CONSUMER.INFO", "CONSUMER.LIST")
+_APPENDING_S: Final = 1.0  # between two probes while messages are appended
+_CROWDED_S: Final = 0.5  # the pause after a pull for which the consumer's `max_waiting` had no room
 
 
 class Refusal(Unavailable):
@@ -44,15 +51,42 @@ class NoResponders(Unavailable):
 class _Confirmation(msgspec.Struct, frozen=True, gc=False):
     stream: str = ""
     seq: int = 0
+    domain: str = ""
     error: dict[str, Any] | None = None
 
 
-class StreamApi:
-    """The requests that concern one stream."""
+@dataclass
+class KnownConsumer:
+    """A consumer from which this node fetches.
 
-    def __init__(self, connection: NatsConnection, stream: str) -> None:
+    Attributes:
+        info: the last answer to `CONSUMER.INFO`, which came at `asked_at`.
+        problem: why it must not be used; empty: it may.
+        waited_at: when a long pull has ended without a message, which proves that the consumer exists; -inf: the last did not.
+    """
+
+    info: dict[str, Any]
+    asked_at: float
+    problem: str = ""
+    waited_at: float = -inf
+
+
+class StreamApi:
+    """The requests that concern one stream.
+
+    Attributes:
+        used_at: when a request has last changed the stream or a consumer, by `clock`.
+        consumers: by name. The owner enters them, and pulls keep within their limits.
+    """
+
+    def __init__(self, connection: NatsConnection, stream: str, clock: Callable[[], float] = time.monotonic) -> None:
+        self.clock = clock
+        self.probe = StreamProbe(connection, stream, clock)
+        self.used_at = -inf
+        self.consumers: dict[str, KnownConsumer] = {}
         self._connection = connection
         self._stream = stream
+        self._prefix = f"$JS.{connection.domain}.API" if connection.domain else "$JS.API"
 
     async def ask(self, verb: str, consumer: str = "", request: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """One request of the management API, such as `STREAM.INFO`.
@@ -60,7 +94,10 @@ class StreamApi:
         Raises:
             Refusal, Unavailable
         """
-        subject = f"$JS.API.{verb}.{self._stream}.{consumer}".removesuffix(".")
+        subject = f"{self._prefix}.{verb}.{self._stream}.{consumer}".removesuffix(".")
+        if verb not in _READING:
+            self.used_at = self.clock()
+            self.consumers.pop(consumer, None)
         with self._client() as client:
             reply = await client.request(subject, msgspec.json.encode(request) if request else b"", ANSWER_S)
             answer = msgspec.json.decode(reply.data, type=dict[str, Any])
@@ -70,16 +107,37 @@ class StreamApi:
 
     async def append(self, records: Sequence[Record]) -> list[int]:
         """Publish the records at once and in order; see `Engine.append`."""
+        self.used_at = self.clock()
         with self._client() as client:
+            if self.probe.twin:
+                await self.probe.repeat(client, _APPENDING_S)
+                self.require_no_twin()
             messages = [self._message_of(client, record) for record in records]
             requests = [client.request(subject, data, ANSWER_S, headers=headers) for subject, data, headers in messages]
-            if len(requests) == 1:
-                return [self._sequence_in(await requests[0])]
-            return [self._sequence_in(reply) for reply in await asyncio.gather(*requests)]
+            replies = [await requests[0]] if len(requests) == 1 else await asyncio.gather(*requests)
+            await self.probe.repeat(client, _APPENDING_S)  # not before the records: others would overtake them meanwhile
+            return [self._sequence_in(reply) for reply in replies]
+
+    async def listeners(self, timeout_s: float = ANSWER_S) -> list[str]:
+        """The first stream of any domain that answers on the subjects of the store, if there is one. Raises Unavailable."""
+        with self._client() as client:
+            return await self.probe.listeners(client, timeout_s)
+
+    async def look_for_twin(self) -> None:
+        """Send a probe, without waiting for its answers. Raises Unavailable."""
+        with self._client() as client:
+            await self.probe.repeat(client, _APPENDING_S / 2)
+
+    def require_no_twin(self) -> None:
+        if twin := self.probe.twin:
+            raise Unavailable(streams.twin_problem(self._stream, twin))
 
     async def acknowledge(self, receipts: Sequence[str], word: bytes) -> None:
         """Send `word` to each receipt. A consumer handles these in order, so its answer to the last one confirms all."""
+        self.used_at = self.clock()
         with self._client() as client:
+            await self.probe.hold(client)
+            self.require_no_twin()
             for receipt in receipts[:-1]:
                 await client.publish(receipt, word)
             await client.request(receipts[-1], word, ANSWER_S)
@@ -88,7 +146,30 @@ class StreamApi:
         """Up to `batch` messages, as soon as there is one, and the status by which the server ended the pull.
 
         The status is empty if the batch is full or the server fell silent. `max_bytes` does not count for a batch of 1.
+        The consumer's limits may make the batch smaller, and the wait shorter.
+
+        Raises:
+            Conflict: the settings of the consumer would lose messages.
         """
+        known = self.consumers.get(consumer) or KnownConsumer({"config": {}}, -inf)
+        if known.problem:
+            raise Conflict(known.problem)
+        known.waited_at, began_at = -inf, self.clock()
+        messages, status = await self._pull(consumer, *_within(known.info["config"], batch, max_bytes, wait_s))
+        if "Exceeded MaxRequest" in status:  # the consumer was edited
+            known.info = await self.ask("CONSUMER.INFO", consumer)
+            self.consumers.setdefault(consumer, known)
+            messages, status = await self._pull(consumer, *_within(known.info["config"], batch, max_bytes, wait_s))
+        if "Exceeded MaxWaiting" in status:  # the pulls that wait get whatever comes
+            await asyncio.sleep(min(wait_s, _CROWDED_S))
+            return [], "408 Request Timeout"
+        if messages:
+            self.used_at, known.asked_at = self.clock(), -inf
+        elif status.startswith("408") and self.clock() - began_at > _CROWDED_S:
+            known.waited_at = self.clock()
+        return messages, status
+
+    async def _pull(self, consumer: str, batch: int, max_bytes: int, wait_s: float) -> tuple[list[Msg], str]:
         messages: list[Msg] = []
         ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
@@ -107,7 +188,8 @@ class StreamApi:
             inbox = client.new_inbox()
             subscription = await client.subscribe(inbox, cb=receive)
             try:
-                await client.publish(f"$JS.API.CONSUMER.MSG.NEXT.{self._stream}.{consumer}", msgspec.json.encode(request), inbox)
+                subject = f"{self._prefix}.CONSUMER.MSG.NEXT.{self._stream}.{consumer}"
+                await client.publish(subject, msgspec.json.encode(request), inbox)
                 heard = -1
                 while not ended.done() and heard < len(messages):  # a slow line may take longer while messages arrive
                     heard = len(messages)
@@ -126,8 +208,12 @@ class StreamApi:
         try:
             yield client
         except errors.NoRespondersError:
+            domain = self._connection.domain
+            other = "JetStream is off, or is behind a leaf node and needs `nats.domain`"
+            if domain:
+                other = f"the link of a leaf node is down, or no JetStream has the `nats.domain` {domain}"
             raise NoResponders(
-                f"no NATS server serves the stream {self._stream}: it is missing or has no leader, or JetStream is off"
+                f"no NATS server serves the stream {self._stream}: it is missing or has no leader, or {other}"
             ) from None
         except TimeoutError:
             raise Unavailable(
@@ -150,6 +236,10 @@ class StreamApi:
             raise self._cause_of(Refusal(self._stream, confirmation.error))
         if confirmation.stream != self._stream:
             raise Unavailable(f"the subjects of the store {self._stream} belong to the stream {confirmation.stream!r}")
+        if self._connection.domain not in ("", confirmation.domain):
+            raise Unavailable(
+                f"a stream {self._stream} outside the `nats.domain` {self._connection.domain} takes the messages: delete it"
+            )
         if not confirmation.seq:  # server 2.10, for a duplicate of a message that is not committed yet
             raise Unavailable(f"the stream {self._stream} has not confirmed an earlier message with this id yet")
         return confirmation.seq
@@ -164,3 +254,10 @@ class StreamApi:
         if refusal.number in _NO_RESOURCES:
             return DiskFull(refusal.message)
         return refusal
+
+
+def _within(config: Mapping[str, Any], batch: int, max_bytes: int, wait_s: float) -> tuple[int, int, float]:
+    """Batch, bytes and wait of a pull that a consumer with this configuration accepts."""
+    if 0 < config.get("max_bytes", 0) < max_bytes:
+        batch = 1  # it needs no limit in bytes; with a lower one than its caller's, server 2.9.10 may mix up retries
+    return min(batch, config.get("max_batch") or batch), max_bytes, min(wait_s, config.get("max_expires", 0) / 1e9 or wait_s)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from urllib.parse import urlsplit
 
 from majula.auth.scopes import overlaps
@@ -27,6 +28,7 @@ def connection_settings(nats: Nats) -> NatsSettings:
         ca_file=nats.ca_file,
         cert_file=nats.cert_file,
         key_file=nats.key_file,
+        domain=nats.domain,
     )
 
 
@@ -54,6 +56,8 @@ def check_nats(nats: Nats, places: Places, problems: Problems) -> None:
         add("name at least one server, such as nats://127.0.0.1:4222", "servers")
     if "." in nats.site:
         add(f"a site is one level of a subject, without a dot, got {quote(nats.site)}", "site")
+    if not re.fullmatch(r"[^\s.*>]{0,128}", nats.domain) or not nats.domain.isprintable():
+        add(f"a domain is one level of a subject, without a dot, blank or wildcard, got {quote(nats.domain)}", "domain")
     for one, other in (("user", "password"), ("cert_file", "key_file")):
         if bool(getattr(nats, one)) != bool(getattr(nats, other)):
             add(f"'{one}' and '{other}' go together", one if getattr(nats, one) else other)

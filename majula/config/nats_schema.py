@@ -22,6 +22,9 @@ class Nats(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename
     exports: Annotated[_Patterns, meta("Topics and patterns that are published to NATS. They must not overlap.")] = ()
     imports: Annotated[_Patterns, meta("Subjects and patterns that are published in this mesh. They must not overlap.")] = ()
     functions: Annotated[_Patterns, meta("Functions and patterns that NATS may call, at `call.SITE.FUNCTION`.")] = ()
+    domain: Annotated[
+        str, meta("JetStream domain of the stores' streams, such as the hub's behind a leaf node.", shown="that of the server")
+    ] = ""
     user: Annotated[str, meta("User at the servers.", shown="none")] = ""
     password: Annotated[str, meta("Its password; also `file:PATH` or `env:NAME`, as for `token`.", "secret", shown="none")] = ""
     credentials_file: Annotated[

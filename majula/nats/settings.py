@@ -20,6 +20,7 @@ class NatsSettings(msgspec.Struct, frozen=True, kw_only=True):
     ca_file: str = ""
     cert_file: str = ""
     key_file: str = ""
+    domain: str = ""
 
     def __repr__(self) -> str:
         """Without the password: a traceback or a log may show this text."""

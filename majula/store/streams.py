@@ -6,13 +6,15 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, Start
+from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, Start
 from majula.store.settings import StoreSettings
 
 _MARK: Final = re.compile(r"Majula store [0-9a-f]{16}")
 
 _OVERHEAD_BYTES: Final = 400  # of a stored message: its subject, time and checksum
 _LARGEST_PAYLOAD: Final = 64 << 20  # that a server can be set to accept
+_SHORTEST_WINDOW_S: Final = 30.0  # clients repeat an append for 15 s
+_NO_LIMIT: Final = (1 << 31) - 1
 
 
 def nanoseconds(seconds: float) -> int:
@@ -58,27 +60,75 @@ def identity_of(stream: Mapping[str, Any]) -> str:
 
 def differences(settings: StoreSettings, found: Mapping[str, Any]) -> dict[str, str]:
     """Where an existing stream is not the configured one: a sentence for each key."""
-    return {
+    config = stream_config(settings)
+    sentences = {
         key: f"its {key} is {found.get(key)}, not {wanted}"
-        for key, wanted in stream_config(settings).items()
+        for key, wanted in config.items()
         if found.get(key) != wanted and key not in ("max_consumers", "max_msg_size")
     }
+    window_s = found.get("duplicate_window", 0) / 1e9
+    if found.get("duplicate_window", 0) < config["duplicate_window"]:  # servers may have a limit
+        del sentences["duplicate_window"]
+        if window_s < _SHORTEST_WINDOW_S:
+            sentences["duplicate_window"] = (
+                f"its duplicate_window is only {window_s:g} s, so a repeated append may be stored twice "
+                "(the servers may limit it, in `jetstream.limits`)"
+            )
+    return sentences
 
 
 def consumer_config(settings: StoreSettings, consumer: str, start: Start) -> dict[str, Any]:
-    """A durable pull consumer. It has no `max_deliver`: beyond that, JetStream would skip a message and keep no dead letter."""
+    """A durable pull consumer. It has no `max_deliver`: beyond that, JetStream would skip a message and keep no dead letter.
+
+    Without `max_ack_pending`, the server takes 1,000, or its own or the account's limit if that is lower.
+    """
     config: dict[str, Any] = {
         "durable_name": consumer,
         "deliver_policy": "all",
         "ack_policy": "explicit",
         "ack_wait": nanoseconds(settings.ack_s),
-        "max_ack_pending": MOST_UNSETTLED,
     }
     if settings.kind == "log" and start == "new":
         config["deliver_policy"] = "new"
     elif settings.kind == "log" and isinstance(start, int):
         config.update(deliver_policy="by_start_sequence", opt_start_seq=start)
     return config
+
+
+def consumer_faults(settings: StoreSettings, consumer: Mapping[str, Any]) -> list[str]:
+    """The settings by which an existing consumer would lose messages, from the answer to `CONSUMER.INFO`."""
+    config = consumer["config"]
+    filters = config.get("filter_subjects") or [config.get("filter_subject") or ">"]
+    policy = config["deliver_policy"]
+    # In a log, the other policies only say where the consumer has begun.
+    skips = policy != "all" if settings.kind == "queue" else policy == "last_per_subject"
+    faults = {
+        "it is of another type: deliver_subject pushes its messages to other clients": config.get("deliver_subject"),
+        f"ack_policy {config['ack_policy']} finishes messages that no worker has finished": config["ack_policy"] != "explicit",
+        f"max_deliver {config.get('max_deliver')} drops messages without a dead letter": config.get("max_deliver", -1) > 0,
+        "headers_only drops the payloads": config.get("headers_only"),
+        f"its filter {', '.join(filters)} skips other topics": not {">", subject_of(settings.name, ">")} & set(filters),
+        f"deliver_policy {policy} skips messages": skips,
+        "inactive_threshold deletes its progress while no worker runs": config.get("inactive_threshold"),
+        "mem_storage loses its progress when the servers restart": config.get("mem_storage"),
+        "backoff replaces `ack_s`, so messages that workers hold use up their attempts": config.get("backoff"),
+        f"it is paused until {config.get('pause_until')}": consumer.get("paused"),
+    }
+    return [fault for fault, applies in faults.items() if applies]
+
+
+def most_unsettled(consumer: Mapping[str, Any]) -> int:
+    """See `ConsumerLine`; from the answer to `CONSUMER.INFO`."""
+    most = int(consumer["config"].get("max_ack_pending", 0))
+    return most if most > 0 else _NO_LIMIT
+
+
+def twin_problem(store: str, twin: str) -> str:
+    """For the status and for callers. twin: the name of the second stream."""
+    return (
+        f"a second stream, {twin} beyond a leaf node, listens on {subject_of(store, '>')}, so messages would be doubled and "
+        "lost. Delete one of the two, and set `nats.domain` to the JetStream domain of the other"
+    )
 
 
 def receipt_pattern(store: str) -> re.Pattern[str]:

@@ -453,6 +453,8 @@ async def test_permissions_of_the_guide_are_enough(tmp_path):
                 await engine.settle("c", [one.receipt for one in await fetch(engine, limit=1)], "done", 0)
                 assert [line.name for line in (await engine.contents()).consumers] == ["c"]
                 await engine.forget("c")
+                await StreamApi(connection, "NAME").ask("STREAM.MSG.DELETE", request={"seq": 1})
+                await StreamApi(connection, "NAME").ask("STREAM.PURGE")
             finally:
                 await engine.close()
         assert "Violation" not in servers[0].log
@@ -460,7 +462,9 @@ async def test_permissions_of_the_guide_are_enough(tmp_path):
 
 async def test_append_that_the_server_forbids_is_a_problem(tmp_path):
     user = {"user": "site", "password": "secret"}
-    with NatsServers(tmp_path, jetstream=True, users=[{**user, "permissions": {"publish": {"deny": ["store.>"]}}}]) as servers:
+    with NatsServers(
+        tmp_path, jetstream=True, users=[{**user, "permissions": {"publish": {"deny": ["store.jobs.a.>"]}}}]
+    ) as servers:
         async with connection_to(servers, **user) as connection:
             engine = JetStreamEngine(StoreSettings(name="jobs", replicas=1, max_bytes=1 << 20), connection, tmp_path / "known")
             try:

@@ -37,7 +37,7 @@ async def start_with_nats(stage, *stores, **server_settings):
 async def consumers_do_not_keep_up(stage):
     stores = (
         {"name": "jobs", "max_bytes": "20 KiB"},
-        {"name": "mails"},
+        {"name": "mails", "ack_s": 600},
         {"name": "readings", "kind": "log", "max_bytes": "20 KiB"},
     )
     client = await start(stage, *stores)
@@ -46,17 +46,15 @@ async def consumers_do_not_keep_up(stage):
     yield
     stage.keep_doing(partial(jobs.append_many, [NewMessage("job", bytes(1_000))] * 3))
     stage.keep_doing(partial(readings.append_many, [NewMessage("meter", bytes(1_000))] * 10))
-    failed = []
+    held = []
     for _ in range(MOST_UNSETTLED // 250):
         await mails.append_many([NewMessage("mail", "bad")] * 250)
-    while len(failed) < MOST_UNSETTLED:
-        batch = await mails.fetch("workers", limit=250)
-        await mails.settle("workers", batch, "retry", delay_s=600)
-        failed += batch
+    while len(held) < MOST_UNSETTLED:
+        held += await mails.fetch("workers", limit=250)
     await mails.append("mail", "good")
     yield
     await jobs.consume("workers", lambda _: None, concurrency=20)
-    await mails.settle("workers", failed[:10])
+    await mails.settle("workers", held[:10])
     await mails.consume("workers", lambda _: None)
     await readings.forget("reader")
 
@@ -177,14 +175,14 @@ async def another_stream_takes_the_storage_of_the_account(stage):
     stage.push_async_callback((await client.store("events").consume("workers", lambda _: None)).stop)
 
 
-@scene(Expected(findings.STORE_FAILING, "store:events", "max ack pending exceeds system limit of 500"))
-async def server_allows_fewer_unacknowledged_messages(stage):
-    """Delete this scene when stores adapt to that limit."""
-    limited = {"store_dir": str(stage.folder / "streams"), "limits": {"max_ack_pending": 500}}
-    server, client = await start_with_nats(stage, STREAM, jetstream=limited)
+@scene(Expected(findings.STORE_FAILING, "store:events", "raise `max_consumers`"))
+async def account_allows_no_further_consumer(stage):
+    account = {"jetstream": {"max_consumers": 1}, "users": [{"user": "site", "password": "secret"}]}
+    _, client = await start_with_nats(stage, STREAM | {"kind": "log"}, accounts={"A": account}, no_auth_user="site")
+    events = client.store("events")
+    await events.fetch("first", timeout_s=PATIENCE_S)
     yield
-    stage.keep_doing(partial(client.store("events").fetch, "workers", timeout_s=1))
+    stage.keep_doing(partial(events.fetch, "second", timeout_s=1))
     yield
-    server.kill()
-    del limited["limits"]
-    await asyncio.to_thread(server.start)
+    await events.forget("first")
+    await events.fetch("second", timeout_s=PATIENCE_S)

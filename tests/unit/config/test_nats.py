@@ -22,6 +22,7 @@ def load(files, **keys):
         ({"servers": ["127.0.0.1:4222"]}, "such as nats://"),
         ({"servers": ["nats://me:hidden@127.0.0.1"]}, "under 'user' and 'password'"),
         ({"site": "a.b"}, "one level"),
+        *(({"domain": domain}, "one level") for domain in ("a.b", "*", ">", "a b", "a\n")),
         ({"user": "a"}, "go together"),
         ({"import": ["a.*.c", "a.b.>"]}, "cross twice"),
         ({"export": ["a.b", "a.b"]}, "cross twice"),
