@@ -14,3 +14,6 @@ nats:
   password: env:OFFICE_PASSWORD
   export: ["cmd.>"]
   import: ["sensors.>"]
+
+stores:
+  - {name: jobs, engine: nats, max_bytes: 16 MiB}

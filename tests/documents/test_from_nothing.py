@@ -54,7 +54,7 @@ async def test_the_layout_with_nats_starts_as_its_readme_says(tmp_path: Path, he
     if shutil.which("nats-server", path=environment["PATH"]) is None:
         pytest.skip("nats-server is not installed")
     layout = shutil.copytree(REPOSITORY / "cluster_configs" / "nats", here / "cluster_configs" / "nats")
-    used = ["18211", "18212", "24221", "24222", "24223", "26221", "26222", "26223"]
+    used = [f"{first}{number}" for first in (1821, 2422, 2622, 2722) for number in (1, 2, 3, 4)]
     replace = dict(zip(used, map(str, free_ports(len(used))), strict=True))
     for path in layout.iterdir():
         path.write_text(replaced(path.read_text(), replace))
