@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from nats.aio.client import Client
     from nats.aio.msg import Msg
 
+    from majula.actors.io.nats_client import SingleUseClient
+
 ANSWER_S: Final = 2.0
 """A request that reaches a dying leader is never answered. After this time the caller may try the next leader."""
 
@@ -142,10 +144,13 @@ class StreamApi:
                 await client.publish(receipt, word)
             await client.request(receipts[-1], word, ANSWER_S)
 
-    async def pull(self, consumer: str, *, batch: int, max_bytes: int, wait_s: float) -> tuple[list[Msg], str]:
+    async def pull(
+        self, consumer: str, *, batch: int, max_bytes: int, wait_s: float, until: asyncio.Future[Any]
+    ) -> tuple[list[Msg], str]:
         """Up to `batch` messages, as soon as there is one, and the status by which the server ended the pull.
 
         The status is empty if the batch is full or the server fell silent. `max_bytes` does not count for a batch of 1.
+        Once `until` is done, the pull ends with what the server has sent.
         The consumer's limits may make the batch smaller, and the wait shorter.
 
         Raises:
@@ -155,13 +160,13 @@ class StreamApi:
         if known.problem:
             raise Conflict(known.problem)
         known.waited_at, began_at = -inf, self.clock()
-        messages, status = await self._pull(consumer, *_within(known.info["config"], batch, max_bytes, wait_s))
+        messages, status = await self._pull(consumer, until, *_within(known.info["config"], batch, max_bytes, wait_s))
         if "Exceeded MaxRequest" in status:  # the consumer was edited
             known.info = await self.ask("CONSUMER.INFO", consumer)
             self.consumers.setdefault(consumer, known)
-            messages, status = await self._pull(consumer, *_within(known.info["config"], batch, max_bytes, wait_s))
+            messages, status = await self._pull(consumer, until, *_within(known.info["config"], batch, max_bytes, wait_s))
         if "Exceeded MaxWaiting" in status:  # the pulls that wait get whatever comes
-            await asyncio.sleep(min(wait_s, _CROWDED_S))
+            await asyncio.wait([until], timeout=min(wait_s, _CROWDED_S))
             return [], "408 Request Timeout"
         if messages:
             self.used_at, known.asked_at = self.clock(), -inf
@@ -169,7 +174,9 @@ class StreamApi:
             known.waited_at = self.clock()
         return messages, status
 
-    async def _pull(self, consumer: str, batch: int, max_bytes: int, wait_s: float) -> tuple[list[Msg], str]:
+    async def _pull(
+        self, consumer: str, until: asyncio.Future[Any], batch: int, max_bytes: int, wait_s: float
+    ) -> tuple[list[Msg], str]:
         messages: list[Msg] = []
         ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
@@ -191,16 +198,21 @@ class StreamApi:
                 subject = f"{self._prefix}.CONSUMER.MSG.NEXT.{self._stream}.{consumer}"
                 await client.publish(subject, msgspec.json.encode(request), inbox)
                 heard = -1
-                while not ended.done() and heard < len(messages):  # a slow line may take longer while messages arrive
+                while not (ended.done() or until.done()) and heard < len(messages):  # a slow line may take longer
                     heard = len(messages)
-                    await asyncio.wait([ended], timeout=wait_s + ANSWER_S)
+                    await asyncio.wait([ended, until], timeout=wait_s + ANSWER_S, return_when=asyncio.FIRST_COMPLETED)
+                if until.done() and not ended.done():
+                    await client.stop_interest(subscription)
+                    # This request makes the consumer drop the pull. Server 2.9 would skip a retried message that meets it.
+                    with contextlib.suppress(Unavailable):
+                        await self.ask("CONSUMER.INFO", consumer)
             finally:
                 if not client.is_closed:
                     await subscription.unsubscribe()
         return messages, ended.result() if ended.done() else ""
 
     @contextlib.contextmanager
-    def _client(self) -> Iterator[Client]:
+    def _client(self) -> Iterator[SingleUseClient]:
         """The client of the present connection; its errors become ours."""
         client = self._connection.client()
         from nats import errors  # noqa: PLC0415  # an extra, which a connection proves to be installed

@@ -209,6 +209,9 @@ class Watched:
         self.api = StreamApi(connection, settings.name, lambda: self.now)
         self.stream = Stream(settings, connection, self.api, path)
 
+    async def pull(self, wait_s):
+        return await self.api.pull("c", batch=1, max_bytes=1, wait_s=wait_s, until=asyncio.Future())
+
     async def run(self, seconds):
         """What the role does in so many seconds. Returns the last contents."""
         for _ in range(seconds):
@@ -284,7 +287,7 @@ async def test_worker_that_waits_in_vain_does_not_ask_for_its_consumer_before_ea
     watched = await watch()
     for _ in range(10):
         await watched.stream.consumer("c", "first")
-        pull = asyncio.create_task(watched.api.pull("c", batch=1, max_bytes=1, wait_s=0.01))
+        pull = asyncio.create_task(watched.pull(0.01))
         await asyncio.sleep(0)
         watched.now += 3
         assert (await pull)[1].startswith("408")
@@ -301,5 +304,5 @@ async def test_what_a_node_purges_or_deletes_is_no_unread_loss(watch, store):
         watched.stream.purged()
     for _ in range(2):
         assert (await watched.stream.contents()).unread_deleted == 0
-        await watched.api.pull("c", batch=1, max_bytes=1, wait_s=5)
+        await watched.pull(5)
     assert (await watched.stream.contents()).unread_deleted == 0
