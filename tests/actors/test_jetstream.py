@@ -356,8 +356,8 @@ async def test_forward_after_a_crash_keeps_the_order_and_stores_nothing_twice(op
     target = await open_engine()
     async with Outbox(tmp_path / "outbox", name, connection, kind=kind, ack_s=0.3) as outbox:
         await outbox.engine.append([record(b"1"), record(b"2"), record(b"3")])
-        await fetch(outbox.engine, "forward", limit=2)  # the first had reached the stream when the actor died
-        await target.append([record(b"1", id=f"{await outbox.engine.file_id()}.1")])
+        first, _ = await fetch(outbox.engine, "forward", limit=2)  # the first had reached the stream when the actor died
+        await target.append([record(b"1", id=f"{await outbox.engine.file_id()}.1.{first.record.mark:x}")])
         outbox.start()
         await outbox.drained()
     assert [one.record.data for one in await fetch_all(target, 3)] == [b"1", b"2", b"3"]
