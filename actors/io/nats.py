@@ -57,6 +57,7 @@ class NatsConnection:
         on_change: called when a connection is ready or has ended, and when `problem` changes.
         on_error: called with what nats-py reports of a connection that stays: a server's refusal, a slow consumer.
     Attributes:
+        domain: of JetStream, as configured.
         server: the address of the connection; empty: there is none.
         problem: why there is no connection, for people; empty: there is one.
     """
@@ -70,6 +71,7 @@ class NatsConnection:
         on_change: Callable[[], None] = lambda: None,
         on_error: Callable[[Exception], None] = lambda _: None,
     ) -> None:
+        self.domain = settings.domain
         self.server = ""
         self.problem = "not connected to NATS yet"
         self._settings, self._name = settings, name

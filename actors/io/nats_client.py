@@ -10,6 +10,7 @@ from typing import Any
 
 from nats.aio.client import Client
 from nats.aio.msg import Msg
+from nats.aio.subscription import Subscription
 from nats.errors import Error, SlowConsumerError
 from nats.protocol.parser import Parser
 
@@ -43,6 +44,10 @@ class SingleUseClient(Client):
                 continue
             return True
         return False
+
+    async def stop_interest(self, subscription: Subscription) -> None:
+        """The server sends no more, but what is under way still arrives. The PING of nats-py's `drain` would overtake this."""
+        await self._send_unsubscribe(subscription._id)
 
     async def connect(self, *arguments: Any, **options: Any) -> None:
         with _keeping_cancellation():

@@ -174,9 +174,11 @@ class StoreActor(MajulaActor):
             found = await self._client.services(function=declared.function_of(self._store.name, "append"))
             self._conflict = offers.conflict(self._store, self.node_id, found)
 
-    async def _measure(self) -> None:
+    async def _measure(self, *, is_routine: bool = False) -> None:
+        engine = self._engine
+        measure = engine.recent_contents if is_routine and isinstance(engine, JetStreamEngine) else engine.contents
         try:
-            self._contents, self._unmeasured = await self._engine.contents(), ""
+            self._contents, self._unmeasured = await measure(), ""
         except MajulaError as error:
             self._unmeasured = error.message
             self._functions.health.not_measured()
@@ -187,7 +189,7 @@ class StoreActor(MajulaActor):
 
     async def _watch(self) -> None:
         while True:
-            await self._measure()
+            await self._measure(is_routine=True)
             self._report_unread()
             await asyncio.sleep(_LOOK_S)
             if self._is_connected:

@@ -102,6 +102,11 @@ class JetStreamEngine:
         self._require_open()
         return await self._stream.contents()
 
+    async def recent_contents(self) -> Contents:
+        """See `Stream.recent_contents`."""
+        self._require_open()
+        return await self._stream.recent_contents()
+
     async def close(self) -> None:
         if self._handing_back:
             _, late = await asyncio.wait(self._handing_back, timeout=ANSWER_S)

@@ -77,6 +77,7 @@ _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
             "export": ["sensors.plant7.>"],
             "import": ["cmd.plant7.>"],
             "functions": ["door.*"],
+            "domain": "hub",
             "user": "plant7",
             "password": "file:nats.password",
         },

@@ -15,5 +15,5 @@ are those of calls. In reading order:
     backup       a copy of the file while the store runs
     salvage      what a damaged file still has
     streams      the engine `nats`: how a store looks in JetStream; `unread` counts what the servers have deleted
-    nats_messages  a record as a NATS message
+    nats_messages  a record as a NATS message; `nats_attempts` is what a node knows of its deliveries
 """
