@@ -15,6 +15,7 @@ from aiohttp import web
 
 from majula.api.http.request_session import CALL_SUBMITTED, asker_of, attach_for
 from majula.api.http.responses import internal_error, json_answer
+from majula.api.packages.results import result_json
 from majula.errors import Cancelled, LimitReached, MajulaError, NotFound, Overloaded, ProviderLost, from_code
 from majula.gateway.exchange import Exchange
 from majula.gateway.operations import FetchRequest, GiveUpRequest
@@ -22,7 +23,7 @@ from majula.gateway.transport import GatewayContext
 from majula.rpc.operations import CallLine
 from majula.wire.headers import JSON, AnyHeader, Call, Cancel, Encoding, Error, Fault, Result
 from majula.wire.outcomes import ENDINGS
-from majula.wire.values import refusal_detail, to_json_or_base64
+from majula.wire.values import refusal_detail
 
 KEPT_S = 60.0
 """Seconds for which a result can be fetched."""
@@ -97,7 +98,7 @@ class StartedCalls:
                 return
             match header:
                 case Result(fault=None):
-                    result = to_json_or_base64(header.encoding, body) or b"null"
+                    result = result_json(head.function, header.encoding, body) or b"null"
                     if self._bytes >= _RESULT_BYTES:  # many calls were answered at once
                         reason = "the function was carried out, but its result was dropped: too many results wait to be fetched"
                         self._context.switch.egress.failed_calls.count(ProviderLost.code)

@@ -12,13 +12,14 @@ from majula.api.http.parameters import GIVEN, as_text
 from majula.api.http.request_session import RequestSession, attached, label_of, permit
 from majula.api.http.responses import json_answer
 from majula.api.http.streams import stream_result, wants_events
+from majula.api.packages.results import result_json
 from majula.api.streams import LONGEST_S
 from majula.errors import InvalidRequest
 from majula.gateway.transport import GatewayContext
 from majula.rpc.operations import CALL, CallRequest, ServicesAnswer, ServicesRequest
 from majula.wire import jsontext
 from majula.wire.headers import JSON, MSGPACK, Call, Fault, Request, Result, check_name
-from majula.wire.values import refusal_detail, refusal_json, to_json_or_base64
+from majula.wire.values import refusal_detail, refusal_json
 
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
@@ -95,7 +96,7 @@ async def _called(asker: RequestSession, head: Call, arguments: bytes) -> tuple[
     assert isinstance(header, Result), "the gateway answers a call by RESULT"
     if header.fault is not None:
         return header.fault, refusal_json(header.fault, header.encoding, body)
-    return None, to_json_or_base64(header.encoding, body) or b"null"
+    return None, result_json(head.function, header.encoding, body) or b"null"
 
 
 async def _services(asker: RequestSession, request: ServicesRequest) -> ServicesAnswer:

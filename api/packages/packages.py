@@ -39,6 +39,7 @@ from majula.api.packages.package import (
     unreadable,
 )
 from majula.api.packages.publications import MAX_BATCH, RUN_BYTES, PublicationWriter, is_publication, read_published
+from majula.api.packages.results import result_json
 from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, TooLarge
 from majula.wire import headers, jsontext
 from majula.wire.frames import encode_frame, encode_run, split_frame, split_run
@@ -557,7 +558,12 @@ class Packages:
         asked = self._open.pop(header.call, None)
         if asked is None:
             return []
-        text = refusal_json(header.fault, header.encoding, body) if header.fault else self._text_of(header.encoding, body)
+        if header.fault:
+            text = refusal_json(header.fault, header.encoding, body)
+        elif self._text_of is to_exact_json:
+            text = to_exact_json(header.encoding, body)
+        else:
+            text = result_json(asked.function, header.encoding, body)
         if asked.method in raft.FUNCTIONS:
             return [raft.response(asked.method, asked.invokeid, header.fault, text)]
         return [result_package(asked.function, asked.invokeid, header.fault, text)]

@@ -137,6 +137,21 @@ _LARGE_BYTES = 65_536
 """From this size on, `avoid_base64` applies."""
 
 
+_PAYLOAD_NESTING = jsontext.NESTING - 4  # a package, its result, the list of messages and the message are around it
+
+
+def to_json_or_msgpack(data: bytes) -> bytes:
+    """A msgpack value as JSON text that every reader accepts. It becomes `{"msgpack": "<base64>"}` if it has no JSON form, if two
+    keys of a map would be the same text, or if it is nested too deeply."""
+    try:
+        text = bytes(to_json(MSGPACK, data))
+        if not jsontext.is_strict(text, nesting=_PAYLOAD_NESTING):
+            jsontext.check(text, nesting=_PAYLOAD_NESTING)
+    except InvalidRequest:
+        return to_exact_json(MSGPACK, data)
+    return text
+
+
 def to_exact_json(encoding: Encoding, data: bytes, *, avoid_base64: bool = False) -> bytes:
     """The payload as JSON text, from which `from_exact_json` makes the same value.
 
