@@ -19,6 +19,7 @@ from majula.actors.store.forward import Forwarder
 from majula.actors.store.functions import StoreFunctions
 from majula.actors.store.jetstream import JetStreamEngine
 from majula.actors.store.other_engine import OtherEngine
+from majula.actors.store.retry import Retry
 from majula.actors.store.sqlite import SqliteEngine
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
@@ -32,6 +33,7 @@ from majula.messages.base import Address, Message
 from majula.messages.config import CountWaiting
 from majula.messages.operations import Caller
 from majula.messages.store import DescribeStore, StoreDescribed
+from majula.operations import Operation
 from majula.store import offers
 from majula.store import operations as declared
 from majula.store.engine import Contents, Delivery, Engine
@@ -47,6 +49,8 @@ _DESCRIBE_S: Final = 4.0
 _BURY_S: Final = 2.0
 _ANSWER_S: Final = 0.25  # a fetch stops waiting so long before its caller does: a message would be taken for nobody
 _LOSS_EVENT_S: Final = 10.0
+_REVIVE_S: Final = 15.0
+_REPAIRS: Final = Bound(8, "too many retries, purges and backups of this store are under way")
 _SERIES: Final = 20  # consumers with metrics of their own
 
 
@@ -63,6 +67,7 @@ class StoreActor(MajulaActor):
         self._conflict = self._unmeasured = self._reported = ""
         self._not_offered = "it is not offered yet"
         self._is_connected = False
+        self._retrying = asyncio.Lock()
         self._started_at = self.loop.time()
         self._unread_reported, self._unread_reported_at = 0, -inf
         self._forwarder: Forwarder | None = None
@@ -217,6 +222,41 @@ class StoreActor(MajulaActor):
             await self._measure()
         return AcceptLossAnswer(loss)
 
+    @serves(declared.RETRY, bound=_REPAIRS)
+    async def retry(self, request: declared.RetryRequest, caller: Caller) -> declared.RetryAnswer:
+        client, function = self._client, declared.function_of(request.name, "append")
+        found = await client.services(function=function) if client is not None else []
+        if client is None or not found:
+            raise Unavailable(f"no node offers the store {request.name} just now: see `majula store list`", retry_after_s=1.0)
+
+        async def append(messages: list[NewMessage]) -> None:
+            await client.call(function, declared.AppendRequest(messages), timeout_s=_REVIVE_S)
+
+        retry = Retry(self._engine, append, is_log=offers.is_log(found[0]), message_bytes=self._config.message_bytes)
+        try:
+            async with self._retrying:  # else both would count the same letters
+                return await retry.run(request)
+        finally:
+            self._audit(declared.RETRY, caller, name=request.name, moved=retry.moved)
+
+    @serves(declared.PURGE, bound=_REPAIRS)
+    async def purge(self, request: declared.PurgeRequest, caller: Caller) -> declared.PurgeAnswer:
+        if request.dry_run:
+            return declared.PurgeAnswer((await self._engine.contents()).messages)
+        messages = await self._engine.purge()
+        self._audit(declared.PURGE, caller, name=request.name, messages=messages)
+        return declared.PurgeAnswer(messages)
+
+    @serves(declared.BACKUP, bound=_REPAIRS)
+    async def backup(self, request: declared.BackupRequest, caller: Caller) -> declared.BackupAnswer:
+        answer = await self._engine.backup(request.copy, request.position)
+        if not request.copy:
+            self._audit(declared.BACKUP, caller, name=request.name, messages=answer.messages)
+        return answer
+
+    def _audit(self, operation: Operation, caller: Caller, **detail: object) -> None:
+        self.audit(caller.who, operation.name, {**detail, "by": caller.client_id})
+
     def findings(self) -> Iterator[Finding]:
         yield from self._faults()
         yield from self._functions.health.limits(self.loop.time())
@@ -275,6 +315,7 @@ class StoreActor(MajulaActor):
             "messages": contents.messages,
             "bytes": contents.bytes,
             "max_bytes": self._store.max_bytes,
+            "delayed": contents.delayed,
             "backlog": contents.messages if is_queue else max((one.backlog for one in consumers), default=0),
             "oldest_seconds": contents.oldest_s if is_queue else max((one.oldest_s for one in consumers), default=0.0),
             **{f"consumer_backlog|{one.name}": one.backlog for one in consumers[:_SERIES]},

@@ -3,23 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import math
+import sys
 import time
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
+import msgspec
 
 from majula.api.cli.config import DRY_RUN, show_changes
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
-from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, show
+from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, show
 from majula.api.cli.traffic import HEADER, RAW, only
 from majula.api.cli.values import Duration, Size, naming_line, read_lines, read_pairs, read_value
 from majula.config import operations as config
-from majula.errors import Conflict, DeadlineExceeded, InvalidRequest
+from majula.errors import Conflict, DeadlineExceeded, InvalidRequest, MajulaError, NotFound
+from majula.operations import rfc3339
 from majula.store import operations as stores
+from majula.wire.values import encode_value, to_json_or_msgpack
 
 if TYPE_CHECKING:
     import majula
@@ -27,6 +32,8 @@ if TYPE_CHECKING:
 _BATCH = 64
 _WAIT_S = 10.0
 _AFTER_EMPTY_S = 0.05
+_CELL_CHARACTERS = 200
+_SEQUENCE = click.IntRange(1, 1 << 53)
 
 
 @click.group(cls=LazyGroup, words="store")
@@ -77,10 +84,11 @@ def list_stores(options: NodeOptions) -> None:
 
 
 def _print_stores(answer: stores.StoresAnswer) -> None:
-    print_table(
-        ("store", "kind", "engine", "messages", "size", "limit", "oldest"),
-        [(one.name, one.kind, one.engine, *_figures(one)) for one in answer.stores],
-    )
+    columns = ["store", "kind", "engine", "messages", "size", "limit", "oldest"]
+    if any(one.delayed for one in answer.stores):
+        columns.append("delayed")
+    rows = [(one.name, one.kind, one.engine, *_figures(one), one.delayed or "") for one in answer.stores]
+    print_table(columns, [row[: len(columns)] for row in rows])
     consumers = [
         (one.name, line.name, line.backlog, line.unsettled, seconds(line.oldest_s) if line.backlog else "")
         for one in answer.stores
@@ -106,11 +114,27 @@ def _figures(line: stores.StoreLine) -> tuple[object, ...]:
 @click.argument("message", required=False)
 @click.option("--lines", is_flag=True, help="Append each line of standard input as a message.")
 @click.option("--id", default="", help="The same id is stored once within two minutes. With --lines: ID.1, ID.2 and so on.")
+@click.option(
+    "--delay",
+    "delay_s",
+    type=Duration(at_most_s=stores.LONGEST_DELAY_S),
+    default=0.0,
+    help="No consumer gets it before this time has passed, such as 10m. Only in a queue on SQLite.",
+)
 @RAW
 @HEADER
 @node_options
 def append(
-    options: NodeOptions, *, name: str, topic: str, message: str | None, lines: bool, id: str, raw: bool, headers: tuple[str, ...]
+    options: NodeOptions,
+    *,
+    name: str,
+    topic: str,
+    message: str | None,
+    lines: bool,
+    id: str,
+    delay_s: float,
+    raw: bool,
+    headers: tuple[str, ...],
 ) -> None:
     """Store MESSAGE in NAME, then print its sequence number.
 
@@ -129,7 +153,9 @@ def append(
                 number += 1
                 own_id = f"{id}.{number}" if id and lines else id
                 with naming_line(number if lines else 0):
-                    sequence = await target.append(topic, payload, id=own_id, headers=pairs, timeout_s=_patience_s(options))
+                    sequence = await target.append(
+                        topic, payload, id=own_id, headers=pairs, delay_s=delay_s, timeout_s=_patience_s(options)
+                    )
                 if options.as_json:
                     print_json({"sequence": sequence}, is_line=True)
                 else:
@@ -195,10 +221,170 @@ def consume(
 
 def _print_message(options: NodeOptions, message: majula.StoredMessage) -> None:
     if options.as_json:
-        line = {"sequence": message.sequence, "topic": message.topic, "payload": payload_as_json(message.payload)}
-        print_json(line | {"headers": message.headers, "id": message.id, "attempt": message.attempt}, is_line=True)
+        print_json(_as_json(message) | {"attempt": message.attempt}, is_line=True)
     else:
-        click.echo(f"{message.sequence}  {printable(message.topic)}  {printable(payload_as_text(message.payload))}")
+        click.echo(f"{message.sequence}  {printable(message.topic)}  {printable(_payload_text(message.payload))}")
+
+
+def _as_json(message: majula.StoredMessage) -> dict[str, object]:
+    line = {"sequence": message.sequence, "topic": message.topic, "payload": _payload_json(message.payload)}
+    return line | {"headers": message.headers, "id": message.id, "stored_at": message.stored_at}
+
+
+def _payload_json(payload: object) -> object:
+    """As a fetch by HTTP has it."""
+    return payload_as_json(payload) if isinstance(payload, bytes) else json.loads(to_json_or_msgpack(encode_value(payload)[1]))
+
+
+def _payload_text(payload: object) -> str:
+    try:
+        return payload_as_text(payload)
+    except RecursionError:
+        return payload_as_text(_payload_json(payload))
+
+
+@store.command("peek")
+@click.argument("name", type=_name)
+@click.option("--start", type=_SEQUENCE, default=1, metavar="SEQUENCE", help="Begin at this message. Default: the oldest.")
+@click.option("--count", type=click.IntRange(1), default=10, show_default=True, help="Show at most so many.")
+@node_options
+def peek(options: NodeOptions, *, name: str, start: int, count: int) -> None:
+    """Show the messages of NAME, and take none.
+
+    NAME-dead has the jobs that have failed, each with its last error. Long texts are cut, except with --json.
+    """
+    rows: list[dict[str, object]] = []
+
+    async def run() -> int:
+        """Returns the first sequence that is not shown; 0: there is none."""
+        left, at = count, start
+        async with connect(options) as client:
+            source = client.store(name)
+            while found := await source.peek(start=at, limit=min(left + 1, stores.MOST_MESSAGES), timeout_s=options.timeout_s):
+                for message in found[:left]:
+                    if options.as_json:
+                        print_json(_as_json(message) | {"due_at": message.due_at}, is_line=True)
+                    else:
+                        rows.append(_row_of(message, is_dead=name.endswith(stores.DEAD)))
+                if len(found) > left:
+                    return int(found[left].sequence)
+                left, at = left - len(found), found[-1].sequence + 1
+        return 0
+
+    following = asyncio.run(run())
+    if rows:
+        columns = [column for column in rows[0] if any(row[column] != "" for row in rows)]
+        print_table(columns, [[row[column] for column in columns] for row in rows])
+    elif not options.as_json:
+        click.echo(f"{name} has no messages{f' from {start} on' if start > 1 else ''}")
+    if following:
+        click.echo(f"there are more: go on with --start {following}, or raise --count", err=True)
+
+
+def _row_of(message: majula.StoredMessage, *, is_dead: bool) -> dict[str, object]:
+    letter = message.headers if is_dead and "Majula-Consumer" in message.headers else {}
+    omitted = message.payload is None and message.headers.get("Majula-Omitted")
+    return {
+        "sequence": message.sequence,
+        "stored": rfc3339(message.stored_at),
+        "due": rfc3339(message.due_at),
+        "topic": message.topic,
+        "id": _cut(letter.get("Majula-Id", "") if letter else message.id),
+        "consumer": _cut(letter.get("Majula-Consumer", "")),
+        "attempts": _cut(letter.get("Majula-Attempts", "")),
+        "error": _cut(letter.get("Majula-Error", "")),
+        "payload": _cut(f"({omitted} bytes, too large to show)" if omitted else _payload_text(message.payload)),
+    }
+
+
+def _cut(text: str) -> str:
+    return text if len(text) <= _CELL_CHARACTERS else f"{text[:_CELL_CHARACTERS]}…"
+
+
+@store.command("retry")
+@click.argument("name", type=_name)
+@click.argument("sequences", type=_SEQUENCE, nargs=-1, metavar="[SEQUENCE]...")
+@mesh_options
+def retry(options: NodeOptions, name: str, sequences: tuple[int, ...]) -> None:
+    """Move dead letters back to the store NAME.
+
+    `majula store peek NAME-dead` shows their sequences; without any, all are moved. The jobs keep their ids, and have all their
+    attempts again. If the command is interrupted, nothing is lost: repeat it.
+    """
+    name = name.removesuffix(stores.DEAD)
+
+    async def run() -> dict[str, Any]:
+        async with connect(options) as client:
+            done = await client.retry_dead_letters(name, sequences or None, node=options.node, timeout_s=_longer_s(options))
+        return dict(msgspec.to_builtins(done))
+
+    def render(done: dict[str, Any]) -> None:
+        click.echo(f"moved {_counted(done['moved'], 'dead letter')} back to {name}")
+        for letter in done["refused"]:
+            click.echo(printable(f"{letter['sequence']} stays: {letter['reason']}"), err=True)
+
+    try:
+        done = asyncio.run(run())
+    except MajulaError as error:
+        if error.detail.get("moved") or error.detail.get("refused"):
+            print_answer(options, {key: error.detail[key] for key in ("moved", "refused", "missing")}, render)
+        raise
+    print_answer(options, done, render)
+    if done["missing"]:
+        raise NotFound(f"{name}{stores.DEAD} has no letter with the sequence {', '.join(map(str, done['missing']))}")
+    if done["refused"]:
+        raise MajulaError(f"{_counted(len(done['refused']), 'dead letter')} cannot go back")
+
+
+@store.command("purge")
+@click.argument("name", type=_name)
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@mesh_options
+def purge(options: NodeOptions, name: str, yes: bool) -> None:
+    """Delete all messages of the store NAME.
+
+    Its dead letters stay: they are the store NAME-dead. A job that a worker has begun runs on.
+    """
+    if not yes:
+        found: stores.PurgeAnswer = ask(options, stores.PURGE, stores.PurgeRequest(name, dry_run=True))
+        has = f"{name} has {_counted(found.messages, 'message')}"
+        if not (sys.stdin.isatty() and sys.stderr.isatty()):
+            raise InvalidRequest(f"{has}; without a terminal to ask at, only --yes deletes them")
+        click.confirm(f"{has}. Delete all for good?", abort=True, err=True)
+
+    def render(answer: stores.PurgeAnswer) -> None:
+        click.echo(f"deleted {_counted(answer.messages, 'message')} of {name}")
+
+    show(options._replace(timeout_s=_longer_s(options)), stores.PURGE, stores.PurgeRequest(name), render)
+
+
+@store.command("backup")
+@click.argument("name", type=_name)
+@click.argument("file", type=click.Path(dir_okay=False))
+@mesh_options
+def backup(options: NodeOptions, name: str, file: str) -> None:
+    """Write the store NAME to FILE, as it is now.
+
+    The store runs on. To restore it, stop the node and put FILE at <data_dir>/stores/NAME.sqlite3. The dead letters are the store
+    NAME-dead, which needs a backup of its own.
+    """
+
+    async def run() -> object:
+        async with connect(options) as client:
+            return await client.backup_store(name, file, node=options.node, timeout_s=_longer_s(options))
+
+    print_answer(
+        options, asyncio.run(run()), lambda done: click.echo(f"wrote {size(done.bytes)}, {_counted(done.messages, 'message')}")
+    )
+
+
+def _longer_s(options: NodeOptions) -> float:
+    """The time for a request that works through a whole store."""
+    return options.timeout_s + stores.WHOLE_STORE_S
+
+
+def _counted(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 @store.command("forget")

@@ -16,6 +16,11 @@ def note_of(store: StoreSettings) -> str:
     return f"{store.kind} in {store.engine}"
 
 
+def is_log(offer: Service) -> bool:
+    """Whether a function of a store is that of a log."""
+    return offer.note.startswith("log ")
+
+
 def conflict(store: StoreSettings, node: str, offers: Iterable[Service]) -> str:
     """Why this node must not serve the store; empty: it may. With two files, callers would reach either by chance.
 

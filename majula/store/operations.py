@@ -6,12 +6,12 @@ The argument of a function is a map with the fields of its request; its result i
 from __future__ import annotations
 
 import re
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, ClassVar, Final, Literal
 
 import msgspec
 
 from majula import roles
-from majula.errors import DiskFull, NotFound, Unavailable
+from majula.errors import DiskFull, LimitReached, NotFound, Unavailable
 from majula.findings import Finding
 from majula.operations import END, Operation
 
@@ -215,12 +215,69 @@ class AcceptLossAnswer(msgspec.Struct, frozen=True):
     loss: str
 
 
+WHOLE_STORE_S: Final = 60.0
+"""What a request that works through a whole store may take beyond the usual time."""
+
+
+class RetryRequest(msgspec.Struct, frozen=True):
+    """One request works for some seconds. Repeat it with `start` and `last` of its answer, until that `start` is 0.
+
+    name: of the store, or of its dead letters. sequences: of dead letters; empty: all. start: leave out the letters before this
+    sequence. last: leave out those behind it; 0: those that come after this request.
+    """
+
+    name: Name
+    sequences: Annotated[tuple[SequenceNumber, ...], msgspec.Meta(max_length=MOST_MESSAGES)] = ()
+    start: SequenceNumber = 1
+    last: Annotated[int, msgspec.Meta(ge=0, le=1 << 53)] = 0
+    wait_s: ClassVar[float] = WHOLE_STORE_S
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "name", self.name.removesuffix(DEAD) or self.name)
+
+
+class RefusedLetter(msgspec.Struct, frozen=True):
+    """A dead letter that cannot go back. It stays."""
+
+    sequence: int
+    reason: str
+
+
+class RetryAnswer(msgspec.Struct, frozen=True):
+    """What this request has done. An error has the first three fields in its detail.
+
+    moved: dead letters that are back in their store. refused: those that cannot go back. missing: sequences of the request that
+    no dead letter has. start, last: for the next request; a `start` of 0: none is needed.
+    """
+
+    moved: int
+    refused: tuple[RefusedLetter, ...]
+    missing: tuple[int, ...]
+    start: int
+    last: int
+
+
+class PurgeRequest(msgspec.Struct, frozen=True):
+    """name: of the store; its dead letters are another store. dry_run: only count."""
+
+    name: Name
+    dry_run: bool = False
+    wait_s: ClassVar[float] = WHOLE_STORE_S
+
+
+class PurgeAnswer(msgspec.Struct, frozen=True):
+    """messages: that were deleted, or with `dry_run` would be."""
+
+    messages: int
+
+
 class BackupRequest(msgspec.Struct, frozen=True):
     """name: of the store. copy: its number, from the first answer; 0: begin a new one. position: the bytes read so far."""
 
     name: Name
     copy: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
     position: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
+    wait_s: ClassVar[float] = WHOLE_STORE_S
 
 
 class BackupAnswer(msgspec.Struct, frozen=True):
@@ -257,4 +314,37 @@ ACCEPT_LOSS = Operation(
     audit_fields=("name",),
 )
 
-OPERATIONS = (LIST, ACCEPT_LOSS)
+RETRY = Operation(
+    name="stores.retry",
+    summary="Move dead letters back to their store.",
+    request=RetryRequest,
+    answer=RetryAnswer,
+    sdk="retry_dead_letters",
+    cli="store retry",
+    errors=(NotFound, LimitReached, DiskFull, Unavailable),
+    role=roles.STORES + "{name}" + DEAD,
+)
+
+PURGE = Operation(
+    name="stores.purge",
+    summary="Delete all messages of a store.",
+    request=PurgeRequest,
+    answer=PurgeAnswer,
+    sdk="purge_store",
+    cli="store purge",
+    errors=(NotFound, DiskFull, Unavailable),
+    role=roles.STORES + "{name}",
+)
+
+BACKUP = Operation(
+    name="stores.backup",
+    summary="Read a copy of the SQLite file of a store in parts, as it was at one moment.",
+    request=BackupRequest,
+    answer=BackupAnswer,
+    sdk="backup_store",
+    cli="store backup",
+    errors=(NotFound, DiskFull, Unavailable),
+    role=roles.STORES + "{name}",
+)
+
+OPERATIONS = (LIST, ACCEPT_LOSS, RETRY, PURGE, BACKUP)

@@ -188,6 +188,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "messages": Metric("Messages that the store keeps."),
         "bytes": Metric("Their bytes."),
         "max_bytes": Metric("The limit of these bytes."),
+        "delayed": Metric("Messages with a delay that were not delivered yet."),
         "backlog": Metric("Messages that are not done: all of a queue, or those of a log's slowest consumer."),
         "oldest_seconds": Metric("Age of the oldest message that is not done."),
         "consumer_backlog": Metric("Messages that are not done, for the 20 consumers with the most.", labels=("consumer",)),

@@ -35,7 +35,7 @@ NEED_OTHER_NODES = {"cluster.invite", "cluster.join", "cluster.renew", "cluster.
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
 async def nodes() -> AsyncIterator[dict[str, Node]]:
     nodes = {
-        "n1": Node(extra=f"proxy: {{http: '127.0.0.1:{free_ports(1)[0]}'}}\nstores: [{{name: jobs, attempts: 0}}]"),
+        "n1": Node(extra=f"proxy: {{http: '127.0.0.1:{free_ports(1)[0]}'}}\nstores: [{{name: jobs}}]"),
         "n2": Node(node_id="n2", module="tests.cluster.bad_disk_node"),
     }
     async with linked(*nodes.values()):
@@ -135,6 +135,8 @@ async def test_each_declared_change_gets_one_entry_that_names_it(nodes: dict[str
     await change("transfers.cancel", "copy", id=job.id)
     (nodes["n2"].folder / "share" / "copy.hangs").unlink()
     await change("stores.accept_loss", "jobs", name="jobs")
+    for verb in ("retry", "purge", "backup"):
+        await change(f"stores.{verb}", "jobs", name="jobs")
     await change("log.level", "router", role="router", level="info")
     await change("debug.tap", "router", role="router", for_s=0.01)
     await change("debug.flight", "")

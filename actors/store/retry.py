@@ -1,0 +1,118 @@
+"""Move dead letters back to their store. The store of the dead letters does this.
+
+A letter is deleted only after its store has confirmed the message. If anything dies in between, the letter is still there, and
+the next retry repeats the append under the same `repeat_key`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from itertools import groupby
+from typing import Final
+
+from majula.errors import InvalidRequest, LimitReached, MajulaError, TooLarge
+from majula.store import records
+from majula.store.engine import Delivery, Engine
+from majula.store.operations import MOST_MESSAGES, NewMessage, RefusedLetter, RetryAnswer, RetryRequest
+
+_WORK_S: Final = 3.0  # then the request is answered, and the client asks for the rest
+_REASON_CHARACTERS: Final = 300
+
+
+class Retry:
+    """One request `stores.retry`. It holds one batch of letters at a time.
+
+    Args:
+        letters: the engine of the dead letters.
+        append: stores messages in the store that the letters are from.
+        is_log: the kind of that store.
+    Attributes:
+        moved: letters that are back, also after an error.
+    """
+
+    def __init__(
+        self, letters: Engine, append: Callable[[list[NewMessage]], Awaitable[object]], *, is_log: bool, message_bytes: int
+    ) -> None:
+        self._letters, self._append, self._is_log = letters, append, is_log
+        self._limit, self._limit_bytes = records.fetch_limits(MOST_MESSAGES, message_bytes)
+        self.moved = 0
+        self._refused: list[RefusedLetter] = []
+        self._missing: list[int] = []
+
+    async def run(self, request: RetryRequest) -> RetryAnswer:
+        """Raises the error of either store, with `moved`, `refused` and `missing` in its detail."""
+        try:
+            # A job that fails again gets a later letter. Without this end, the retry would go on for as long as its workers.
+            last = request.last or (await self._letters.contents()).last_sequence
+            start = await self._move_for_a_while(request, last)
+        except MajulaError as error:
+            refused = [{"sequence": one.sequence, "reason": one.reason} for one in self._refused]
+            error.detail |= {"moved": self.moved, "refused": refused, "missing": self._missing}
+            raise
+        return RetryAnswer(self.moved, tuple(self._refused), tuple(self._missing), start, last)
+
+    async def _move_for_a_while(self, request: RetryRequest, last: int) -> int:
+        """Returns the sequence at which to go on; 0: all is done."""
+        loop = asyncio.get_running_loop()
+        ends_at = loop.time() + _WORK_S
+        wanted = sorted({one for one in request.sequences if one >= request.start})
+        for run in _runs(wanted) if request.sequences else [range(request.start, last + 1)]:
+            start = run.start
+            while start < run.stop:
+                if start > request.start and (loop.time() >= ends_at or len(self._refused) >= MOST_MESSAGES):
+                    return start
+                found = await self._letters.peek(start, limit=min(self._limit, run.stop - start), limit_bytes=self._limit_bytes)
+                stop = min(found[-1].sequence + 1, run.stop) if found else run.stop
+                batch = {one.sequence: one for one in found if one.sequence < stop and one.sequence <= last}
+                if request.sequences:
+                    self._missing += [sequence for sequence in range(start, stop) if sequence not in batch]
+                await self._move(self._revived(batch))
+                start = stop
+        return 0
+
+    def _revived(self, batch: dict[int, Delivery]) -> dict[int, NewMessage]:
+        messages = {}
+        for sequence, letter in batch.items():
+            try:
+                messages[sequence] = records.revived(letter, is_log=self._is_log)
+            except InvalidRequest as error:
+                self._refuse(sequence, error)
+        return messages
+
+    async def _move(self, messages: dict[int, NewMessage]) -> None:
+        """A batch that is refused is halved, until each letter is moved or known as a cause."""
+        if not messages:
+            return
+        try:
+            await self._append(list(messages.values()))
+        except (InvalidRequest, TooLarge, LimitReached) as error:
+            if len(messages) > 1:
+                await self._move_halves(list(messages.items()))
+            elif isinstance(error, LimitReached):
+                raise
+            else:
+                self._refuse(min(messages), error)
+            return
+        await self._letters.delete(list(messages))
+        self.moved += len(messages)
+
+    async def _move_halves(self, messages: list[tuple[int, NewMessage]]) -> None:
+        middle = len(messages) // 2
+        try:
+            await self._move(dict(messages[:middle]))
+        except LimitReached:
+            # JetStream may have stored small messages behind the one that did not fit. Their letters must not stay.
+            await self._move(dict(messages[middle:]))
+            raise
+        await self._move(dict(messages[middle:]))
+
+    def _refuse(self, sequence: int, error: MajulaError) -> None:
+        self._refused.append(RefusedLetter(sequence, error.message[:_REASON_CHARACTERS]))
+
+
+def _runs(sequences: list[int]) -> Iterator[range]:
+    """Ascending numbers, as ranges without gaps."""
+    for _, pairs in groupby(enumerate(sequences), lambda pair: pair[1] - pair[0]):
+        run = [sequence for _, sequence in pairs]
+        yield range(run[0], run[-1] + 1)
