@@ -5,11 +5,12 @@
 //   values         the parameters that are made of the fields;  check: throws if the answer does not fit them
 //   when, confirm  whether the row has this action; the question before what cannot be undone;  instead: replaces the form
 //   result, notices   show the answer, and what is left to do;  verify: tries what was applied, and resolves to a further notice
+//   ask            replaces the one request, for an operation that takes several
 import { html } from "./vendor/htm-preact.js";
 import { ask, failure } from "./api.js";
 import { ANY, BOOLEAN, EXACT_TEXT, HOST, LINES, LIST, MACHINE, NAME, NUMBER, PORT, SITES, TEXT, pairs, rows } from "./fields.js";
 import { changedSetting } from "./settings.js";
-import { Copy, facts, isEmpty, shown } from "./values.js";
+import { Copy, facts, isEmpty, number as count, shown } from "./values.js";
 
 const LOOPBACK = "127.0.0.1";
 
@@ -210,6 +211,47 @@ export const proxyActions = [
   }),
   action("Remove", "proxies.remove", { given: pick("name"), confirm: ({ name }) => `Remove the proxy ${name}?` }),
 ];
+
+// --- stores
+
+async function retryInSteps(name, values) {
+  const total = { moved: 0, refused: [], missing: [] };
+  try {
+    for (let step = { start: 1 }; step.start;) {
+      step = await ask(name, { ...values, start: step.start, last: step.last });
+      total.moved += step.moved;
+      total.refused.push(...step.refused);
+      total.missing.push(...step.missing);
+    }
+  } catch (error) {
+    const moved = total.moved + (error.detail?.moved ?? 0);
+    if (moved) error.message += `. Moved back before that: ${count(moved)}.`;
+    throw error;
+  }
+  return total;
+}
+
+const retrying = {
+  ask: retryInSteps,
+  notices: ({ refused, missing }) => [
+    ...refused.slice(0, 5).map(({ sequence, reason }) => `${sequence} stays: ${reason}`),
+    refused.length > 5 && `${count(refused.length - 5)} more stay.`,
+    missing.length && "The dead letter is not there any more.",
+  ],
+  result: ({ moved }) => html`<p>Moved back: ${count(moved)}</p>`,
+};
+
+export const retryAll = action("Retry all", "stores.retry", {
+  ...retrying, given: pick("name"), when: ({ name, messages }) => name.endsWith("-dead") && messages > 0,
+});
+
+export const retryLetter = action("Retry", "stores.retry", {
+  ...retrying, summary: "Move this dead letter back to its store.", given: ({ store, sequence }) => ({ name: store, sequences: [sequence] }),
+});
+
+export const purgeStore = action("Purge", "stores.purge", {
+  given: pick("name"), when: ({ messages }) => messages > 0, confirm: ({ name }) => `Delete all messages of ${name} for good?`,
+});
 
 // --- groups and files
 

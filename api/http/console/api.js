@@ -76,7 +76,7 @@ async function send(url, options, node) {
   const isAway = said.code === "no_such_node" || (status > 501 && (node || !said.code));
   const away = isAway && (node || gateway.name);
   const scope = status === 403 ? said.detail?.scope : undefined; // other errors name a malformed one
-  const error = failure(said.code ?? `HTTP ${status}`, said.error ?? response.statusText, { status, away, scope });
+  const error = failure(said.code ?? `HTTP ${status}`, said.error ?? response.statusText, { status, away, scope, detail: said.detail });
   if (status === 401 && token === sessionStorage.getItem(TOKEN_KEY)) gateway.onUnauthorized(error);
   throw error;
 }

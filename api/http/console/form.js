@@ -78,7 +78,7 @@ export function Form({ action, row, node, onClose }) {
     try {
       const entered = valuesOf(fields, typed);
       const values = previewed ?? { ...given, ...(await action.values?.(entered, row, node) ?? entered) };
-      const answered = await ask(action.operation, { ...values, dry_run: needsPreview });
+      const answered = await (action.ask ?? ask)(action.operation, { ...values, dry_run: needsPreview });
       action.check?.(answered, values);
       const verify = async () => action.verify?.(answered, values);
       const found = needsPreview ? "" : await verify().catch(({ message }) => `It could not be tried: ${message}`);

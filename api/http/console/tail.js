@@ -9,7 +9,7 @@ const SHOWN_CHARACTERS = 500;
 const SHOWN_BYTES = 16;
 const DRAW_MS = 100; // however many messages come
 
-function payloadText(payload) {
+export function payloadText(payload, most = SHOWN_CHARACTERS) {
   const encoded = payload?.base64 && Object.keys(payload).length === 1 && payload.base64; // how the API sends bytes
   if (typeof encoded === "string" && encoded.length % 4 === 0 && /^[A-Za-z0-9+/]*={0,2}$/.test(encoded)) {
     const raw = atob(encoded);
@@ -17,9 +17,9 @@ function payloadText(payload) {
     return `${bytes(raw.length)}: ${first.join(" ")}${raw.length > SHOWN_BYTES ? " …" : ""}`;
   }
   const whole = typeof payload === "string" ? payload : JSON.stringify(payload);
-  if (whole.length <= SHOWN_CHARACTERS) return whole;
+  if (whole.length <= most) return whole;
   // Joined anew, because a slice would keep the whole text in memory.
-  return `${[...whole.slice(0, SHOWN_CHARACTERS)].join("")} … (${number(whole.length)} characters)`;
+  return `${[...whole.slice(0, most)].join("")} … (${number(whole.length)} characters)`;
 }
 
 async function readEvents(response, take) {

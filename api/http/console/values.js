@@ -7,7 +7,7 @@ const GOOD = new Set("serving healthy running up listening active reachable done
 const BAD = new Set("degraded quarantined down refused failed unreachable stopped expired unobtainable".split(" "));
 const WARN = new Set("starting waiting recovering draining stopping dialing slow busy silent expiring pending with_error".split(" "));
 const TROUBLE = /^(error|problem|missing|restarts|dropped_.*)$/;
-const TIMES = /^(at|since|started|created|last_used|.*expires)$/;
+const TIMES = /^(at|since|started|created|stored|due|last_used|.*expires)$/;
 const UNIT = /^is_|_bytes_per_s$|(?<!_per)_(s|ms|bytes)$/g;
 
 export const number = new Intl.NumberFormat("en", { maximumFractionDigits: 1 }).format;
@@ -36,7 +36,7 @@ function figure(name, value) {
   if (name.endsWith("_ms")) return `${value < 1 ? value.toFixed(2) : number(value)} ms`;
   if (/(?<!_per)_s$/.test(name)) return duration(value);
   if (name === "cpu" || name === "loss") return `${number(value * 100)} %`;
-  return name === "pid" || name === "number" ? String(value) : number(value);
+  return ["pid", "number", "sequence"].includes(name) ? String(value) : number(value);
 }
 
 export function isEmpty(value) {

@@ -13,6 +13,7 @@ import { Drawing } from "./drawing.js";
 import { concerning, condition, findingsOf, withOwnHealth } from "./findings.js";
 import { Machines } from "./machines.js";
 import { settingsOf } from "./settings.js";
+import { Stores } from "./stores.js";
 import { Tail } from "./tail.js";
 import { ABOVE, duration, facts } from "./values.js";
 
@@ -91,7 +92,7 @@ const functions = [{
 
 const stores = [
   {
-    title: "Stores", read: "stores.list", columns: "name state kind engine messages bytes max_bytes oldest_s problem",
+    component: Stores, title: "Stores", read: "stores.list", columns: "name state kind engine messages delayed bytes max_bytes oldest_s problem",
     rows: (store) => ({ ...store, state: store.problem ? "degraded" : "running" }), about: ({ name }) => ({ role: `store:${name}` }),
     empty: "This node offers no store. The section `stores` of its configuration adds one.",
   },
