@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import inspect
+import tempfile
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -35,6 +37,7 @@ REQUIRED = {
     "address": "b:1",
     "name": "in",
     "node_id": "b",
+    "file": Path(tempfile.gettempdir(), "never-written"),
     "change": {},
     "scopes": ("publish:>",),
 }
@@ -81,7 +84,12 @@ def test_what_a_method_takes_has_the_names_of_the_declaration() -> None:
     """But for units (`timeout_s` here) and what the method itself makes of its arguments."""
     for operation in DECLARED:
         renamed = {"message": "payload", "timeout_ms": "timeout_s"}
-        derived = {"register": {"parameters", "results"}, "call": {"wait"}}.get(operation.sdk, set())
+        derived = {
+            "register": {"parameters", "results"},
+            "call": {"wait"},
+            "retry_dead_letters": {"start", "last"},
+            "backup_store": {"copy", "position"},
+        }.get(operation.sdk, set())
         if operation.sdk in {"register", "unregister"}:
             renamed["function"] = "name"
         taken = inspect.signature(getattr(Client, operation.sdk)).parameters
