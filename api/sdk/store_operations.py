@@ -6,9 +6,11 @@ import asyncio
 import os
 import tempfile
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -80,52 +82,61 @@ def _add(total: Retried, part: Retried | RetryAnswer) -> None:
 async def backup(ask: Ask, name: str, file: str) -> StoreBackup:
     """See `Client.backup_store`."""
     check_store_name(name)
+    out, request = _NewFile(file), stores.BackupRequest(name)
+    # One thread keeps the order: also after a cancellation, the file is discarded after its last write.
+    thread = ThreadPoolExecutor(1, "majula-backup")
+    in_thread = partial(asyncio.get_running_loop().run_in_executor, thread)
     try:
-        target = await asyncio.to_thread(_target_of, file)
-        # Not in a thread: after a cancellation nobody would know the name, and delete the file.
-        descriptor, unfinished = tempfile.mkstemp(".part", f"{target.name[:50]}.", target.parent)
-        try:
-            with os.fdopen(descriptor, "wb") as out:
-                answer = await _copy(ask, name, out)
-            await asyncio.to_thread(_rename, Path(unfinished), target)
-        finally:
-            Path(unfinished).unlink(missing_ok=True)  # noqa: ASYNC240  # also in a cancelled task
+        await in_thread(out.open)
+        while True:
+            answer: BackupAnswer = await ask(stores.BACKUP, request)
+            await in_thread(out.write, answer.part)
+            request = replace(request, copy=answer.copy, position=request.position + len(answer.part))
+            if request.position >= answer.size:
+                await in_thread(out.finish)
+                return StoreBackup(file, answer.size, answer.messages)
     except OSError as error:
         raise InvalidRequest(f"{file} cannot be written: {error.strerror}") from None
-    return StoreBackup(file, answer.size, answer.messages)
+    finally:
+        discarded = in_thread(out.discard)
+        thread.shutdown(wait=False)
+        await asyncio.shield(discarded)
 
 
-def _target_of(file: str) -> Path:
-    target = Path(os.path.realpath(file))  # a symbolic link stays one
-    if file == "-" or (target.exists() and not target.is_file()):  # renaming would replace a device or a pipe
-        raise InvalidRequest(f"{file} is not a regular file; give the name of one")
-    # A running store always has this log beside its file, by whatever path the folder is reached.
-    if Path(f"{str(target).removesuffix('-wal')}-wal").exists():
-        raise InvalidRequest(f"{file} belongs to a database that is in use, such as the store itself; give another file")
-    return target
+class _NewFile:
+    """A private file that gets its name when it is whole and synced. All methods block."""
 
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._cleanup = ExitStack()
 
-async def _copy(ask: Ask, name: str, out: BinaryIO) -> BackupAnswer:
-    request = stores.BackupRequest(name)
-    while True:
-        answer: BackupAnswer = await ask(stores.BACKUP, request)
-        await asyncio.to_thread(out.write, answer.part)
-        request = replace(request, copy=answer.copy, position=request.position + len(answer.part))
-        if request.position >= answer.size:
-            await asyncio.to_thread(_sync, out)
-            return answer
+    def open(self) -> None:
+        name = self._name
+        target = self._target = Path(os.path.realpath(name))  # a symbolic link stays one
+        if name == "-" or (target.exists() and not target.is_file()):  # renaming would replace a device or a pipe
+            raise InvalidRequest(f"{name} is not a regular file; give the name of one")
+        # A running store always has this log beside its file, by whatever path the folder is reached.
+        if Path(f"{str(target).removesuffix('-wal')}-wal").exists():
+            raise InvalidRequest(f"{name} belongs to a database that is in use, such as the store itself; give another file")
+        descriptor, unfinished = tempfile.mkstemp(".part", f"{target.name[:50]}.", target.parent)
+        self._unfinished = Path(unfinished)
+        self._cleanup.callback(self._unfinished.unlink, missing_ok=True)
+        self._out = self._cleanup.enter_context(os.fdopen(descriptor, "wb"))
 
+    def write(self, part: bytes) -> None:
+        self._out.write(part)
 
-def _sync(out: BinaryIO) -> None:
-    out.flush()
-    os.fsync(out.fileno())
-
-
-def _rename(unfinished: Path, target: Path) -> None:
-    unfinished.replace(target)
-    with suppress(OSError):  # Windows and some shared folders cannot sync a folder
-        folder = os.open(target.parent, os.O_RDONLY)
-        try:
+    def finish(self) -> None:
+        self._out.flush()
+        os.fsync(self._out.fileno())
+        self._out.close()
+        self._unfinished.replace(self._target)
+        with suppress(OSError):  # Windows and some shared folders cannot sync a folder
+            folder = os.open(self._target.parent, os.O_RDONLY)
+            self._cleanup.callback(os.close, folder)
             os.fsync(folder)
-        finally:
-            os.close(folder)
+
+    def discard(self) -> None:
+        """Delete the file, unless it is finished."""
+        with suppress(OSError):  # a full disk fails once more when the file is closed
+            self._cleanup.close()
