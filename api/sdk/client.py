@@ -15,7 +15,7 @@ from typing import Any, Literal, TypeVar
 
 from msgspec.structs import replace
 
-from majula.api.sdk import signals
+from majula.api.sdk import signals, store_operations
 from majula.api.sdk.address import Address, find_default_address, parse_address
 from majula.api.sdk.callbacks import callback_task, is_async, wait_for_tasks
 from majula.api.sdk.election import Candidate, Duty
@@ -29,6 +29,7 @@ from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.state import State, StateCallback, Statistics
 from majula.api.sdk.store import Store
+from majula.api.sdk.store_operations import STEP_S, Retried, StoreBackup
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.topics import Topics
 from majula.api.sdk.transfer import Transfer, check_node_knows_options
@@ -437,6 +438,40 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             name: of the store, as the configuration of its node has it.
         """
         return Store(name, self, self._consumers, self._middleware)
+
+    async def retry_dead_letters(
+        self, name: str, sequences: Iterable[int] | None = None, *, node: str = "", timeout_s: float = STEP_S
+    ) -> Retried:
+        """Move dead letters back to their store, with the ids of their jobs. If it is interrupted, nothing is lost: repeat it.
+
+        Args:
+            name: of the store, or of its dead letters.
+            sequences: of the dead letters; None: all that exist now.
+            node: the node that offers the store; empty: this client's.
+            timeout_s: seconds to wait for each of its requests.
+        Returns:
+            `moved`, a number; `refused`, the letters that cannot go back; `missing`, the sequences that no letter has.
+        Raises:
+            LimitReached: the queue is full. The detail of every error has the three fields, as far as they are known.
+            NotFound: the node has no such store, or the store has no dead letters of its own.
+        """
+        return await store_operations.retry(partial(self.ask, node=node, timeout_s=timeout_s), name, sequences)
+
+    async def backup_store(
+        self, name: str, file: str | os.PathLike[str], *, node: str = "", timeout_s: float = STEP_S
+    ) -> StoreBackup:
+        """Write a copy of a running store on SQLite to a file of this machine. After an error, that file is unchanged.
+
+        Args:
+            name: of the store; its dead letters are another store.
+            file: only its owner may read it. One that exists is replaced.
+            node: the node that offers the store; empty: this client's.
+            timeout_s: seconds to wait for each of its requests.
+        Raises:
+            InvalidRequest: the file cannot be written or is that of a running store, or the store is on JetStream.
+            NotFound: the node has no such store, or this backup has ended, as when another has begun.
+        """
+        return await store_operations.backup(partial(self.ask, node=node, timeout_s=timeout_s), name, os.fspath(file))
 
     @property
     def state(self) -> State:

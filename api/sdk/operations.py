@@ -28,7 +28,7 @@ from majula.routing.operations import ClientsAnswer, LinkLine, PingAnswer, Trace
 from majula.signaling import operations as signaling_operations
 from majula.signaling.operations import NetcheckAnswer, RegisteredAnswer
 from majula.store import operations as store_operations
-from majula.store.operations import AcceptLossAnswer, StoresAnswer
+from majula.store.operations import AcceptLossAnswer, PurgeAnswer, StoresAnswer
 from majula.telemetry import operations as telemetry_operations
 from majula.telemetry.operations import FlightAnswer, InfoAnswer, QueuesAnswer, StacksAnswer, StatusAnswer, TasksAnswer
 from majula.topics import operations as topics_operations
@@ -1070,6 +1070,25 @@ class Operations(Requests):
             store_operations.AcceptLossRequest(name=name, wait_s=wait_s),
             node=node,
             timeout_s=timeout_s,
+        )
+        return found
+
+    async def purge_store(self, name: str, *, dry_run: bool = False, node: str = "", timeout_s: float = ASK_S) -> PurgeAnswer:
+        """Delete all messages of a store.
+
+        Args:
+            name: of the store; its dead letters are another store.
+            dry_run: only count.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
+        """
+        found: PurgeAnswer = await self.ask(
+            store_operations.PURGE, store_operations.PurgeRequest(name=name, dry_run=dry_run), node=node, timeout_s=timeout_s
         )
         return found
 

@@ -4,11 +4,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.state import State, Statistics
+from majula.api.sdk.store_operations import STEP_S, Retried, StoreBackup
 from majula.api.sync.operations import Operations
 from majula.api.sync.private_messages import PrivateMessages
 from majula.api.sync.raft_group import RaftGroup
@@ -119,6 +121,38 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             name: of the store, as the configuration of its node has it.
         """
         return Store(self._thread.call(self._async.store, name), self._thread)
+
+    def retry_dead_letters(
+        self, name: str, sequences: Iterable[int] | None = None, *, node: str = "", timeout_s: float = STEP_S
+    ) -> Retried:
+        """Move dead letters back to their store, with the ids of their jobs. If it is interrupted, nothing is lost: repeat it.
+
+        Args:
+            name: of the store, or of its dead letters.
+            sequences: of the dead letters; None: all that exist now.
+            node: the node that offers the store; empty: this client's.
+            timeout_s: seconds to wait for each of its requests.
+        Returns:
+            `moved`, a number; `refused`, the letters that cannot go back; `missing`, the sequences that no letter has.
+        Raises:
+            LimitReached: the queue is full. The detail of every error has the three fields, as far as they are known.
+            NotFound: the node has no such store, or the store has no dead letters of its own.
+        """
+        return self._thread.wait(self._async.retry_dead_letters(name, sequences, node=node, timeout_s=timeout_s))
+
+    def backup_store(self, name: str, file: str | os.PathLike[str], *, node: str = "", timeout_s: float = STEP_S) -> StoreBackup:
+        """Write a copy of a running store on SQLite to a file of this machine. After an error, that file is unchanged.
+
+        Args:
+            name: of the store; its dead letters are another store.
+            file: only its owner may read it. One that exists is replaced.
+            node: the node that offers the store; empty: this client's.
+            timeout_s: seconds to wait for each of its requests.
+        Raises:
+            InvalidRequest: the file cannot be written or is that of a running store, or the store is on JetStream.
+            NotFound: the node has no such store, or this backup has ended, as when another has begun.
+        """
+        return self._thread.wait(self._async.backup_store(name, file, node=node, timeout_s=timeout_s))
 
     @property
     def state(self) -> State:

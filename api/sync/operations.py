@@ -19,7 +19,7 @@ from majula.proxy.operations import CertificatesAnswer, NginxAnswer, ProxiesAnsw
 from majula.raft.operations import GroupsAnswer
 from majula.routing.operations import ClientsAnswer, LinkLine, PingAnswer, TraceAnswer, WhyAnswer
 from majula.signaling.operations import NetcheckAnswer, RegisteredAnswer
-from majula.store.operations import AcceptLossAnswer, StoresAnswer
+from majula.store.operations import AcceptLossAnswer, PurgeAnswer, StoresAnswer
 from majula.telemetry.operations import FlightAnswer, InfoAnswer, QueuesAnswer, StacksAnswer, StatusAnswer, TasksAnswer
 from majula.topics.operations import TopicsAnswer
 from majula.transfer.operations import FilesAnswer, TransferLine, TransfersAnswer
@@ -885,6 +885,22 @@ class Operations(Requests):
                 again later.
         """
         return self._thread.wait(self._async.accept_store_loss(name, wait_s, node=node, timeout_s=timeout_s))
+
+    def purge_store(self, name: str, *, dry_run: bool = False, node: str = "", timeout_s: float = ASK_S) -> PurgeAnswer:
+        """Delete all messages of a store.
+
+        Args:
+            name: of the store; its dead letters are another store.
+            dry_run: only count.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
+        """
+        return self._thread.wait(self._async.purge_store(name, dry_run=dry_run, node=node, timeout_s=timeout_s))
 
     def nats(self, *, node: str = "", timeout_s: float = ASK_S) -> NatsAnswer:
         """Show the server, duty and counts of the bridge to NATS.

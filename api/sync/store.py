@@ -28,7 +28,14 @@ class Store(Wrapper[asynchronous.Store]):
         return self._async.name
 
     def append(
-        self, topic: str, payload: object, *, id: str = "", headers: dict[str, str] | None = None, timeout_s: float = PATIENCE_S
+        self,
+        topic: str,
+        payload: object,
+        *,
+        id: str = "",
+        headers: dict[str, str] | None = None,
+        delay_s: float = 0.0,
+        timeout_s: float = PATIENCE_S,
     ) -> int:
         """Store a message, and return its sequence number once the store has confirmed it.
 
@@ -37,6 +44,7 @@ class Store(Wrapper[asynchronous.Store]):
             payload: bytes, or any value that msgpack can encode.
             id: a message with the same id is not stored again within two minutes. Empty: a random one.
             headers: strings for the application.
+            delay_s: no worker gets it before so many seconds have passed, at most 366 days. Only for a queue on SQLite.
             timeout_s: seconds to keep trying, at most 120.
         Raises:
             LimitReached: the queue is full.
@@ -44,14 +52,14 @@ class Store(Wrapper[asynchronous.Store]):
             NoProvider, Unavailable, DeadlineExceeded: no confirmation in time. If `outcome` in the detail is `unknown`, the
                 message may be stored; `ids` there has the id with which to repeat it.
         """
-        return self._thread.wait(self._async.append(topic, payload, id=id, headers=headers, timeout_s=timeout_s))
+        return self._thread.wait(self._async.append(topic, payload, id=id, headers=headers, delay_s=delay_s, timeout_s=timeout_s))
 
     def append_many(self, messages: Iterable[NewMessage], *, timeout_s: float = PATIENCE_S) -> list[int]:
         """Store 1 to 256 messages in order, with one call, and return their sequence numbers. Raises as `append`.
 
         Args:
-            messages: `majula.NewMessage(topic, payload)` each; together at most `message_bytes`. After an error, some may be
-                stored.
+            messages: `majula.NewMessage(topic, payload)` each, with `id`, `headers` and `delay_s` as for `append`; together
+                at most `message_bytes`. After an error, some may be stored.
             timeout_s: seconds to keep trying, at most 120.
         """
         return self._thread.wait(self._async.append_many(messages, timeout_s=timeout_s))
@@ -64,6 +72,7 @@ class Store(Wrapper[asynchronous.Store]):
         concurrency: int = 1,
         start: Start = "first",
         backoff_s: float = 1.0,
+        handler_timeout_s: float | None = None,
         timeout_s: float = PATIENCE_S,
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
@@ -71,12 +80,17 @@ class Store(Wrapper[asynchronous.Store]):
         A message is done when the handler returns. If it raises, the message comes again, up to the store's `attempts`. A handler
         may take longer than `ack_s`. It may get a message twice. Each runs in a fresh copy of the present `contextvars` context.
 
+        A message whose last worker died runs alone: the worker first lets its other handlers finish, for `ack_s` at most.
+
         Args:
             consumer: the name under which the store keeps the progress. Workers with the same name share the messages.
             handler: a plain function; it runs in a callback thread.
-            concurrency: most messages that this worker handles at one time, 1 to 1,000. It fetches no more than that.
+            concurrency: most messages that this worker handles at one time, 1 to 1,000. It fetches no more than that, and no
+                more than `threads` of the client. Functions and callbacks do not share its threads.
             start: where a new consumer of a log begins: `first`, `new`, or a sequence number.
             backoff_s: the pause after the first failure of a message. It doubles with each attempt, up to 256 times as long.
+            handler_timeout_s: None: no limit. Else seconds after which the attempt fails. Its thread goes
+                on, and counts against `concurrency` until it returns. Its result is ignored.
             timeout_s: seconds to wait for the store at the beginning.
         Raises:
             Conflict: the store is a queue, and has a consumer of another name.
@@ -86,10 +100,11 @@ class Store(Wrapper[asynchronous.Store]):
             self._thread.wait(
                 self._async.consume(
                     consumer,
-                    self._in_thread(handler),
+                    self._thread.in_handler_thread(handler),
                     concurrency=concurrency,
                     start=start,
                     backoff_s=backoff_s,
+                    handler_timeout_s=handler_timeout_s,
                     timeout_s=timeout_s,
                 )
             ),
@@ -97,7 +112,14 @@ class Store(Wrapper[asynchronous.Store]):
         )
 
     def fetch(
-        self, consumer: str, *, limit: int = 1, wait_s: float = 0.0, start: Start = "first", timeout_s: float = PATIENCE_S
+        self,
+        consumer: str,
+        *,
+        limit: int = 1,
+        wait_s: float = 0.0,
+        start: Start = "first",
+        worker: str = "",
+        timeout_s: float = PATIENCE_S,
     ) -> Fetched:
         """Take messages, for a program that settles them itself. The list may be empty although messages wait.
 
@@ -105,11 +127,29 @@ class Store(Wrapper[asynchronous.Store]):
             consumer, start: as for `consume`.
             limit: most messages, 1 to 256.
             wait_s: seconds to wait for the first one, at most 60.
+            worker: a random name. With it, the program promises to settle a message that has `alone` as `alone` before it runs
+                it. Without it, the store assumes that such a message runs alone at once.
             timeout_s: further seconds to keep trying.
         Returns:
             A list of `StoredMessage`. Its attribute `ack_s` has the seconds in which to settle them.
         """
-        return self._thread.wait(self._async.fetch(consumer, limit=limit, wait_s=wait_s, start=start, timeout_s=timeout_s))
+        return self._thread.wait(
+            self._async.fetch(consumer, limit=limit, wait_s=wait_s, start=start, worker=worker, timeout_s=timeout_s)
+        )
+
+    def peek(self, start: int = 1, *, limit: int = 100, timeout_s: float = PATIENCE_S) -> list[StoredMessage]:
+        """Show the messages that the store keeps, in order, and take none. It needs the right to fetch.
+
+        The list may be shorter than `limit` although more follow: go on after its last `sequence`, until it is empty.
+
+        Args:
+            start: the lowest sequence number.
+            limit: most messages, 1 to 256.
+            timeout_s: seconds to keep trying.
+        Raises:
+            InvalidRequest: the store's node is too old.
+        """
+        return self._thread.wait(self._async.peek(start, limit=limit, timeout_s=timeout_s))
 
     def settle(
         self,
@@ -118,6 +158,8 @@ class Store(Wrapper[asynchronous.Store]):
         how: How = "done",
         *,
         delay_s: float = 0.0,
+        error: str = "",
+        worker: str = "",
         timeout_s: float = PATIENCE_S,
     ) -> None:
         """Tell the store what became of fetched messages.
@@ -125,11 +167,18 @@ class Store(Wrapper[asynchronous.Store]):
         Args:
             consumer: that fetched them.
             messages: at most 1,000.
-            how: `done`; `retry`: deliver them again after `delay_s`; `working`: their `ack_s` starts anew.
+            how: `done`; `retry`: deliver them again after `delay_s`; `working`: their `ack_s` starts anew; `alone`:
+                the same, and the program now runs this message and no other.
             delay_s: for `retry`, at most a day.
+            error: for `retry`, why they failed. A dead letter keeps the first 1,000 characters.
+            worker: the fetch with this name returns now, if one waits. `messages` may be empty then.
             timeout_s: seconds to keep trying.
+        Raises:
+            InvalidRequest: a message is from `peek`.
         """
-        self._thread.wait(self._async.settle(consumer, messages, how, delay_s=delay_s, timeout_s=timeout_s))
+        self._thread.wait(
+            self._async.settle(consumer, messages, how, delay_s=delay_s, error=error, worker=worker, timeout_s=timeout_s)
+        )
 
     def forget(self, consumer: str, *, timeout_s: float = PATIENCE_S) -> None:
         """Delete the progress of a consumer, but no message. Stop its workers first: their next fetch creates it anew."""

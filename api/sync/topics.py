@@ -33,6 +33,7 @@ class Topics(Session):
             InvalidRequest: the topic, payload or headers cannot be sent.
             TooLarge: the payload is over the gateway's `message_bytes` (default 1 MiB).
             Overloaded: the buffer is full and there is no connection.
+            DeadlineExceeded: with `ack`, no answer within 30 s, which include the wait for the buffer.
             ConnectionLost: with `ack`, the connection broke before the answer; or the client is closed.
         Promise: docs/promises.md, P1. Wire: docs/protocol.md, frame PUBLISH.
         """

@@ -110,7 +110,7 @@ majula_servers:
 ##   0: no limit. Size, 0 to 64 GiB.
 #  node_bytes_per_s: 0
 ##   A gateway refuses new clients and requests (503) while its event loop has lagged by more than this for a
-##   second. 0: never. Number, 0 to 60000.
+##   second. 0: never. Milliseconds, or duration with a unit, 0 to 60000.
 #  loop_lag_ms: 1000
 ##   A gateway refuses new clients and requests (503) while its process uses more memory than this, or than three
 ##   quarters of the container's limit. 0: never. Size, 0 to 1024 GiB.
@@ -434,6 +434,9 @@ majula_servers:
 #  import: ["cmd.plant7.>"]
 ##   Functions and patterns that NATS may call, at `call.SITE.FUNCTION`. List of text.
 #  functions: ["door.*"]
+##   JetStream domain of the stores' streams, such as the hub's behind a leaf node. Text. Default: that of the
+##   server.
+#  domain: "hub"
 ##   User at the servers. Text. Default: none.
 #  user: "plant7"
 ##   Its password; also `file:PATH` or `env:NAME`, as for `token`. Secret. Default: none.

@@ -56,7 +56,8 @@ if __name__ == "__main__":
         replace(proxy.ProxyManagerActor, findings=without_root(proxy.ProxyManagerActor.findings))
     replace(member, _SAVE_ENTRIES=1)
     replace(store, _LOOK_S=0.25)
-    replace(functions, _BURY_AGAIN_S=0.5)
+    for module in (functions, tables, jetstream):
+        replace(module, BURY_AGAIN_S=0.5)
     replace(capture, _PROBLEM_S=2.0)
     replace(health, LOSS_SHOWN_S=2.0, _STALLED_S=1.0)
     replace(FailureStreak, LASTING_S=1.0)
