@@ -14,14 +14,14 @@ from majula.actors.identity import renewal
 from majula.actors.proxy import actor as proxy
 from majula.actors.raft import member
 from majula.actors.store import actor as store
-from majula.actors.store import capture, functions
+from majula.actors.store import capture, functions, jetstream
 from majula.actorsystem import sockets
 from majula.link import dialing
 from majula.rates import FailureStreak
 from majula.routing import duplicates
 from majula.runner import machine_watch, plan
 from majula.runner.__main__ import main
-from majula.store import health
+from majula.store import health, tables
 from majula.supervision import PingSettings, SupervisorSettings
 from majula.transfer import writing
 from tests.cluster.bad_disk_node import FileOnBadDisk

@@ -62,9 +62,9 @@ class Scene:
         return handle
 
     def dismiss(self, client, how):
-        if client in self.workers:
+        if client in self.workers:  # else it is draining
             self.workers.remove(client)
-            self.leaving.append((client, asyncio.create_task(how())))
+        self.leaving.append((client, asyncio.create_task(how())))
 
     async def append(self):
         jobs = [
@@ -123,7 +123,7 @@ async def test_nothing_confirmed_since_the_restore_is_lost_nothing_runs_early_an
             await eventually(scene.is_empty)
         finally:
             keeping.cancel()
-            await asyncio.wait([keeping, *(task for _, task in scene.leaving)])
+            await asyncio.gather(keeping, *(task for _, task in scene.leaving), return_exceptions=True)
             await asyncio.gather(*(client.close() for client in (*scene.workers, *(client for client, _ in scene.leaving))))
         dead = {letter.headers["Majula-Id"] for letter in await scene.client.store("jobs-dead").peek(limit=256)}
     assert scene.due_at.keys() - scene.done - dead == set()
