@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 _SHORTEST_PULL_S: Final = 0.25  # a pull that expires before a busy server has looked at it is empty although messages wait
 _LONGEST_PULL_S: Final = 3.0  # a pull is lost with its leader, and nothing tells its sender
+_IDLE_PULL_S: Final = 10.0  # each costs some 450 bytes
 _GRACE_S: Final = 0.25
 """A pull may end by itself for so long before it is given up. Giving up delays what is between two servers by `ack_s`."""
 _PEEK_S: Final = 2.0  # each message costs a round trip, so a peek over a slow line returns fewer
@@ -150,7 +151,8 @@ class JetStreamEngine:
             if not is_assumed:
                 found = await self._stream.consumer(consumer, start)
                 self._table_of(consumer).finished_up_to(found["ack_floor"]["stream_seq"])
-                pull_s = min(max(deadline - time.monotonic(), pull_s), _LONGEST_PULL_S)
+                longest_s = _LONGEST_PULL_S if self._stream.is_busy() else _IDLE_PULL_S
+                pull_s = min(max(deadline - time.monotonic(), pull_s), longest_s)
             if worker_calls is not None and worker_calls.is_set():
                 return []
             table = self._table_of(consumer)

@@ -194,19 +194,21 @@ class StreamApi:
         with self._client() as client:
             inbox = client.new_inbox()
             subscription = await client.subscribe(inbox, cb=receive)
+            ends = [ended, until, lost := asyncio.create_task(client.ended.wait())]
             try:
                 subject = f"{self._prefix}.CONSUMER.MSG.NEXT.{self._stream}.{consumer}"
                 await client.publish(subject, msgspec.json.encode(request), inbox)
                 heard = -1
-                while not (ended.done() or until.done()) and heard < len(messages):  # a slow line may take longer
+                while not any(end.done() for end in ends) and heard < len(messages):  # a slow line may take longer
                     heard = len(messages)
-                    await asyncio.wait([ended, until], timeout=wait_s + ANSWER_S, return_when=asyncio.FIRST_COMPLETED)
+                    await asyncio.wait(ends, timeout=wait_s + ANSWER_S, return_when=asyncio.FIRST_COMPLETED)
                 if until.done() and not ended.done():
                     await client.stop_interest(subscription)
                     # This request makes the consumer drop the pull. Server 2.9 would skip a retried message that meets it.
                     with contextlib.suppress(Unavailable):
                         await self.ask("CONSUMER.INFO", consumer)
             finally:
+                lost.cancel()
                 if not client.is_closed:
                     await subscription.unsubscribe()
         return messages, ended.result() if ended.done() else ""

@@ -126,7 +126,7 @@ class Stream:
 
     async def recent_contents(self) -> Contents:
         """For a caller that asks each second: while the store is idle, the last figures with their present ages."""
-        if self._contents is None or self._is_busy() or not self._is_open or not self._connection.is_connected:
+        if self._contents is None or self.is_busy() or not self._is_open or not self._connection.is_connected:
             return await self.contents()
         passed_s = self._clock() - self._measured_at
         contents = _aged(self._contents, passed_s)
@@ -180,7 +180,7 @@ class Stream:
         """While the store is idle, the answer to a probe shows that its stream is there, for a quarter of the bytes."""
         probe, unchecked_s = self._api.probe, self._clock() - self._checked_at
         is_unknown = not self._is_open or self._checked_client is not self._connection.client()
-        if is_unknown or self._is_busy() or probe.twin:
+        if is_unknown or self.is_busy() or probe.twin:
             await self._api.look_for_twin()
             return is_unknown or unchecked_s >= _CHECK_S
         if probe.is_forbidden():
@@ -189,7 +189,8 @@ class Stream:
             return True
         return unchecked_s >= _IDLE_CHECK_S
 
-    def _is_busy(self) -> bool:
+    def is_busy(self) -> bool:
+        """Whether the store is in use, or has just changed."""
         has_leases = self._contents is not None and any(one.unsettled for one in self._contents.consumers)
         used_s = max(self._settings.ack_s, _BUSY_S) if has_leases else _BUSY_S
         return self._clock() < max(self._api.used_at + used_s, self._changed_at + _BUSY_S)
