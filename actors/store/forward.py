@@ -62,7 +62,6 @@ class Forwarder:
         while True:
             try:
                 await self._source.reclaim(FORWARDER)  # what was fetched before a crash comes before newer messages
-                self._failure = ""
                 while True:
                     await self._forward_batch()
             except MajulaError as error:
@@ -71,10 +70,17 @@ class Forwarder:
 
     async def _forward_batch(self) -> None:
         limit_bytes, clock = self._batch_bytes, asyncio.get_running_loop().time
-        waiting = await self._source.fetch(FORWARDER, limit=_BATCH, limit_bytes=limit_bytes, wait_s=_WAIT_S, start="first")
-        file_id = await self._source.file_id()
+        wait_s = 0.0 if self._failure else _WAIT_S  # a failure ends when nothing waits
+        waiting = await self._source.fetch(FORWARDER, limit=_BATCH, limit_bytes=limit_bytes, wait_s=wait_s, start="first")
+        if not waiting:
+            self._failure = ""
+        purges, file_id = self._source.purges, await self._source.file_id()
         while waiting:
             await self._connection.connected()
+            await self._target.require_one_stream()
+            if self._source.purges != purges:
+                await self._source.reclaim(FORWARDER)  # what is left of the batch
+                return
             began_at = clock()
             failures = await asyncio.gather(*(self._hand_over(file_id, delivery) for delivery in waiting))
             sent_bytes = sum(len(delivery.record.data) for delivery in waiting)

@@ -218,7 +218,7 @@ class JetStreamEngine:
             if pulled_bytes > limit_bytes:
                 table.expect_large(0.0)  # its size is known from now on
             former, cause = table.arrived(receipt, max(size_bytes, pulled_bytes))
-            arrived.append(_Arrival(receipt, _delivery_of(receipt, record, former, cause), size_bytes))
+            arrived.append(_Arrival(receipt, self._delivery_of(consumer, receipt, record, former, cause), size_bytes))
         return arrived
 
     async def _deliver(self, consumer: str, messages: Sequence[Msg], limit_bytes: int, *, announces: bool) -> list[Delivery]:
@@ -242,6 +242,12 @@ class JetStreamEngine:
             raise
         table = self._table_of(consumer)
         return [replace(delivery, attempt=table.given(receipt, announces=announces)) for receipt, delivery in kept]
+
+    def _delivery_of(self, consumer: str, receipt: Receipt, record: Record, attempts: Attempts, cause: str) -> Delivery:
+        known = self._api.consumers.get(consumer)
+        life = known.info.get("created", "") if known and cause else ""
+        content = receipt.subject, record, _stored_at(record)
+        return Delivery(receipt.sequence, attempts.count, *content, attempts.is_suspect, cause, life)
 
     async def _hand_back(self, consumer: str, receipts: Sequence[Receipt]) -> None:
         for receipt in receipts:
@@ -294,7 +300,7 @@ class JetStreamEngine:
         await self._acknowledge(consumer, [one for one in receipts if one not in last], _retry_after(delay_s))
         await self._acknowledge(consumer, [one for one in receipts if one in last and one not in records], _retry_after(0.0))
         await self._acknowledge(consumer, dead, _retry_after(BURY_AGAIN_S))
-        return [_delivery_of(one, records[one], last[one], last[one].cause_of_death(limit)) for one in dead]
+        return [self._delivery_of(consumer, one, records[one], last[one], last[one].cause_of_death(limit)) for one in dead]
 
     async def _records_to_bury(self, consumer: str, receipts: Sequence[Receipt]) -> dict[Receipt, Record]:
         """Those within `DEAD_BYTES` that the server takes for unsettled. A log keeps what was finished at other nodes."""
@@ -411,10 +417,6 @@ async def _each(request: Callable[[_In], Awaitable[_Out]], items: Sequence[_In])
 
 def _retry_after(delay_s: float) -> bytes:
     return b'-NAK {"delay":%d}' % streams.nanoseconds(delay_s) if delay_s else b"-NAK"
-
-
-def _delivery_of(receipt: Receipt, record: Record, attempts: Attempts, cause: str) -> Delivery:
-    return Delivery(receipt.sequence, attempts.count, receipt.subject, record, _stored_at(record), attempts.is_suspect, cause)
 
 
 def _stored_at(record: Record) -> float:

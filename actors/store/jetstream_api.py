@@ -134,6 +134,14 @@ class StreamApi:
         if twin := self.probe.twin:
             raise Unavailable(streams.twin_problem(self._stream, twin))
 
+    async def require_one_stream(self) -> None:
+        """For a caller that deletes its own copy of what is confirmed. Without a domain, a confirmation may be the twin's."""
+        with self._client() as client:
+            await self.probe.hold(client)
+        self.require_no_twin()
+        if self.probe.former_twin and not self._connection.domain:
+            raise Unavailable(streams.twin_problem(self._stream, self.probe.former_twin))
+
     async def acknowledge(self, receipts: Sequence[str], word: bytes) -> None:
         """Send `word` to each receipt. A consumer handles these in order, so its answer to the last one confirms all."""
         self.used_at = self.clock()

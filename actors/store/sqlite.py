@@ -61,6 +61,8 @@ class SqliteEngine:
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._busy_since: float | None = None
         self._salvages = 0
+        self.purges = 0
+        """Steps of purges so far. Whoever keeps fetched messages learns by it that they may be unwanted."""
         self._is_closed = False
 
     @property
@@ -186,6 +188,7 @@ class SqliteEngine:
         last, total = await self._ask(lambda tables: tables.totals.last), 0
         while count := await self._ask(lambda tables: tables.purge(last)):
             total += count
+            self.purges += 1
         return total
 
     async def backup(self, copy: int, position: int) -> BackupAnswer:

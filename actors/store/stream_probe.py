@@ -68,6 +68,11 @@ class StreamProbe:
         return self._twin if self._clock() < self._twin_at + _TWIN_SHOWN_S else ""
 
     @property
+    def former_twin(self) -> str:
+        """The name of a second stream that has ever answered. It may be deleted, or beyond a link that is down."""
+        return self._twin
+
+    @property
     def is_last_refusal(self) -> bool:
         """Whether the `refusal` of the connection is that of a probe."""
         return self._subject.lower() in self._connection.refusal.lower()

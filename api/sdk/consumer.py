@@ -2,7 +2,9 @@
 
 It fetches only as many messages as it can begin at once. Further ones would age in its buffer while other workers are idle.
 
-A message whose last worker fell silent is a *suspect*, and runs alone: see `majula.store.attempts`.
+A message whose last worker fell silent is a *suspect*, and runs alone: see `majula.store.attempts`. A crash ends all consumers
+of a program, so it has a *turn* in which no consumer of its client fetches or begins anything. The turn is limited, because the
+suspect may take hours or wait for another job. It doubles with each attempt, until it is long enough to convict.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ _AFTER_EMPTY_S = 0.05  # a store may answer at once with nothing
 _AFTER_ERROR_S = 1.0
 _SETTLE_S = 15.0
 _DOUBLINGS = 8
+_TURN_DOUBLINGS = 20
 _LONGEST_DELAY_S = 86_400.0
 
 
@@ -150,7 +153,7 @@ class Consumer:
         self._ack_s = 0.0
         self._held: dict[asyncio.Task[None], StoredMessage] = {}  # from the fetch until the store has the verdict
         self._failed: set[asyncio.Task[None]] = set()
-        self._suspects: set[asyncio.Task[None]] = set()
+        self._turns: dict[asyncio.Task[None], asyncio.Future[None]] = {}  # of suspects; done when the turn has ended
         self._overdue: set[asyncio.Task[None]] = set()  # handlers that still run after their timeout; each keeps its slot
         self._task_ended = asyncio.Event()
         self._done: list[StoredMessage] = []  # for the next call of `settle`
@@ -209,8 +212,11 @@ class Consumer:
         It does not wait for a handler that is past its `handler_timeout_s`.
         """
         own = callers()
+        suspects = [self._held[task] for task in self._turns if task not in own]
         for task in {self._fetching, *self._held, *self._overdue} - own:
             task.cancel()
+        if suspects:  # this silence is not theirs
+            await self._settle(suspects, "beside", timeout_s=_LAST_FETCH_S)
         await self._until(partial(self._has_ended, own))
 
     # --- fetching
@@ -218,6 +224,9 @@ class Consumer:
     async def _fetch(self) -> None:
         while not self._is_draining:
             await self._until(lambda: self._free_slots() > 0)
+            if turns := self._open_turns():
+                await asyncio.wait(turns)
+                continue
             try:
                 fetched = await self._fetch_once()
             except MajulaError as error:
@@ -244,7 +253,7 @@ class Consumer:
             self._is_fetch_open = False
 
     def _free_slots(self) -> int:
-        return 0 if self._suspects else self._concurrency - len(self._held) - len(self._overdue)
+        return self._concurrency - len(self._held) - len(self._overdue)
 
     async def _end_fetch(self, timeout_s: float) -> None:
         """Let the store answer the open fetch now. To cancel it would drop the messages that are on their way."""
@@ -259,27 +268,52 @@ class Consumer:
 
     def _take(self, fetched: Fetched) -> None:
         self._ack_s = fetched.ack_s
+        turns = self._open_turns()
         for message in fetched:
-            self._hold(message, self._handle(message, self._running_before() if message.alone else set()))
+            if not message.alone:
+                self._hold(message, self._handle(message, turns, []))
+                continue
+            before = [task for one in {self, *self._neighbours} for task in (*one._held, *one._overdue)]
+            task = self._hold(message, self._handle(message, turns, before))
+            self._turns[task] = task.get_loop().create_future()
 
-    def _running_before(self) -> set[asyncio.Task[None]]:
-        """What a new suspect waits for. A crash ends all consumers of a program, so their suspects come back together."""
-        return {*self._held, *self._overdue, *(task for other in self._neighbours for task in other._suspects)}
+    # --- suspects
+
+    def _open_turns(self) -> list[asyncio.Future[None]]:
+        return [turn for one in {self, *self._neighbours} for turn in one._turns.values()]
+
+    def _end_turn(self, task: asyncio.Task[None]) -> None:
+        if turn := self._turns.pop(task, None):
+            turn.set_result(None)
+
+    async def _isolate(self, task: asyncio.Task[None], suspect: StoredMessage, before: list[asyncio.Task[None]]) -> None:
+        """Wait for the other handlers. If they end in time, tell the store that a crash from now on is this message's own."""
+        if before:
+            await asyncio.wait(before, timeout=self._ack_s)
+        if not all(other.done() for other in before):
+            self._end_turn(task)
+            return
+        await self._settle([suspect], "alone")
+        self._client.spawn(self._limit_turn(task, suspect, self._turns[task]), name=f"majula turn {self._store.name}")
+
+    async def _limit_turn(self, task: asyncio.Task[None], suspect: StoredMessage, turn: asyncio.Future[None]) -> None:
+        await asyncio.wait([turn], timeout=self._ack_s * 2 ** min(suspect.attempt, _TURN_DOUBLINGS))
+        if not turn.done():
+            await self._settle([suspect], "beside")
+            self._end_turn(task)
 
     # --- the tasks of messages
 
     def _hold(self, message: StoredMessage, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = self._client.spawn(work, name=f"majula handler {self._store.name}")
         self._held[task] = message
-        if message.alone:
-            self._suspects.add(task)
         task.add_done_callback(self._release)
         return task
 
     def _release(self, task: asyncio.Task[None]) -> None:
         self._held.pop(task, None)
         self._failed.discard(task)
-        self._suspects.discard(task)
+        self._end_turn(task)
         self._overdue.discard(task)
         self._task_ended.set()
 
@@ -295,11 +329,14 @@ class Consumer:
                     await self._task_ended.wait()
         return condition()
 
-    async def _handle(self, message: StoredMessage, before: set[asyncio.Task[None]]) -> None:
+    async def _handle(self, message: StoredMessage, turns: list[asyncio.Future[None]], before: list[asyncio.Task[None]]) -> None:
+        """turns: of earlier suspects. before: for a suspect, all earlier handlers."""
         task = asyncio.current_task()
         assert task is not None
+        if turns:
+            await asyncio.wait(turns)
         if message.alone:
-            await self._isolate(message, before)
+            await self._isolate(task, message, before)
         try:
             await self._run_handler(task, message)
         except BaseException as error:
@@ -321,13 +358,6 @@ class Consumer:
             self._settling = self._client.spawn(self._settle_done(), name=f"majula settle {self._store.name}")
         await asyncio.shield(self._settling)
 
-    async def _isolate(self, suspect: StoredMessage, before: set[asyncio.Task[None]]) -> None:
-        """Wait for the other handlers. If they end in time, tell the store that a crash from now on is this message's own."""
-        if before:
-            await asyncio.wait(before, timeout=self._ack_s)
-        if all(task.done() for task in before):
-            await self._settle([suspect], "alone")
-
     async def _run_handler(self, task: asyncio.Task[None], message: StoredMessage) -> None:
         timer = None
         if self._handler_timeout_s is not None:
@@ -345,9 +375,15 @@ class Consumer:
         _log.warning("handler.timed_out store=%s sequence=%d attempt=%d", self._store.name, message.sequence, message.attempt)
         self._release(task)
         self._overdue.add(task)
+        task.get_loop().call_later(self._ack_s, self._report_blockade)
         task.cancel(OVERDUE)
         error = f"TimeoutError: the handler has not returned within its handler_timeout_s of {self._handler_timeout_s:g} s"
         self._failed.add(self._hold(message, self._retry(message, error)))
+
+    def _report_blockade(self) -> None:
+        if len(self._overdue) >= self._concurrency and not self._fetching.done():
+            text = "consumer.blocked store=%s consumer=%s: all %d handlers hang past their timeout, so it fetches nothing"
+            _log.error(text, self._store.name, self._name, len(self._overdue))
 
     # --- settling
 

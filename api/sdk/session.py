@@ -340,6 +340,7 @@ class Session:
             self._dialling = None
         if self._connection is not None:
             self._flush()  # BYE waits behind the published messages
+        if self._connection is not None:  # the write may have found it broken
             self._connection.close()
             self._connection = None
 

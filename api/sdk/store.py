@@ -178,7 +178,7 @@ class Store:
         A message is done when the handler returns. If it raises, the message comes again, up to the store's `attempts`. A handler
         may take longer than `ack_s`. It may get a message twice. Each runs in a fresh copy of the present `contextvars` context.
 
-        A message whose last worker died runs alone: the worker first lets its other handlers finish, for `ack_s` at most.
+        A message whose last worker died runs alone: the client's other handlers of stores finish first, for `ack_s` at most.
 
         Args:
             consumer: the name under which the store keeps the progress. Workers with the same name share the messages.
@@ -283,7 +283,7 @@ class Store:
             consumer: that fetched them.
             messages: at most 1,000.
             how: `done`; `retry`: deliver them again after `delay_s`; `working`: their `ack_s` starts anew; `alone`:
-                the same, and the program now runs this message and no other.
+                the same, and the program now runs this message and no other; `beside`: the same, and that has ended.
             delay_s: for `retry`, at most a day.
             error: for `retry`, why they failed. A dead letter keeps the first 1,000 characters.
             worker: the fetch with this name returns now, if one waits. `messages` may be empty then.

@@ -6,7 +6,6 @@ import asyncio
 import os
 import tempfile
 from collections.abc import Awaitable, Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from majula.api.sdk.pool import Pool
 from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.store import check_store_name
 from majula.errors import InvalidRequest, MajulaError
@@ -84,7 +84,7 @@ async def backup(ask: Ask, name: str, file: str) -> StoreBackup:
     check_store_name(name)
     out, request = _NewFile(file), stores.BackupRequest(name)
     # One thread keeps the order: also after a cancellation, the file is discarded after its last write.
-    thread = ThreadPoolExecutor(1, "majula-backup")
+    thread = Pool("majula-backup", threads=1)
     in_thread = partial(asyncio.get_running_loop().run_in_executor, thread)
     try:
         await in_thread(out.open)

@@ -23,12 +23,12 @@ KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 PUBLIC_PORT = 18_443
 
 _UNIT_S = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0, "w": 604_800.0}
-_UNIT_BYTES = {"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "kB": 10**3, "MB": 10**6, "GB": 10**9}
+_UNIT_BYTES = {"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "kB": 10**3, "KB": 10**3, "MB": 10**6, "GB": 10**9}
 _DURATION = re.compile(r"(?:[0-9]{1,12}(?:\.[0-9]{1,9})?(?:ns|us|ms|s|m|h|d|w)){1,8}")
 _DURATION_PART = re.compile(r"([0-9.]+)(ns|us|ms|s|m|h|d|w)")
 _SECONDS = re.compile(r"[0-9]{1,12}(?:\.[0-9]{1,20})?")
 _BYTES = re.compile(r"[0-9]{1,18}")
-_SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,6})?) ?(B|KiB|MiB|GiB|kB|MB|GB)")
+_SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,6})?) ?(B|KiB|MiB|GiB|kB|KB|MB|GB)")
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,128}")
 _ROLE = re.compile(r"[a-z_]{1,64}(?::[A-Za-z0-9._-]{1,128})?")
 _PUBLIC_KEY = re.compile(r"[0-9A-Fa-f]{64}")

@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 import msgspec
 
-SILENT: Final = "its worker fell silent while it ran this message alone: it died, hung or lost its connection"
+SILENT: Final = "its worker fell silent after this message was repeated on its own: it died, hung or lost its connection"
 NO_REASON: Final = "its worker asked for a retry, and gave no reason"
 
 Stage = Literal[0, 1, 2]
@@ -51,8 +51,9 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         stage: Stage = ALONE if self.is_suspect and not announces else OUT
         return Attempts(self.count + 1, stage, self.excused + (self.stage == OUT))
 
-    def begun_alone(self) -> Attempts:
-        return Attempts(self.count, ALONE, self.excused)
+    def announced(self, *, is_alone: bool) -> Attempts:
+        """Its worker says whether it runs it alone now."""
+        return Attempts(self.count, ALONE if is_alone else OUT, self.excused)
 
     def failed(self, error: str, limit: int) -> Attempts:
         """Its worker asks for a retry."""

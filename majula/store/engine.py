@@ -51,6 +51,8 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
     """See `attempts`."""
     cause_of_death: str = ""
     """Not empty: no worker gets it, and it is to become a dead letter."""
+    life: str = ""
+    """Of a dead one. After a restore or a replay a message can die again, and that is no repetition of its first dead letter."""
 
 
 class Contents(msgspec.Struct, frozen=True):

@@ -98,7 +98,7 @@ class Totals(msgspec.Struct, array_like=True):
     offset_s: float = 0.0
     """What the wall clock was ahead of `clock`."""
     highest_offset_s: float = 0.0
-    """The most that it ever was."""
+    """Higher than `offset_s` while the wall clock is in doubt, because it was behind at a start."""
 
     def note_time(self, now: float, offset_s: float) -> None:
         self.clock, self.offset_s, self.highest_offset_s = now, offset_s, max(offset_s, self.highest_offset_s)

@@ -160,7 +160,8 @@ class ConsumerAttempts:
             return
         attempts = self.attempts_of(receipt)
         if attempts is not None and attempts.stage != WAITING and how != "working":
-            self._use(receipt).attempts = attempts.failed(error, self._limit) if how == "retry" else attempts.begun_alone()
+            after = attempts.failed(error, self._limit) if how == "retry" else attempts.announced(is_alone=how == "alone")
+            self._use(receipt).attempts = after
 
     def finished_up_to(self, sequence: int) -> None:
         """The server says that no message up to this one is unsettled."""

@@ -40,7 +40,7 @@ NAME: Final = f"^[A-Za-z0-9_-]{{1,64}}{END}"
 
 Verb = Literal["append", "fetch", "settle", "forget"]
 Kind = Literal["queue", "log"]
-How = Literal["done", "retry", "working", "alone"]
+How = Literal["done", "retry", "working", "alone", "beside"]
 Name = Annotated[str, msgspec.Meta(pattern=NAME)]
 SequenceNumber = Annotated[int, msgspec.Meta(ge=1, le=1 << 53)]
 Start = Literal["first", "new"] | SequenceNumber
@@ -140,8 +140,8 @@ class FetchAnswer(msgspec.Struct, frozen=True):
 class SettleRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """receipts: of fetched messages. how: `done`: never deliver them again; `retry`: deliver them again after `delay_s`;
     `working`: their `ack_s` starts anew; `alone`: likewise, and the worker now runs this message and no other, so its silence
-    would count as a failure. error: with `retry`, why they failed; a dead letter keeps it. worker: its fetch, if one waits,
-    returns now. The result is null."""
+    would count as a failure; `beside`: likewise, and `alone` no longer holds. error: with `retry`, why they failed; a dead letter
+    keeps it. worker: its fetch, if one waits, returns now. The result is null."""
 
     consumer: Name
     receipts: Annotated[list[str], msgspec.Meta(max_length=MOST_UNSETTLED)]

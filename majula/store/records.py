@@ -144,7 +144,7 @@ def _dead_headers(consumer: str, delivery: Delivery, *, is_short: bool) -> dict[
 
 def _key_of(consumer: str, delivery: Delivery) -> str:
     """After a loss or a restore, another message may have the same sequence. It must not count as a repetition."""
-    return f"{consumer}.{delivery.sequence}.{blake2s(_encode(delivery.record), digest_size=8).hexdigest()}"
+    return f"{consumer}.{delivery.sequence}.{blake2s(_encode((delivery.record, delivery.life)), digest_size=8).hexdigest()}"
 
 
 def revived(letter: Delivery, *, is_log: bool) -> NewMessage:

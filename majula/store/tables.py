@@ -29,6 +29,7 @@ from majula.store.waiting import DELAYED, Waiting
 _EXPIRED: Final = 20_000
 _PURGED, _PURGED_BYTES = 1_000, 32 << 20
 _STEP_S: Final = 1.0  # the wall clock has been set if it has moved by so much against the store's
+_DOUBT_S: Final = 3_600.0  # a wall clock that is behind at the start, and is not set within this time, is taken to be right
 
 _ONWARDS: Final = f"{MESSAGES} WHERE sequence >= ? ORDER BY sequence LIMIT ?"
 _UNDELAYED_ONWARDS: Final = (
@@ -56,6 +57,7 @@ class Tables:
         self.totals = msgspec.msgpack.decode(rows.pop(TOTALS, b""), type=Totals)
         self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
         self._now, self._offset_s = self.totals.clock, self.totals.offset_s
+        self._started_at = inf
 
     def check(self) -> None:
         """Raises ValueError if rows are missing, and Damaged if the store has another kind."""
@@ -69,9 +71,15 @@ class Tables:
 
     def set_time(self, now: float, wall: float) -> None:
         """Of the next requests, by the store's clock and by the wall clock."""
-        self._now, self._offset_s = now, wall - now
-        if abs(self._offset_s - self.totals.offset_s) > _STEP_S:
+        totals, offset_s = self.totals, wall - now
+        self._started_at = min(self._started_at, now)
+        was_set = now > self._started_at and abs(offset_s - self._offset_s) > _STEP_S
+        if (was_set or now > self._started_at + _DOUBT_S) and totals.highest_offset_s > offset_s + _STEP_S:
+            totals.highest_offset_s = offset_s
             self._changed.add(TOTALS)
+        if abs(offset_s - totals.offset_s) > _STEP_S:
+            self._changed.add(TOTALS)
+        self._now, self._offset_s = now, offset_s
 
     # --- appends
 
@@ -133,7 +141,7 @@ class Tables:
         progress = self._consumers.get(consumer) or self._add_consumer(consumer, start)
         progress.drop_before(self._first())
         is_worker = not self._is_forwarder(consumer)  # an outage is no fault of a message
-        due_at, turn = self._now + self._settings.ack_s, _random()
+        due_at, new_turn = self._now + self._settings.ack_s, _random()
         found: list[Delivery] = []
         for (sequence, stored_at, data, crc), former in self._next_rows(consumer, progress, limit):
             limit_bytes -= len(checked_row(sequence, stored_at, data, crc))
@@ -150,9 +158,11 @@ class Tables:
                 cause = former.attempts.cause_of_death(self._settings.attempts if is_worker else 0)
                 history = former.attempts.given_up(cause) if cause else former.attempts.delivered(announces=announces)
                 attempt, is_suspect = history.count, is_worker and former.attempts.is_suspect and not cause
+            turn = former.turn if former and cause else new_turn  # so a repeated burial has the same `life`
             progress.leases[sequence] = Lease(history, due_at, record.mark, turn)
             receipt = f"{self.totals.file_id}.{consumer}.{sequence}.{attempt}.{record.mark:x}.{turn:x}"
-            found.append(Delivery(sequence, attempt, receipt, record, stored_at + self._offset_s, is_suspect, cause))
+            life = f"{turn:x}" if cause else ""
+            found.append(Delivery(sequence, attempt, receipt, record, stored_at + self._offset_s, is_suspect, cause, life))
             self._changed.add(consumer)
             if is_suspect:  # they come first, so no living message is before it
                 break
@@ -242,13 +252,14 @@ class Tables:
                 if cause := attempts.cause_of_death(self._settings.attempts):
                     pause_s = 0.0
                     if dead_bytes < DEAD_BYTES:
-                        dead.append(self._shown(self._row(sequence), attempt=attempt, receipt=receipt, cause_of_death=cause))
+                        shown = self._shown(self._row(sequence))
+                        dead.append(replace(shown, attempt=attempt, receipt=receipt, cause_of_death=cause, life=f"{turn:x}"))
                         dead_bytes, pause_s = dead_bytes + len(dead[-1].record.data), BURY_AGAIN_S
                 self._release(consumer, sequence)
                 self._waiting.add(consumer, [(sequence, replace(lease, history=attempts, due_at=self._now + pause_s))])
                 progress.retries += 1
             elif sequence in progress.leases:
-                history = lease.attempts.begun_alone() if how == "alone" else lease.history
+                history = lease.history if how == "working" else lease.attempts.announced(is_alone=how == "alone")
                 progress.leases[sequence] = replace(lease, history=history, due_at=self._now + self._settings.ack_s)
         return dead
 
@@ -300,9 +311,9 @@ class Tables:
                 found.append(self._shown(row))
         return found
 
-    def _shown(self, row: Any, *, attempt: int = 0, receipt: str = "", cause_of_death: str = "") -> Delivery:
+    def _shown(self, row: Any) -> Delivery:
         record = _decode_record(checked_row(*row))
-        return Delivery(row[0], attempt, receipt, record, row[1] + self._offset_s, cause_of_death=cause_of_death)
+        return Delivery(row[0], 0, "", record, row[1] + self._offset_s)
 
     def contents(self) -> Contents:
         totals, first = self.totals, self._first()

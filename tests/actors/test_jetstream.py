@@ -337,6 +337,19 @@ class Outbox:
         self.dead.append(delivery.sequence)
 
 
+async def test_forward_drops_the_batch_that_it_holds_when_its_store_is_purged(open_engine, connection, name, tmp_path):
+    async with Outbox(tmp_path / "outbox", name, connection) as outbox:
+        await outbox.engine.append([record(b"wrong")])
+        outbox.start()
+        await until(lambda: "it is missing" in outbox.forwarder.problem)
+        assert await outbox.engine.purge() == 1
+        await until(lambda: not outbox.forwarder.problem)
+        target = await open_engine()
+        await outbox.engine.append([record(b"right")])
+        await outbox.drained()
+    assert [one.record.data for one in await fetch_all(target, 1)] == [b"right"]
+
+
 async def test_forward_keeps_messages_until_the_stream_exists(open_engine, connection, name, tmp_path):
     sent = [b"%d" % number for number in range(250)]
     async with Outbox(tmp_path / "outbox", name, connection) as outbox:

@@ -161,6 +161,20 @@ async def test_streams_that_were_made_while_the_link_was_down_are_named_and_ackn
     assert (await messages_in(sides.at_hub), await messages_in(sides.at_leaf)) == (2, 2)
 
 
+async def test_forward_that_has_seen_two_streams_keeps_its_messages_also_when_the_link_is_down(sides, tmp_path, monkeypatch):
+    monkeypatch.setattr("majula.actors.store.stream_probe._LONGEST_HOLD_S", 1.5)  # for a loaded machine
+    monkeypatch.setattr("majula.actors.store.stream_probe._TWIN_SHOWN_S", 0.0)  # as if the other had fallen silent
+    await sides.start()
+    for connection in (sides.at_hub, sides.at_leaf):
+        await StreamApi(connection, "NAME").ask("STREAM.CREATE", request=streams.stream_config(STORE))
+    await until(lambda: _is_heard(sides.leaf))
+    async with Outbox(tmp_path / "outbox", "NAME", sides.at_leaf) as outbox:
+        await outbox.engine.append([record()])
+        outbox.start()
+        await until(lambda: "a second stream" in outbox.forwarder.problem)
+        assert ((await outbox.engine.contents()).messages, await messages_in(sides.at_leaf)) == (1, 0)
+
+
 async def test_twin_is_forgotten_when_it_has_been_deleted(sides):
     await sides.start()
     for connection in (sides.at_hub, sides.at_leaf):

@@ -33,6 +33,7 @@ STORES = {
     "poison": {"attempts": 2},
     "failing": {"attempts": 2},
     "suspects": {"attempts": 1, "ack_s": 0.5},
+    "again": {"kind": "log", "attempts": 1},
     "called": {},
     "peeked": {},
     "delayed": {},
@@ -261,13 +262,24 @@ async def test_jobs_of_a_silent_worker_come_alone_and_only_silence_alone_kills(c
         if one.payload != "poison":
             await settle(client, store, [one], "done")
             done.add(one.payload)
-    for _ in range(2):  # the worker has not said that it runs it
+    for words in ([], ["alone", "beside"], []):  # the worker does not say that it runs it alone, or takes that back
         (one,) = await fetch_some(client, store, worker="w")
+        for how in words:
+            await settle(client, store, [one], how)
     await settle(client, store, [one], "alone")
     waiting = asyncio.create_task(fetch(client, store, worker="w", wait_s=60))
     (letter,) = await take(client.store(f"suspects-{engine}-dead"), 1)
     await settle(client, store, [], "done", worker="w")
     assert (letter.payload, "fell silent" in letter.headers["Majula-Error"], await waiting) == ("poison", True, [])
+
+
+async def test_message_that_dies_again_in_a_replay_gets_another_dead_letter(client, engine):
+    store = client.store(f"again-{engine}")
+    await store.append("t", 1)
+    for _ in range(2):
+        await store.settle("c", await take(store, 1), "retry")
+        await store.forget("c")
+    assert len(await client.store(f"again-{engine}-dead").peek()) == 2
 
 
 async def test_call_of_a_worker_ends_its_fetch_also_if_it_overtakes_that(client, engine):

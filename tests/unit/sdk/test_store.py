@@ -326,6 +326,46 @@ async def test_the_suspects_of_two_workers_of_one_client_take_turns(client):
     assert [(one.how, *one.receipts) for one in verdicts] == [("alone", "r1"), ("done", "r1"), ("alone", "r2")]
 
 
+async def test_a_suspect_keeps_the_other_workers_of_its_client_waiting_until_it_has_taken_its_word_back(client):
+    handler = Handler()
+    await client.consume(handler, fetched(1, alone=True, ack_s=0.05))
+    await client.consume(handler, fetched(2), concurrency=2)
+    assert (await client.verdict()).how == "alone"
+    while (word := await client.asked["settle"].get()).request.how == "working":
+        word.answer.set_result(None)
+    assert (word.request.how, handler.begun.qsize(), client.asked["fetch"].empty()) == ("beside", 1, True)
+    word.answer.set_result(None)
+    handler.finish[2].set()
+    assert (await client.verdict()).receipts == ["r2"]
+    assert (await client.asked["fetch"].get()).request.limit
+
+
+async def test_a_suspect_is_not_alone_beside_a_job_of_another_worker_of_its_client(client):
+    handler = Handler()
+    handler.finish[2].set()
+    await client.consume(handler, fetched(1))
+    await client.consume(handler, fetched(2, alone=True, ack_s=0.01))
+    assert (await client.verdict()).how == "done"
+
+
+async def test_a_stop_takes_back_that_a_suspect_runs_alone(client):
+    worker = await client.consume(Handler(), fetched(1, alone=True))
+    assert (await client.verdict()).how == "alone"
+    stopping = asyncio.create_task(worker.stop())
+    assert (await client.verdict()).how == "beside"
+    await stopping
+
+
+async def test_a_worker_says_so_when_all_its_handlers_hang(client, caplog):
+    handler = Handler(is_stubborn=True)
+    await client.consume(handler, fetched(1, ack_s=0.01), handler_timeout_s=0.01)
+    await client.verdict()
+    async with asyncio.timeout(20):
+        while "consumer.blocked" not in caplog.text:
+            await asyncio.sleep(0.01)
+    handler.finish[1].set()
+
+
 async def test_a_suspect_runs_also_if_its_announcement_fails(client):
     await client.consume(print, fetched(1, alone=True))
     await client.answer("settle", DiskFull())

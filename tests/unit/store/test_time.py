@@ -133,7 +133,7 @@ def test_silence_beside_others_spends_no_attempt(opened):
         dead = store.settle(store.fetch(), "retry", error="OSError")
         assert [one.cause_of_death for one in dead] == ["OSError"] * is_last
     store.restart(5)  # its dead letter was not stored
-    assert [(one.attempt, one.cause_of_death) for one in store.fetch()] == [(3, "OSError")]
+    assert [(one.attempt, one.cause_of_death, one.life) for one in store.fetch()] == [(3, "OSError", dead[0].life)]
 
 
 @pytest.mark.parametrize(("limit", "deliveries"), [(1, 2), (2, 2), (5, 5)])
@@ -181,6 +181,22 @@ def test_start_without_a_clock_battery_costs_nothing_when_the_clock_is_set_after
     store.wall_error_s = 0
     store.ask(Tables.expire)
     assert data(store.fetch()) == [b"before", b"in 1970"]
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_clock_that_was_once_ahead_takes_nothing_from_a_later_downtime(opened, is_stopped):
+    store = opened()
+    store.wall_error_s = 2 * DAY_S
+    store.append(b"first")
+    if is_stopped:
+        store.restart()
+    store.wall_error_s = 0
+    store.ask(Tables.expire)
+    store.now += 3_601 if is_stopped else 1
+    store.append(b"delayed", delay_s=DAY_S)
+    store.restart(2.5 * DAY_S)
+    assert store.ask(Tables.contents).oldest_s > 2.5 * DAY_S
+    assert data(store.fetch()) == [b"delayed", b"first"]
 
 
 def test_file_that_is_opened_again_after_a_failure_keeps_its_clock(opened):
