@@ -17,6 +17,7 @@ from majula.actors.store.jetstream_api import StreamApi
 from majula.actors.store.sqlite import SqliteEngine
 from majula.errors import MajulaError, TooLarge
 from majula.store.engine import Delivery, Record
+from majula.store.records import as_seen_by
 from majula.store.settings import FORWARDER, StoreSettings
 
 _BATCH: Final = 100
@@ -94,7 +95,9 @@ class Forwarder:
 
     async def _hand_over(self, file_id: str, delivery: Delivery) -> str:
         """Why the message is not safe elsewhere yet; empty: it is."""
-        record = delivery.record
+        record = as_seen_by(FORWARDER, delivery.record) if self._settings.kind == "log" else delivery.record
+        if record is None:  # it was forwarded before another consumer gave it up
+            return ""
         id = f"{file_id}.{delivery.sequence}" + (f".{record.mark:x}" if record.mark else "")  # without one: as 0.2 has sent it
         try:
             await self._target.append([Record(record.topic, record.encoding, record.data, record.headers, id)])

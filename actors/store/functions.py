@@ -123,12 +123,13 @@ class StoreFunctions:
         """The messages for the worker. One that is beyond the size of the answer comes again after `ack_s`, uncounted."""
         alive, dead, foreign = [], [], []
         for one in found:
-            if one.record.headers and self._settings.kind == "log" and one.record.headers.get(records.FOR, consumer) != consumer:
+            record = records.as_seen_by(consumer, one.record) if self._settings.kind == "log" else one.record
+            if record is None:
                 foreign.append(one.receipt)
             elif one.cause_of_death:
                 dead.append(one)
             else:
-                alive.append(one)
+                alive.append(one if record is one.record else msgspec.structs.replace(one, record=record))
         messages = records.answer_of(alive, self._message_bytes)
         if alive and not messages:
             cause = f"no worker can get it: it has more than the {self._message_bytes} bytes of `limits.message_bytes`"

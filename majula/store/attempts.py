@@ -14,6 +14,9 @@ import msgspec
 SILENT: Final = "its worker fell silent after this message was repeated on its own: it died, hung or lost its connection"
 NO_REASON: Final = "its worker asked for a retry, and gave no reason"
 
+MOST_EXCUSED: Final = 30
+"""More silences are no chance, also if no worker has said that it ran the message alone."""
+
 Stage = Literal[0, 1, 2]
 WAITING: Final = 0
 """It was never delivered, or its handler has failed."""
@@ -42,6 +45,8 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """For a message that is due again: why it is a dead letter; empty: it is none. limit: 0: there is none."""
         if limit and self.stage == ALONE and self.count >= limit:  # so the earlier silences were its own, too
             return SILENT
+        if limit and self.stage == OUT and self.excused >= MOST_EXCUSED:
+            return f"its workers fell silent {self.excused + 1} times; it may kill them before its handler begins"
         if limit and self.stage == WAITING and self.count - self.excused >= limit:
             return self.error or NO_REASON
         return ""

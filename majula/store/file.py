@@ -35,9 +35,11 @@ TOTALS: Final = ""
 MESSAGES: Final = "SELECT sequence, stored_at, data, crc FROM messages"
 """The columns that `checked_row` takes. All formats have them."""
 
+UNDELAYED_INDEX: Final = "CREATE INDEX undelayed ON messages (sequence) WHERE is_delayed IS NULL"
+"""A file gets it with its first delay. So other stores do not pay for it, and a file of format 1 opens on a full disk."""
+
 _TO_FORMAT_2: Final = """
 ALTER TABLE messages ADD COLUMN is_delayed INTEGER;
-CREATE INDEX undelayed ON messages (sequence) WHERE is_delayed IS NULL;
 CREATE TABLE waiting (
     consumer TEXT, sequence INTEGER, due_at REAL, data BLOB, crc INTEGER, PRIMARY KEY (consumer, sequence)
 ) WITHOUT ROWID;
@@ -184,13 +186,14 @@ class StoreFile:
             connection.execute("PRAGMA locking_mode=EXCLUSIVE")
             version = self._check(connection)
             connection.execute(f"PRAGMA journal_size_limit={_WAL_BYTES}")
+            connection.execute("PRAGMA temp_store=MEMORY")  # to make an index; the node may have no folder for temporary files
             connection.execute("PRAGMA secure_delete=OFF")  # on Debian it is on: deleted rows would be overwritten
             disk = os.statvfs(self.path.parent)
             self._reserve_bytes = min(_RESERVE_BYTES, disk.f_blocks * disk.f_frsize // 16) or _RESERVE_BYTES
             self._resume_checkpoints(connection)
             counter = Counter(connection)
             if version == 1:
-                connection.executescript(f"PRAGMA temp_store=MEMORY; BEGIN; {_TO_FORMAT_2}")
+                connection.executescript(f"BEGIN; {_TO_FORMAT_2}")
                 counter.step()
                 connection.execute("COMMIT")
             # In one step: the status reads it from another thread, and a new store has no reserve yet.

@@ -14,18 +14,18 @@ from typing import Final
 
 from majula.raft.wal import committed_headers
 
-_COUNTER: Final = slice(68, 72)
+_FORMAT, _COUNTER = slice(60, 64), slice(68, 72)
 _NUMBERS: Final = 1 << 31
 
 
 def is_foreign(log: Path, header: bytes) -> bool:
     """header: the first 100 bytes of the file, which is not open."""
     headers = committed_headers(log)
-    if headers is None:
+    if headers is None or not header.startswith(b"SQLite format 3\0"):  # the log mends a torn header
         return False
     own = _counter_in(header)
     if not headers:
-        return own != 0  # format 1 has no counter, and so few of its commits write the header
+        return int.from_bytes(header[_FORMAT]) != 1  # format 1 has no counter, and so few of its commits write the header
     # Up to the second next, so that a damaged first commit is found as damage.
     return not any((_counter_in(one) - own) % _NUMBERS <= 2 for one in headers)
 

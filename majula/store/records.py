@@ -82,6 +82,16 @@ def message_of(topic: str, encoding: Encoding, data: bytes, headers: dict[str, s
     return NewMessage(topic, None, data, headers, id)
 
 
+def as_seen_by(consumer: str, record: Record) -> Record | None:
+    """A record of a log, without `FOR`: a handler may pass its headers on. None: it is for another consumer."""
+    if not record.headers or FOR not in record.headers:
+        return record
+    headers = dict(record.headers)
+    if headers.pop(FOR) != consumer:
+        return None
+    return msgspec.structs.replace(record, headers=headers or None)
+
+
 def fetched(delivery: Delivery) -> FetchedMessage:
     """A delivery, as `fetch` returns it."""
     record = delivery.record

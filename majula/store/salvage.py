@@ -16,7 +16,7 @@ import msgspec
 
 from majula.store.attempts import Attempts
 from majula.store.engine import Record
-from majula.store.file import MESSAGES, TOTALS, Damaged, StoreFile, Totals, about_row, checked_row
+from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row
 from majula.store.operations import DUPLICATES_S, Kind
 from majula.store.progress import Lease, Progress
 from majula.store.waiting import DELAYED, Waiting, lease_of
@@ -115,6 +115,8 @@ def _copy_consumer(old: sqlite3.Connection, new: sqlite3.Connection, name: str, 
 def _copy_delays(new: sqlite3.Connection, consumers: dict[str, Progress], totals: Totals) -> None:
     """They come from the messages. One that the consumer has fetched has had its delay."""
     waiting = Waiting(new)
+    if new.execute(f"{MESSAGES} WHERE is_delayed LIMIT 1").fetchone():
+        new.execute(UNDELAYED_INDEX)
     for sequence, stored_at, data, _ in new.execute(f"{MESSAGES} WHERE is_delayed"):
         if not any(sequence in progress.leases or waiting.find(name, sequence) for name, progress in consumers.items()):
             record = msgspec.msgpack.decode(data, type=Record)

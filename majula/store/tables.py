@@ -1,6 +1,7 @@
 """Queues and logs in the tables of a `StoreFile`: the requests within one transaction of a `Database`. All functions block.
 
-No request reads more rows than it returns or deletes, so its cost does not depend on the backlog.
+No request reads more rows than it returns or deletes, so its cost does not depend on the backlog. The exception is
+the first append with a delay, which makes an index.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from msgspec.structs import replace
 
 from majula.errors import Conflict, InvalidRequest, LimitReached, TooLarge
 from majula.raft.sqlite import placed_crc
-from majula.store.attempts import Attempts
+from majula.store.attempts import WAITING, Attempts
 from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, Contents, Delivery, Record
-from majula.store.file import MESSAGES, TOTALS, Damaged, StoreFile, Totals, about_row, checked_row
+from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row
 from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, How, Start
 from majula.store.progress import Lease, Progress
 from majula.store.settings import FORWARDER, StoreSettings
@@ -28,6 +29,9 @@ from majula.store.waiting import DELAYED, Waiting
 # What one transaction deletes at most, as requests wait meanwhile. A purge must also fit into the reserve of a full disk.
 _EXPIRED: Final = 20_000
 _PURGED, _PURGED_BYTES = 1_000, 32 << 20
+# Dead letters that are refused come again so seldom that a fetch finds other messages too.
+_BURIALS_PER_S, _LONGEST_BURIAL_S = 10, 3_600.0
+_INDEX_BYTES: Final = 16  # of a message in `UNDELAYED_INDEX`
 _STEP_S: Final = 1.0  # the wall clock has been set if it has moved by so much against the store's
 _DOUBT_S: Final = 3_600.0  # a wall clock that is behind at the start, and is not set within this time, is taken to be right
 
@@ -58,6 +62,8 @@ class Tables:
         self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
         self._now, self._offset_s = self.totals.clock, self.totals.offset_s
         self._started_at = inf
+        has_index = self._run("SELECT 1 FROM sqlite_master WHERE name = 'undelayed'").fetchone()
+        self._undelayed_onwards = _UNDELAYED_ONWARDS if has_index else _ONWARDS
 
     def check(self) -> None:
         """Raises ValueError if rows are missing, and Damaged if the store has another kind."""
@@ -72,8 +78,8 @@ class Tables:
     def set_time(self, now: float, wall: float) -> None:
         """Of the next requests, by the store's clock and by the wall clock."""
         totals, offset_s = self.totals, wall - now
+        was_set = self._started_at < inf and abs(offset_s - self._offset_s) > _STEP_S
         self._started_at = min(self._started_at, now)
-        was_set = now > self._started_at and abs(offset_s - self._offset_s) > _STEP_S
         if (was_set or now > self._started_at + _DOUBT_S) and totals.highest_offset_s > offset_s + _STEP_S:
             totals.highest_offset_s = offset_s
             self._changed.add(TOTALS)
@@ -104,6 +110,10 @@ class Tables:
                     delayed.append((sequence, Lease(Attempts(), now + record.delay_s, mark)))
             sequences.append(sequence)
         if rows:
+            if delayed and self._undelayed_onwards == _ONWARDS:
+                self._file.claim(totals.messages * _INDEX_BYTES)
+                self._run(UNDELAYED_INDEX)
+                self._undelayed_onwards = _UNDELAYED_ONWARDS
             self._make_space(size)
             self._connection.executemany("INSERT INTO messages VALUES (?, ?, ?, ?, ?)", rows)
             self._connection.executemany("REPLACE INTO ids VALUES (?, ?, ?)", [(at, now, id) for id, at in ids.items()])
@@ -178,7 +188,7 @@ class Tables:
         for sequence, lease in lapsed + due:
             yield self._row(sequence), lease
         if count > len(due) and progress.cursor < self.totals.last:
-            with closing(self._run(_UNDELAYED_ONWARDS, (progress.cursor + 1, count - len(due)))) as rows:
+            with closing(self._run(self._undelayed_onwards, (progress.cursor + 1, count - len(due)))) as rows:
                 for row in rows:
                     yield row, None
 
@@ -254,14 +264,22 @@ class Tables:
                     if dead_bytes < DEAD_BYTES:
                         shown = self._shown(self._row(sequence))
                         dead.append(replace(shown, attempt=attempt, receipt=receipt, cause_of_death=cause, life=f"{turn:x}"))
-                        dead_bytes, pause_s = dead_bytes + len(dead[-1].record.data), BURY_AGAIN_S
-                self._release(consumer, sequence)
-                self._waiting.add(consumer, [(sequence, replace(lease, history=attempts, due_at=self._now + pause_s))])
-                progress.retries += 1
-            elif sequence in progress.leases:
+                        dead_bytes += len(dead[-1].record.data)
+                        pause_s = max(BURY_AGAIN_S, min(progress.retries / _BURIALS_PER_S, _LONGEST_BURIAL_S))
+                self._postpone(consumer, sequence, replace(lease, history=attempts, due_at=self._now + pause_s))
+            elif sequence in progress.leases and lease.attempts.stage != WAITING:
                 history = lease.history if how == "working" else lease.attempts.announced(is_alone=how == "alone")
                 progress.leases[sequence] = replace(lease, history=history, due_at=self._now + self._settings.ack_s)
         return dead
+
+    def _postpone(self, consumer: str, sequence: int, lease: Lease) -> None:
+        progress = self._consumers[consumer]
+        if self._file.is_full and sequence in progress.leases:  # rows without a limit would use up the reserve
+            progress.leases[sequence] = lease
+            return
+        self._release(consumer, sequence)
+        self._waiting.add(consumer, [(sequence, lease)])
+        progress.retries += 1
 
     def _read_receipt(self, consumer: str, receipt: str) -> tuple[int, int, int, int]:
         """Sequence, attempt, mark and turn. Version 0.2 gave only the first two."""
@@ -324,12 +342,12 @@ class Tables:
             progress.drop_before(first)
             unsettled = len(progress.leases) + progress.retries
             backlog = totals.messages if totals.kind == "queue" else unsettled + max(0, newest - progress.cursor)
-            oldest_s = max(self._age_s(_UNDELAYED_ONWARDS, progress.cursor + 1), overdue_s)
+            oldest_s = max(self._age_s(self._undelayed_onwards, progress.cursor + 1), overdue_s)
             if unsettled:
                 oldest = min([*progress.leases, *self._waiting.sequences(name, totals.last, 1)])
                 oldest_s = max(oldest_s, self._age_s(_ONWARDS, oldest))
             lines.append(ConsumerLine(name, backlog, unsettled, oldest_s, MOST_UNSETTLED + progress.retries))
-        oldest_s = max(self._age_s(_UNDELAYED_ONWARDS, first), overdue_s, *(line.oldest_s for line in lines))
+        oldest_s = max(self._age_s(self._undelayed_onwards, first), overdue_s, *(line.oldest_s for line in lines))
         unread_s = self._now - totals.unread_at if totals.unread else inf
         return Contents(
             totals.messages, totals.bytes, totals.last, oldest_s, tuple(lines), totals.unread, unread_s, totals.delayed

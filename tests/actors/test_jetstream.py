@@ -350,6 +350,15 @@ async def test_forward_drops_the_batch_that_it_holds_when_its_store_is_purged(op
     assert [one.record.data for one in await fetch_all(target, 1)] == [b"right"]
 
 
+async def test_forward_of_a_log_passes_on_only_its_own_retried_letters(open_engine, connection, name, tmp_path):
+    target = await open_engine()
+    async with Outbox(tmp_path / "outbox", name, connection, kind="log") as outbox:
+        await outbox.engine.append([Record("t", 0, who.encode(), {"Majula-For": who}) for who in ("chart", "forward")])
+        outbox.start()
+        await outbox.drained()
+    assert [(one.record.data, one.record.headers) for one in await fetch_all(target, 1)] == [(b"forward", None)]
+
+
 async def test_forward_keeps_messages_until_the_stream_exists(open_engine, connection, name, tmp_path):
     sent = [b"%d" % number for number in range(250)]
     async with Outbox(tmp_path / "outbox", name, connection) as outbox:

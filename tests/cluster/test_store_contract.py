@@ -318,7 +318,8 @@ async def test_delay_that_a_store_cannot_keep_is_refused_with_the_cause(client, 
 async def test_message_for_one_consumer_of_a_log_passes_the_others(client, engine):
     store = client.store(f"addressed-{engine}")
     await store.append_many([NewMessage("t", "again", headers={"Majula-For": "c"}), NewMessage("t", "all")])
-    assert [one.payload for one in await take(store, 1, "other") + await take(store, 2)] == ["all", "again", "all"]
+    found = await take(store, 1, "other") + await take(store, 2)
+    assert [(one.payload, one.headers) for one in found] == [("all", {}), ("again", {}), ("all", {})]
 
 
 async def test_invalid_request_is_refused_whole_and_the_store_goes_on(client, engine):

@@ -169,6 +169,15 @@ async def test_a_closed_client_refuses_everything(clients: Clients) -> None:
         await client.flush()
 
 
+async def test_close_bears_a_connection_that_its_last_write_finds_broken(clients: Clients, monkeypatch) -> None:
+    client = await clients.connect()
+    connection = client._connection
+    monkeypatch.setattr(type(connection), "write", lambda *_: client.connection_lost(connection, "broken"))
+    await client.close()
+    connection.abort()
+    assert client.state.name == "closed"
+
+
 async def test_what_was_published_is_written_before_the_end(gateway: FakeGateway, clients: Clients) -> None:
     client = await clients.connect()
     for n in range(100):

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import shutil
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from majula.errors import NotFound
+from majula.store.file import Totals, about_row
 from majula.store.records import revived
 from majula.store.tables import Tables
-from tests.small_disk import mounted
+from tests.small_disk import fill, mounted
 from tests.unit.store.test_database import open_store  # noqa: F401
 from tests.unit.store.test_salvage import drain
 
@@ -160,3 +164,36 @@ def test_files_of_a_killed_node_of_0_2_open_with_leases_retries_and_dead_letters
     (letter,) = opened(name="jobs-dead").fetch()
     job = revived(letter, is_log=False)
     assert (job.topic, job.data, job.headers, job.id) == ("t", b"dead", None, "")
+
+
+def test_own_log_mends_a_header_that_a_crash_has_torn(opened):
+    store = opened()
+    store.append(b"a")
+    kill(store)
+    with store.path.open("r+b") as file:
+        file.write(bytes(512))
+    assert drain(store) == [b"a"]
+
+
+def test_large_file_of_format_1_opens_on_a_full_disk_and_keeps_the_log_of_0_2(opened, tmp_path):
+    """Its counter is set, as a conversion leaves it that was cut off."""
+    with mounted(tmp_path / "disk", kib=8_192) as disk:
+        path = Path(shutil.copy(Path(__file__).parents[2] / "stored" / "store1" / "jobs.sqlite3", disk))
+        store = opened(disk)
+        with closing(sqlite3.connect(path, isolation_level=None)) as old:
+            totals = msgspec.msgpack.decode(old.execute("SELECT data FROM about WHERE name = ''").fetchone()[0], type=Totals)
+            totals.messages += 150_000
+            old.execute("BEGIN")
+            old.executemany("INSERT INTO messages VALUES (?, 0.0, x'', 0)", [(at,) for at in range(10, 150_010)])
+            old.execute("REPLACE INTO about VALUES (?, ?, ?)", about_row("", totals))
+            old.executescript("PRAGMA application_id=77; PRAGMA wal_checkpoint(TRUNCATE)")
+            totals.last = 200_000
+            old.execute("REPLACE INTO about VALUES (?, ?, ?)", about_row("", totals))
+            log = Path(f"{path}-wal").read_bytes()
+            content = path.read_bytes()
+        path.write_bytes(content)
+        Path(f"{path}-wal").write_bytes(log)
+        (disk / "jobs.reserve").write_bytes(bytes(512 << 10))
+        fill(disk / "filler")
+        assert store.ask(lambda tables: tables.totals.last) == 200_000
+        store.database.close()

@@ -6,9 +6,11 @@ import sqlite3
 
 import pytest
 
-from majula.store.attempts import SILENT
+from majula.errors import DiskFull
+from majula.store.attempts import MOST_EXCUSED, SILENT
 from majula.store.operations import MOST_UNSETTLED
 from majula.store.tables import Tables
+from tests.small_disk import mounted
 from tests.unit.store.test_database import attempts, open_store, unread  # noqa: F401
 
 DAY_S = 86_400
@@ -206,3 +208,36 @@ def test_file_that_is_opened_again_after_a_failure_keeps_its_clock(opened):
     store.wall_error_s = DAY_S
     store.ask(Tables.expire)
     assert data(store.fetch()) == [b"a"]
+
+
+def test_job_that_kills_its_workers_before_they_say_a_word_ends_too(opened):
+    store = opened()
+    store.append(b"a")
+    causes = []
+    for _ in range(MOST_EXCUSED + 2):
+        causes += [bool(one.cause_of_death) for one in store.fetch(announces=True)]
+        store.now += 30
+    assert causes == [False] * (MOST_EXCUSED + 1) + [True]
+
+
+def test_many_dead_letters_that_are_refused_leave_time_for_other_messages(opened):
+    store = opened(attempts=1)
+    store.append(*[b"bad"] * 2_000)
+    while found := store.fetch():
+        store.settle(found, "retry")
+    store.append(b"good")
+    store.now += 10
+    assert data(store.fetch())[-1] == b"good"
+
+
+def test_retries_on_a_full_disk_leave_the_reserve_to_the_consumer(opened, tmp_path):
+    with mounted(tmp_path / "disk", kib=8_192) as disk:
+        store = opened(disk, attempts=1)
+        with pytest.raises(DiskFull):
+            while True:
+                store.append(*[bytes(200)] * 100)
+        while found := store.fetch(50):
+            store.settle(found, "retry", error="x" * 100)
+        assert store.ask(Tables.contents).consumers[0].unsettled == MOST_UNSETTLED
+        assert store.ask(lambda tables: tables.purge(1 << 40))
+        store.database.close()
