@@ -15,7 +15,7 @@ from tests.cluster.findings_rig import eventually
 from tests.cluster.test_wall_clock import Clock, library
 from tests.nats_servers import NatsServers
 
-PATIENCE_S = 100
+PATIENCE_S = 60
 DAY_S = 86_400
 JOBS = "processes: compact\nstores: [{name: jobs, attempts: 1, ack_s: 1, max_age_s: 1d}]"
 
@@ -37,13 +37,15 @@ class Scene:
         self.due_at = {}  # by id, of the jobs that were confirmed since the last restore
         self.ran, self.done, self.early = set(), set(), []
 
-    async def keep_workers(self):
-        while True:
-            while len(self.workers) < 2:
-                client = await majula.connect(self.node.address(), timeout_s=PATIENCE_S)
-                self.workers.append(client)
-                await client.store("jobs").consume("workers", self.handler_of(client), concurrency=8, timeout_s=PATIENCE_S)
-            await asyncio.sleep(0.02)
+    async def until(self, condition):
+        """Meanwhile, workers that have left are replaced."""
+        async with asyncio.timeout(PATIENCE_S):
+            while not await condition():
+                while len(self.workers) < 2:
+                    client = await majula.connect(self.node.address(), timeout_s=PATIENCE_S)
+                    await client.store("jobs").consume("workers", self.handler_of(client), concurrency=8, timeout_s=PATIENCE_S)
+                    self.workers.append(client)
+                await asyncio.sleep(0.01)
 
     def handler_of(self, client):
         async def handle(job):
@@ -79,6 +81,11 @@ class Scene:
         self.due_at |= {job.id: time.monotonic() + job.delay_s - 0.002 for job in jobs}
         await self.client.store("jobs").append_many(jobs, timeout_s=PATIENCE_S)
 
+        async def some_have_begun():
+            return sum(job.id in self.ran for job in jobs) >= 3
+
+        await self.until(some_have_begun)
+
     async def kill_worker(self):
         self.is_next_job_killed = True
 
@@ -101,7 +108,7 @@ class Scene:
         self.due_at.clear()
 
     async def is_empty(self):
-        assert not await self.client.store("jobs").peek(limit=1, timeout_s=PATIENCE_S)
+        return not await self.client.store("jobs").peek(limit=1, timeout_s=PATIENCE_S)
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 12))])
@@ -111,7 +118,6 @@ async def test_nothing_confirmed_since_the_restore_is_lost_nothing_runs_early_an
     clock = Clock(tmp_path / "clock")
     async with Node(extra=JOBS, environment=clock.environment) as node:
         scene = Scene(node, await node.connect(), clock, seed)
-        keeping = asyncio.create_task(scene.keep_workers())
         faults = [scene.kill_worker, scene.drain_worker, scene.step_clock] * 3
         before, between, after = (scene.random.sample(faults, size) for size in (3, 3, 9))
         after.insert(scene.random.randrange(1, 9), scene.kill_node)
@@ -120,10 +126,9 @@ async def test_nothing_confirmed_since_the_restore_is_lost_nothing_runs_early_an
                 await scene.append()
                 await fault()
             await scene.append()
-            await eventually(scene.is_empty)
+            await scene.until(scene.is_empty)
         finally:
-            keeping.cancel()
-            await asyncio.gather(keeping, *(task for _, task in scene.leaving), return_exceptions=True)
+            await asyncio.gather(*(task for _, task in scene.leaving), return_exceptions=True)
             await asyncio.gather(*(client.close() for client in (*scene.workers, *(client for client, _ in scene.leaving))))
         dead = {letter.headers["Majula-Id"] for letter in await scene.client.store("jobs-dead").peek(limit=256)}
     assert scene.due_at.keys() - scene.done - dead == set()
