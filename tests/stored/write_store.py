@@ -21,6 +21,8 @@ async def write() -> None:
             await jobs.settle("c", found, "retry")
         await jobs.append_many([majula.NewMessage("t", data) for data in (b"held", b"silent", b"failed", b"new")])
         await jobs.settle("c", (await jobs.fetch("c", limit=3))[2:], "retry", delay_s=300)
+        if "delay_s" in majula.NewMessage.__struct_fields__:  # from format 2 on
+            await jobs.append("t", b"delayed", delay_s=500)
         await node.stop()
         shutil.copytree(node.data_dir / "stores", sys.argv[1], ignore=shutil.ignore_patterns("*.reserve"))
 

@@ -197,3 +197,13 @@ def test_large_file_of_format_1_opens_on_a_full_disk_and_keeps_the_log_of_0_2(op
         fill(disk / "filler")
         assert store.ask(lambda tables: tables.totals.last) == 200_000
         store.database.close()
+
+
+def test_files_of_format_2_open(opened, tmp_path):
+    shutil.copytree(Path(__file__).parents[2] / "stored" / "store2", tmp_path, dirs_exist_ok=True)
+    store = opened()
+    assert drain(store) == [b"new"]
+    store.now += 600
+    found = [(one.record.data, one.attempt, one.is_suspect) for one in store.fetch_all()]
+    assert found == [(b"held", 2, True), (b"silent", 2, True), (b"failed", 2, False), (b"delayed", 1, False)]
+    assert drain(opened(name="jobs-dead")) == [b"dead"]
