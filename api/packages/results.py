@@ -12,8 +12,9 @@ from typing import Any, Final
 import msgspec
 
 from majula.errors import InvalidRequest
-from majula.store.operations import PREFIX, FetchAnswer, FetchedMessage
+from majula.store.operations import FetchAnswer, FetchedMessage
 from majula.wire.headers import MSGPACK, Encoding
+from majula.wire.reserved import is_fetch
 from majula.wire.values import to_json, to_json_or_base64, to_json_or_msgpack
 
 _PLAIN_LEVELS: Final = 7  # each doubles the size of the decoder
@@ -41,7 +42,7 @@ def _plain_decoder() -> msgspec.msgpack.Decoder[Any]:
 
 def result_json(function: str, encoding: Encoding, data: bytes) -> bytes:
     """What a client that speaks only JSON gets as the result of this function."""
-    if encoding != MSGPACK or not (function.startswith(PREFIX) and function.endswith(".fetch")):
+    if encoding != MSGPACK or not is_fetch(function):
         return to_json_or_base64(encoding, data)
     try:
         return _encode(_plain_decoder().decode(data))
