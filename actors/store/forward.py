@@ -72,10 +72,11 @@ class Forwarder:
     async def _forward_batch(self) -> None:
         limit_bytes, clock = self._batch_bytes, asyncio.get_running_loop().time
         wait_s = 0.0 if self._failure else _WAIT_S  # a failure ends when nothing waits
+        purges = self._source.purges
         waiting = await self._source.fetch(FORWARDER, limit=_BATCH, limit_bytes=limit_bytes, wait_s=wait_s, start="first")
         if not waiting:
             self._failure = ""
-        purges, file_id = self._source.purges, await self._source.file_id()
+        file_id = await self._source.file_id()
         while waiting:
             await self._connection.connected()
             await self._target.require_one_stream()

@@ -350,6 +350,24 @@ async def test_forward_drops_the_batch_that_it_holds_when_its_store_is_purged(op
     assert [one.record.data for one in await fetch_all(target, 1)] == [b"right"]
 
 
+async def test_forward_drops_a_batch_that_is_purged_before_its_fetch_returns(open_engine, connection, name, tmp_path):
+    target = await open_engine()
+    async with Outbox(tmp_path / "outbox", name, connection) as outbox:
+        engine, real_fetch = outbox.engine, outbox.engine.fetch
+
+        async def overtaken(*arguments, **options):
+            engine.fetch = real_fetch
+            found = await real_fetch(*arguments, **options)
+            await engine.purge()
+            await engine.append([record(b"right")])
+            return found
+
+        engine.fetch = overtaken
+        await engine.append([record(b"wrong")])
+        outbox.start()
+        assert [one.record.data for one in await fetch_all(target, 1)] == [b"right"]
+
+
 async def test_forward_of_a_log_passes_on_only_its_own_retried_letters(open_engine, connection, name, tmp_path):
     target = await open_engine()
     async with Outbox(tmp_path / "outbox", name, connection, kind="log") as outbox:
