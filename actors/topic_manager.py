@@ -3,7 +3,8 @@
 It is not involved in publishing. It merges the gateways' local parts `subscriptions` and the subscriptions of other nodes
 into the table `interest`. It also orders retained values and publishes them as the table `retained`. The router exchanges
 both with other nodes. While the topic manager is away, the gateways use their copies. When it is back, it recovers both
-tables from them. The rules are in `majula.tables` and `majula.topics`.
+tables from them. The rules are in `majula.tables` and `majula.topics`, those of other nodes' rights in
+`majula.auth.retained_readers`.
 """
 
 from __future__ import annotations
@@ -11,13 +12,16 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from itertools import islice
 from math import inf
 
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
+from majula.auth.remote_policy import RemotePolicy, RemoteRule
+from majula.auth.retained_readers import RetainedReaders
+from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller
 from majula.messages.tables import Retain, Retained
@@ -57,9 +61,15 @@ class TopicManagerActor(MajulaActor):
         self._tables.gather_with_nodes(SUBSCRIPTIONS, of=roles.GATEWAYS, into=INTEREST, merge=self._interest, mesh="interest")
         self._retained = self._tables.recover(RETAINED, of=roles.GATEWAYS)
         self._order = RetainedOrder(self.node_id, limit_bytes=config.limit_bytes)
+        self._rules = _rules_of(config)
+        self._order.may_publish = _publishers(self._rules)
+        self._readers = RetainedReaders(self.node_id, self._rules, secrets.token_bytes)
+        self._unreviewed: list[str] = []
+        self._is_settled = asyncio.Event()
+        self._is_settled.set()
         self._announced = self._tables.publish(NODE_RETAINED, to=roles.ROUTER, is_open=False)
         self._tables.hold(MESH_RETAINED, of=roles.ROUTER)
-        self._is_loaded = self._is_looking = False
+        self._is_loaded = False
         self._unseen: dict[str, bytes | None] = {}  # changed keys of `mesh.retained`; bounded by that table
         self._mesh_at = inf
         self._early: list[tuple[Retain, Address]] = []
@@ -69,8 +79,24 @@ class TopicManagerActor(MajulaActor):
         self._arm()
 
     def on_settings(self, config: RetainedSettings) -> None:
-        """Apply the new limit to values that are retained from now on. Existing ones stay."""
+        """A new limit applies to values that are retained from now on, a new policy to all."""
         self._order.limit_bytes = config.limit_bytes
+        if (rules := _rules_of(config)) != self._rules:
+            self._rules = rules
+            self._order.may_publish = _publishers(rules)
+            self._readers.set_rules(rules)
+            self._change(RetainedChanges({}, {}))  # the former keys go
+            self._unreviewed = self._order.known_topics()
+            self._look()
+
+    def settings_in_force(self) -> Awaitable[None] | None:
+        return self._until_settled() if self._unreviewed else None
+
+    async def _until_settled(self) -> None:
+        await self._is_settled.wait()
+
+    def findings(self) -> Iterator[Finding]:
+        return self._readers.findings()
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         self._step(self._tables.role_changed(role, address, incarnation, self.loop.time()))
@@ -99,6 +125,7 @@ class TopicManagerActor(MajulaActor):
         return {
             **self._tables.statistics(),
             **self._order.statistics(),
+            **self._readers.statistics(),
             "retained_refused": self._refused,
             "interest_unreadable": self._interest.unreadable,
         }
@@ -126,6 +153,8 @@ class TopicManagerActor(MajulaActor):
             self._change(self._order.load(portion))
             await asyncio.sleep(0)
         self._is_loaded = True
+        if self._rules:  # they may have changed while this actor was away
+            self._unreviewed = self._order.known_topics()
         self._mesh_at = self.loop.time() + MESH_S
         self._look()
         early, self._early = self._early, []
@@ -142,26 +171,37 @@ class TopicManagerActor(MajulaActor):
             self._step(self._tables.open_table(NODE_RETAINED, now))
 
     def _look(self) -> None:
-        if self._is_loaded and self._unseen and not self._is_looking:
-            self._is_looking = True
+        if self._is_loaded and (self._unseen or self._unreviewed) and self._is_settled.is_set():
+            self._is_settled.clear()
             self.spawn(self._look_at_mesh(), name="mesh.retained")
 
     async def _look_at_mesh(self) -> None:
         """Process the retained values of other nodes in portions. 100,000 at once would block the actor for a second."""
-        while self._unseen:
-            portion = {key: self._unseen.pop(key) for key in tuple(islice(self._unseen, PORTION))}
-            entries = {key: value for key, value in portion.items() if value is not None}
-            removed = [key for key, value in portion.items() if value is None]
-            self._change(self._order.mesh_changed(entries, removed, self.loop.time(), _wall_us()))
+        while self._unseen or self._unreviewed:
+            if self._unseen:
+                self._read_portion()
+            if self._unreviewed:
+                topics = self._unreviewed[-PORTION:]
+                del self._unreviewed[-PORTION:]
+                self._change(self._order.review(topics, self.loop.time(), _wall_us()))
             self._arm()
             await asyncio.sleep(0)
-        self._is_looking = False
+        self._is_settled.set()
         self._step([])
+
+    def _read_portion(self) -> None:
+        portion = {key: self._unseen.pop(key) for key in tuple(islice(self._unseen, PORTION))}
+        entries, removed = self._readers.read(portion)
+        self._change(self._order.mesh_changed(entries, removed, self.loop.time(), _wall_us()))
+        if reread := self._readers.take_reread():
+            self._unseen = reread | self._unseen
+        if self._readers.take_outdated():
+            self._unreviewed = self._order.known_topics()
 
     def _change(self, changes: RetainedChanges) -> None:
         now = self.loop.time()
         self._retained.apply(changes.here, now)
-        self._announced.apply(changes.node, now)
+        self._announced.apply(self._readers.announce(changes.node), now)
 
     def _retain(self, message: Retain, sender: Address) -> None:
         now = self.loop.time()
@@ -198,6 +238,21 @@ class TopicManagerActor(MajulaActor):
         mesh_at = inf if self._unseen else self._mesh_at
         deadline = min(self._tables.next_deadline(), self._order.next_deadline(), mesh_at)
         self.arm(deadline if deadline < inf else None)
+
+
+def _rules_of(config: RetainedSettings) -> tuple[RemoteRule, ...]:
+    return tuple(RemoteRule(*rule) for rule in config.remote_policy)
+
+
+def _publishers(rules: tuple[RemoteRule, ...]) -> Callable[[str, str], bool]:
+    """Tells whether a node may publish to a topic."""
+    policy = RemotePolicy(rules)
+
+    def may_publish(node: str, topic: str) -> bool:
+        grants = policy.rights(node).publish
+        return grants is None or grants.allows("publish", topic)
+
+    return may_publish
 
 
 def _wall_us() -> int:

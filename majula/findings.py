@@ -182,6 +182,12 @@ RESTART_NEEDED: Final = _declare(
     "Changed settings apply only after a restart.",
     "Restart the node, or take the change back.",
 )
+RETAINED_NOT_SEALED: Final = _declare(
+    "retained_not_sealed",
+    "warning",
+    "`mesh.remote_policy` keeps retained values from some nodes, but all can read them: a node that may is older than 0.3.0.",
+    "Update the named nodes.",
+)
 
 # --- identity and links
 

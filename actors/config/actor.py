@@ -343,6 +343,11 @@ class ConfigActor(MajulaActor):
         change = partial(self._live.change_access, request)
         return await self._change(operations.ALLOW, caller.who, change, is_dry=request.dry_run)
 
+    @serves(operations.DENY, bound=CHANGING)
+    async def deny(self, request: operations.DenyRequest, caller: Caller) -> ConfigChangeAnswer:
+        change = partial(self._live.change_access, request)
+        return await self._change(operations.DENY, caller.who, change, is_dry=request.dry_run)
+
     @serves(raft.JOIN, bound=CHANGING)
     async def join_raft_group(self, request: raft.JoinRequest, caller: Caller) -> ConfigChangeAnswer:
         return await self._change(raft.JOIN, caller.who, partial(self._live.change_learner, request), is_dry=request.dry_run)

@@ -1,4 +1,4 @@
-"""`expose`, `share`, `allow`: what other nodes may use of this one. Without arguments each lists what is in force."""
+"""`expose`, `share`, `allow`, `deny`: what other nodes may use of this one. Without arguments each lists what is in force."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_option
 from majula.auth.operations import REMOTE_SCOPES
 from majula.config import operations as config
 from majula.config.tunnels import exposed_service
-from majula.errors import PermissionDenied, Unavailable
+from majula.errors import NotFound, PermissionDenied, Unavailable
 from majula.operations import Operation
 from majula.routing import operations as routing
 from majula.tunnel import operations as tunnel
@@ -87,22 +87,30 @@ def _new_list(options: NodeOptions, target: str, given: tuple[str, ...], *, adds
     if losing := [{"*": "every other node"}.get(node, node) for node in had if not _matches(node, given)]:
         hint = "" if "*" in before else "; with --add they keep it"
         print_warnings((f"this list replaces the former one of {target}, so these lose access: {', '.join(losing)}{hint}",))
-        if asks and sys.stdin.isatty() and sys.stderr.isatty():
-            click.confirm("Their open connections end, also a login by `majula ssh`. Go on?", abort=True, err=True)
+        _confirm_lost_logins(asks=asks)
     return given
 
 
-def _known_nodes(options: NodeOptions, named: Sequence[str]) -> list[str]:
-    """The nodes of the mesh; empty: the caller may not list them. Warns of each name or pattern that fits none."""
+def _node_lines(options: NodeOptions) -> Sequence[routing.NodeLine]:
+    """The nodes of the mesh; empty: the caller may not list them."""
     try:
         answer: routing.NodesAnswer = ask(options, routing.NODES, routing.NodesRequest(all=True))
     except (PermissionDenied, Unavailable):
+        return ()
+    return answer.nodes
+
+
+def _known_nodes(
+    options: NodeOptions, named: Sequence[str], *, unknown: str = "a node that joins under this name gets access"
+) -> list[str]:
+    """The names of `_node_lines`. Warns of each name or pattern that fits none."""
+    known = [line.node for line in _node_lines(options)]
+    if not known:
         return []
-    known = [line.node for line in answer.nodes]
     for name in named:
         if not any(fnmatchcase(node, name) for node in known):
             similar = [node for node in known if get_close_matches(name.lower(), [node.lower()], cutoff=0.75)]
-            hint = f"did you mean {similar[0]}?" if similar else "a node that joins under this name gets access"
+            hint = f"did you mean {similar[0]}?" if similar else unknown
             print_warnings((f"no node {name} is known here; {hint}",))
     return known
 
@@ -167,19 +175,98 @@ def allow(options: NodeOptions, to: str | None, scopes: tuple[str, ...], remove:
     other nodes keep theirs. Without SCOPE: list the rules, or the one for NODE. The first rule that matches a node applies.
     """
     if to is not None and scopes:
-        if not _change(options, config.ALLOW, config.AllowRequest(to, scopes, remove, dry_run)):
+        unenforced = _unenforced(options, to, scopes) if remove else []
+        if not _change(options, config.ALLOW, config.AllowRequest(to, scopes, remove, dry_run), unenforced):
             return
     else:
         _refuse_change("SCOPE", remove, dry_run)
+    _print_rules(options, "" if scopes else to or "")
+
+
+@click.command()
+@click.argument("to", metavar="[NODE]", required=False, shell_complete=complete_node)
+@click.argument("scopes", metavar="[SCOPE]...", nargs=-1)
+@click.option("--remove", is_flag=True, help="Lift these denials.")
+@click.option("--yes", is_flag=True, help="Do not ask if NODE loses exposed ports.")
+@DRY_RUN
+@mesh_options
+def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remove: bool, yes: bool, dry_run: bool) -> None:
+    """Deny another node scopes here, whatever is allowed to it. The node's file is changed, too.
+
+    A denial also stops what NODE offers to this node: register:* its functions, send:* its client ids, raft:* its groups. *:*
+    shuts it out, also from exposed ports and shared folders. It binds only this node. Without SCOPE: list the rules.
+    """
+    if to is not None and scopes:
+        unenforced = [] if remove else _unenforced(options, to, scopes)
+        if not remove:
+            _known_nodes(options, _names([to]), unknown="the denial applies to a node that joins under this name")
+            if {"*:*", "*:>"} & set(scopes):
+                _confirm_shutting_out(options, _names([to]), asks=not (yes or dry_run))
+        try:
+            is_listed = _change(options, config.DENY, config.DenyRequest(to, scopes, remove, dry_run), unenforced)
+        except NotFound as error:
+            if "operation" not in error.detail:
+                raise
+            step = "update it, or withdraw scopes by `majula allow --remove`"
+            raise NotFound(f"{options.node or 'the running node'} is older than 0.3.0 and has no `deny`: {step}") from None
+        if not is_listed:
+            return
+    else:
+        _refuse_change("SCOPE", remove, yes, dry_run)
+    _print_rules(options, "" if scopes else to or "")
+
+
+def _confirm_shutting_out(options: NodeOptions, nodes: Sequence[str], *, asks: bool) -> None:
+    """Name the exposed ports that these nodes lose: one of them may be the owner's way in."""
+    with suppress(PermissionDenied):
+        offers: config.OffersAnswer = ask(options, config.OFFERS, config.OffersRequest())
+        lost = [
+            f"{one.address}:{','.join(one.ports)}"
+            for one in offers.exposed
+            if any(_matches(node, one.nodes) for node in nodes) or any(_matches(node, nodes) for node in one.nodes)
+        ]
+        if lost:
+            print_warnings((f"*:* also takes these exposed ports from {', '.join(nodes)}: {', '.join(lost)}",))
+            _confirm_lost_logins(asks=asks)
+
+
+def _confirm_lost_logins(*, asks: bool) -> None:
+    if asks and sys.stdin.isatty() and sys.stderr.isatty():
+        click.confirm("Their open connections end, also a login by `majula ssh`. Go on?", abort=True, err=True)
+
+
+def _unenforced(options: NodeOptions, to: str, scopes: Sequence[str]) -> list[str]:
+    """What nodes before 0.3.0 leave of a change that takes these scopes away."""
+    lines = _node_lines(options)
+    older = [line for line in lines if line.version.startswith(("0.1.", "0.2."))]
+    changed = options.node or next((line.node for line in lines if line.is_self), "")
+    for line in older:
+        if line.node == changed:
+            return [
+                f"{changed} runs {line.version}: until it is updated, it sends calls, private messages and Raft requests also to"
+                " nodes that it denies them, and its rules do not govern retained values"
+            ]
+    readers = [line.node for line in older if not _matches(line.node, _names([to]))]
+    if readers and any(scope.removeprefix("-").startswith(("subscribe:", "*:")) for scope in scopes):
+        return [
+            f"{to} can still read the retained values that these nodes may read, until they are updated to 0.3.0:"
+            f" {', '.join(readers)}"
+        ]
+    return []
+
+
+def _print_rules(options: NodeOptions, node: str) -> None:
+    """All rules, or the one for this node."""
     rules = _in_force(options)["mesh"]["remote_policy"] or [{"nodes": _ALL_NODES, "allow": REMOTE_SCOPES, "deny": ()}]
-    if to and not scopes:
-        rules = [rule for rule in rules if any(fnmatchcase(to, name) for name in rule["nodes"])][:1]
+    if node:
+        rules = [rule for rule in rules if _matches(node, rule["nodes"])][:1]
     _print_entries(options, "rules", ("nodes", "allow", "deny"), rules)
 
 
-def _change(options: NodeOptions, operation: Operation, request: msgspec.Struct) -> bool:
+def _change(options: NodeOptions, operation: Operation, request: msgspec.Struct, warnings: Sequence[str] = ()) -> bool:
     """Make a change. Returns whether the new list is to be printed: it says more than the changes of positions in it."""
     answer: config.ConfigChangeAnswer = ask(options, operation, request)
+    answer = msgspec.structs.replace(answer, warnings=(*answer.warnings, *warnings))
     if options.as_json or options.node or answer.dry_run or any(item.effect != "applied" for item in answer.items):
         print_answer(options, answer, show_changes)
         return False

@@ -26,6 +26,7 @@ DECLARED = {
     "debug stacks": "telemetry:STACKS",
     "debug tap": "telemetry:TAP",
     "debug tasks": "telemetry:TASKS",
+    "deny": "config:DENY",
     "elect giveup": "election:GIVE_UP",
     "elect join": "election:JOIN",
     "elect leave": "election:LEAVE",

@@ -20,6 +20,7 @@ _MODULES = {
     "cp": "transfers",
     "debug": "debug",
     "demo": "demo",
+    "deny": "access",
     "down": "machine",
     "elect": "election",
     "events": "monitoring",
@@ -64,7 +65,7 @@ _MODULES = {
 
 _SECTIONS = {
     "First steps": ("up", "invite", "join", "nodes", "status", "console", "restart", "down", "demo"),
-    "Daily jobs": ("ssh", "serve", "expose", "tunnels", "share", "ls", "cp", "transfers", "allow", "proxies"),
+    "Daily jobs": ("ssh", "serve", "expose", "tunnels", "share", "ls", "cp", "transfers", "allow", "deny", "proxies"),
     "Messages and calls": ("pub", "sub", "call", "reply", "send", "receive", "store", "topics", "services", "clients"),
     "Agreement between nodes": ("raft", "elect"),
     "The mesh": ("links", "routes", "ping", "trace", "why", "connect", "netcheck"),
@@ -76,7 +77,10 @@ _LAST_SECTION = "Setup"
 
 _LISTS = {
     **{words: words for words in ("allow", "audit", "clients", "events", "expose", "links", "metrics", "nodes", "routes")},
-    **{words: words for words in ("services", "share", "topics", "config revisions", "proxies certificates", "signaling nodes")},
+    **{
+        words: words
+        for words in ("deny", "services", "share", "topics", "config revisions", "proxies certificates", "signaling nodes")
+    },
     "elect": "elect status",
     "node": "nodes",
     "raft": "raft status",

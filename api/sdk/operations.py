@@ -696,6 +696,41 @@ class Operations(Requests):
         )
         return found
 
+    async def deny(
+        self,
+        to: str,
+        scopes: Sequence[str],
+        *,
+        remove: bool = False,
+        dry_run: bool = False,
+        node: str = "",
+        timeout_s: float = ASK_S,
+    ) -> ConfigChangeAnswer:
+        """Deny another node scopes, for what it does here and what it offers, as a change of the configuration.
+
+        Args:
+            to: the node that is denied the scopes; `*` matches any text.
+            scopes: as those of tokens; the node keeps its others.
+            remove: lift these denials.
+            dry_run: show the result without changing anything.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            The changes made, or with `dry_run` those that would be made.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+            ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+        """
+        found: ConfigChangeAnswer = await self.ask(
+            config_operations.DENY,
+            config_operations.DenyRequest(to=to, scopes=tuple(scopes), remove=remove, dry_run=dry_run),
+            node=node,
+            timeout_s=timeout_s,
+        )
+        return found
+
     async def offers(self, *, node: str = "", timeout_s: float = ASK_S) -> OffersAnswer:
         """List the services that the node exposes and the folders that it shares.
 

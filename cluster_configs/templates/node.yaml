@@ -242,7 +242,8 @@ majula_servers:
 ##       Allowed scopes, `verb:pattern` as in tokens. A rule grants `raft` and `elect` only if it names them.
 ##       List of scope.
 #      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*"]
-##       Denied scopes. They override `allow`. List of scope.
+##       Denied scopes. They override `allow`, and also stop what the nodes offer under these names. List of
+##       scope.
 #      deny: []
 ##   Default of `heartbeat_s` of channels. Duration, 0.01 to 60.
 #  heartbeat_s: 0.33s

@@ -4,7 +4,7 @@ Modules in reading order:
 
 - `scopes`: `verb:pattern`, and when one covers or overlaps a name or a pattern.
 - `grants`: the permissions of a token's scopes, compiled once for the path of each message.
-- `remote_policy`: the permissions of the clients of other nodes.
+- `remote_policy`: the permissions of the clients of other nodes. `retained_readers`: which of them can read a retained value.
 - `tokens`: the form of a token, its digest, lookup in constant time, and `Secret`.
 - `book`: the table `tokens`, and a gateway's copy of it.
 - `registry`: all tokens, and the changes of them.

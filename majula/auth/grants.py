@@ -59,6 +59,17 @@ class Grants:
         """Whether a scope allows the verb, and none denies it for all objects."""
         return bool(self._allowed[verb]) and all(levels for levels, _ in self._denied[verb])
 
+    def denial(self, verb: str, obj: str) -> str:
+        """The scope that denies the verb on this name, as `-publish:orders.>`; empty: none does, though none may allow it."""
+        if not self._denied[verb]:
+            return ""
+        scope = self.missing(verb, obj)
+        return scope if scope.startswith("-") else ""
+
+    def denies_all(self, verb: str) -> bool:
+        """Whether one scope denies the verb on every name."""
+        return any(levels in ((), (">",)) for levels, _ in self._denied[verb])
+
     def missing(self, verb: str, obj: str, *, pattern: bool = False) -> str:
         """Empty if the verb is permitted. Else the missing scope (`publish:orders.eu`), or the one that denies
         (`-publish:orders.>`). Arguments as for `allows`."""
@@ -85,8 +96,7 @@ class Grants:
 
     def require_not_denied(self, verb: str, obj: str) -> None:
         """As `require`, for something that is permitted unless a scope denies it."""
-        scope = self.missing(verb, obj)
-        if scope.startswith("-"):
+        if scope := self.denial(verb, obj):
             raise denied(scope)
 
     def _find_missing(self, verb: str, obj: str, pattern: bool) -> str:

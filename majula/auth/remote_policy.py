@@ -3,6 +3,9 @@
 `mesh.remote_policy` of this node decides what the clients of other nodes may do here, whatever the policy of their own node
 allows. If a node may do everything of a kind, its messages are not checked for it.
 
+What another node offers needs no allowance, but a denial stops it: `register` its functions, `send` its client ids, `raft` its
+groups. docs/guides/mesh.md has the table.
+
 Shared folders and exposed ports have their own lists of nodes. The policy overrides those only if it denies a node everything.
 """
 
@@ -61,6 +64,10 @@ class Rights:
         self.is_shut_out = EVERYTHING in denied or denied.issuperset(set(VERBS) - {"serve"})  # `proxy` denies that too
 
     def missing_to_provide(self, name: str) -> str:
+        """The scope that keeps the node from providing this function; empty: none."""
+        return self.missing_for_reserved(name) or self.grants.denial("register", name)
+
+    def missing_for_reserved(self, name: str) -> str:
         """The scope that keeps the node from a function or group of the stores or the bridge; empty: none, or another name."""
         return self.grants.missing("register", name) if is_reserved(name) else ""
 
@@ -70,6 +77,10 @@ class RemotePolicy:
 
     Args:
         rules: the first one with a matching pattern applies to a node. Without rules: `DEFAULT`.
+
+    Attributes:
+        audiences: all that `rights` can return.
+        limits_reading: some node may not subscribe to every topic.
     """
 
     def __init__(self, rules: Sequence[RemoteRule] = ()) -> None:
@@ -79,6 +90,14 @@ class RemotePolicy:
         ]
         self._nothing = Rights(grants_of(()))
         self._found: dict[str, Rights] = {}
+        self.audiences: list[Rights] = []
+        for rule, (_, rights) in zip(rules or DEFAULT, self._rules, strict=True):
+            self.audiences.append(rights)
+            if "*" in rule.nodes:
+                break
+        else:
+            self.audiences.append(self._nothing)
+        self.limits_reading = not all(rights.grants.allows("subscribe", "") for rights in self.audiences)
 
     def rights(self, node: str) -> Rights:
         """The rights of the clients of this node."""

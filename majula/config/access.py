@@ -1,36 +1,52 @@
-"""`config.share` and `config.allow` as changes of `files` and of `mesh.remote_policy`."""
+"""`config.share`, `config.allow` and `config.deny` as changes of `files` and of `mesh.remote_policy`."""
 
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Sequence
+import shlex
+from collections.abc import Callable, Sequence
 from fnmatch import fnmatchcase
-from typing import Any
+from functools import partial
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
-from majula.auth.remote_policy import DEFAULT, RemoteRule
+from majula.auth.remote_policy import DEFAULT, RemotePolicy, RemoteRule
 from majula.auth.scopes import EVERYTHING, Scope, covers, overlaps, parse_scope, parse_scopes
 from majula.config.children import remote_policy
 from majula.config.files_schema import SharedFolder
-from majula.config.operations import AllowRequest, ConfigChangeRequest, ShareRequest
+from majula.config.operations import AllowRequest, ConfigChangeRequest, DenyRequest, ShareRequest
 from majula.config.plain import given_values
 from majula.config.schema import NodeConfig
 from majula.errors import Conflict, InvalidRequest, NotFound
 
+_OFFERED: Final = {
+    "register": "answer calls of this node's programs",
+    "send": "get their private messages",
+    "raft": "serve Raft groups to them",
+}
+"""What another node can do without an allowance, by the verb whose denial stops it."""
 
-def access_change(request: ShareRequest | AllowRequest, config: NodeConfig, text: bytes) -> ConfigChangeRequest:
-    """The operation as a change of this text, which was read as `config`. Raises as `shared` and `allowed`."""
+
+def access_change(
+    request: ShareRequest | AllowRequest | DenyRequest, config: NodeConfig, text: bytes
+) -> tuple[ConfigChangeRequest, list[str]]:
+    """The operation as a change of this text, which was read as `config`, and warnings for its answer.
+
+    Raises as `shared`, `allowed` and `denied`.
+    """
     given = given_values(text)
-    change: dict[str, Any]
     if isinstance(request, ShareRequest):
-        change = {"files": _written(shared(config.files, request), config.files, given.get("files"))}
-    else:
-        before = remote_policy(config)
-        written = _written(allowed(before, request), before, (given.get("mesh") or {}).get("remote_policy"))
-        change = {"mesh": {"remote_policy": written}}
-    return ConfigChangeRequest(change=change, dry_run=request.dry_run)
+        files = _written(shared(config.files, request), config.files, given.get("files"))
+        return ConfigChangeRequest(change={"files": files}, dry_run=request.dry_run), []
+    before = remote_policy(config)
+    after = allowed(before, request) if isinstance(request, AllowRequest) else denied(before, request)
+    written = _written(after, before, (given.get("mesh") or {}).get("remote_policy"))
+    warnings: list[str] = []
+    if isinstance(request, AllowRequest) and request.remove:
+        warnings = [words for node in _names([request.to]) if (words := _still_offered(after, node))]
+    return ConfigChangeRequest(change={"mesh": {"remote_policy": written}}, dry_run=request.dry_run), warnings
 
 
 def _written(entries: Sequence[object], before: Sequence[object], given: object) -> list[Any] | None:
@@ -117,21 +133,54 @@ def allowed(rules: tuple[RemoteRule, ...], request: AllowRequest) -> tuple[Remot
     """
     scopes = parse_scopes(request.scopes)
     if any(scope.denies for scope in scopes):
-        raise InvalidRequest("a scope to allow cannot begin with -: `majula allow --remove` withdraws one")
+        raise InvalidRequest("a scope to allow cannot begin with -: `majula deny` denies one")
     found = rules or DEFAULT
     for node in _names([request.to]):
         for scope in dict.fromkeys(scopes):
             before = found
-            found = _changed(found, node, scope, remove=request.remove)
+            found = _changed(found, node, partial(_withdrawn if request.remove else _granted, scope=scope))
             if request.remove and found == before:
-                raise NotFound(f"{node} does not have {scope}: `majula allow` lists the rules")
+                step = _still_offered(found, node) or "`majula allow` lists the rules"
+                raise NotFound(f"{node} does not have {scope}: {step}")
         found = _without_needless_rule(found, node)
-    return () if len(found) == 1 and found[0].nodes == DEFAULT[0].nodes and _grant_the_same(found[0], DEFAULT[0]) else found
+    return _unless_default(found)
 
 
-def _changed(rules: tuple[RemoteRule, ...], node: str, scope: Scope, *, remove: bool) -> tuple[RemoteRule, ...]:
+def denied(rules: tuple[RemoteRule, ...], request: DenyRequest) -> tuple[RemoteRule, ...]:
+    """The same for denials. What a rule allows stays in it, so it applies again when the denial is lifted."""
+    scopes = [replace(scope, denies=False) for scope in parse_scopes(request.scopes)]
+    found = rules or DEFAULT
+    for node in _names([request.to]):
+        for scope in dict.fromkeys(scopes):
+            before = found
+            found = _changed(found, node, partial(_lifted if request.remove else _forbidden, scope=scope))
+            if request.remove and found == before:
+                raise NotFound(f"no rule denies exactly {scope} to {node}: `majula deny` lists the rules")
+        found = _without_needless_rule(found, node)
+    return _unless_default(found)
+
+
+def _unless_default(rules: tuple[RemoteRule, ...]) -> tuple[RemoteRule, ...]:
+    return () if len(rules) == 1 and rules[0].nodes == DEFAULT[0].nodes and _grant_the_same(rules[0], DEFAULT[0]) else rules
+
+
+def _still_offered(rules: tuple[RemoteRule, ...], node: str) -> str:
+    """Says what the node can do although its rule does not allow it, and how to stop that; empty: nothing."""
+    grants = RemotePolicy(rules).rights(node).grants
+    allowances = [scope for scope in grants.scopes if not scope.denies]
+    verbs = []
+    for verb in _OFFERED:
+        is_allowed = any(_covers(scope, Scope(verb, ">")) for scope in allowances)
+        if not is_allowed and not grants.denies_all(verb):
+            verbs.append(verb)
+    if not verbs:
+        return ""
+    command = shlex.join(("majula", "deny", node, *(f"{verb}:*" for verb in verbs)))
+    return f"{node} can still {' and '.join(_OFFERED[verb] for verb in verbs)}, which only a denial stops: `{command}`"
+
+
+def _changed(rules: tuple[RemoteRule, ...], node: str, change: Callable[[RemoteRule], RemoteRule]) -> tuple[RemoteRule, ...]:
     """Only the first matching rule applies. So a node that shares its rule with others gets a changed copy before that rule."""
-    change = _withdrawn if remove else _granted
     found: list[RemoteRule] = []
     for at, rule in enumerate(rules):
         if not any(_may_overlap(node, name) for name in rule.nodes):
@@ -140,7 +189,7 @@ def _changed(rules: tuple[RemoteRule, ...], node: str, scope: Scope, *, remove: 
         is_last = any(fnmatchcase(node, name) for name in rule.nodes)
         inside = tuple(name for name in rule.nodes if fnmatchcase(name, node))
         others = tuple(name for name in rule.nodes if name not in inside)
-        new = change(rule, scope)
+        new = change(rule)
         if new == rule:
             found.append(rule)
         elif not is_last and any(_may_overlap(node, name) for name in others):
@@ -151,7 +200,18 @@ def _changed(rules: tuple[RemoteRule, ...], node: str, scope: Scope, *, remove: 
                 found.append(replace(rule, nodes=others))
         if is_last:
             return (*found, *rules[at + 1 :])
-    return tuple(found) if remove else (*found, RemoteRule((node,), (str(scope),)))
+    nothing = RemoteRule((node,))  # what a node without a rule has
+    return tuple(found) if change(nothing) == nothing else (*found, change(nothing))
+
+
+def _forbidden(rule: RemoteRule, scope: Scope) -> RemoteRule:
+    has_it = any(text.removeprefix("-") == str(scope) for text in rule.deny)
+    return rule if has_it else replace(rule, deny=(*rule.deny, str(scope)))
+
+
+def _lifted(rule: RemoteRule, scope: Scope) -> RemoteRule:
+    allow = tuple(text for text in rule.allow if text != f"-{scope}")
+    return replace(rule, allow=allow, deny=tuple(text for text in rule.deny if text.removeprefix("-") != str(scope)))
 
 
 def _granted(rule: RemoteRule, scope: Scope) -> RemoteRule:
@@ -159,7 +219,8 @@ def _granted(rule: RemoteRule, scope: Scope) -> RemoteRule:
     deny = tuple(text for text in rule.deny if text.removeprefix("-") != str(scope))
     for text in (*deny, *(text for text in rule.allow if text.startswith("-"))):
         if _covers(parse_scope(text), scope):
-            raise Conflict(f"mesh.remote_policy denies {text} to {', '.join(rule.nodes)}: narrow that in the node's file first")
+            step = "lift that first, by `majula deny --remove`"
+            raise Conflict(f"mesh.remote_policy denies {text} to {', '.join(rule.nodes)}: {step}")
     has_it = any(_covers(parse_scope(text), scope) for text in rule.allow)
     return replace(rule, allow=rule.allow if has_it else (*rule.allow, str(scope)), deny=deny)
 

@@ -39,7 +39,10 @@ def settings_of(
         roles.TELEMETRY: TelemetrySettings(
             version=version, data_dir=config.data_dir, level=config.log.level, levels=config.log.levels
         ),
-        roles.TOPIC_MANAGER: RetainedSettings(limit_bytes=config.limits.retained_bytes),
+        roles.TOPIC_MANAGER: RetainedSettings(
+            limit_bytes=config.limits.retained_bytes,
+            remote_policy=tuple((rule.nodes, rule.allow, rule.deny) for rule in config.mesh.remote_policy),
+        ),
         roles.ELECTION_GROUP: ElectionSettings(has_channels=has_links(config), remote_policy=remote_policy(config)),
     }
     for entry in config.majula_servers:

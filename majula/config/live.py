@@ -46,6 +46,7 @@ from majula.config.operations import (
     ConfigChangeRequest,
     ConfigDocument,
     ConfigShowRequest,
+    DenyRequest,
     Revision,
     RevisionsAnswer,
     ShareRequest,
@@ -248,14 +249,16 @@ class LiveConfiguration:
         """
         return self.change(tunnel_change(request, self._newest.text), who=who, at=at)
 
-    def change_access(self, request: ShareRequest | AllowRequest, *, who: str, at: float) -> Outcome:
-        """Carry out `config.share` or `config.allow`. Raises as `access_change` and `change`, and NotFound without the folder."""
+    def change_access(self, request: ShareRequest | AllowRequest | DenyRequest, *, who: str, at: float) -> Outcome:
+        """Carry out `config.share`, `allow` or `deny`. Raises as `access_change` and `change`; NotFound without the folder."""
         if isinstance(request, ShareRequest):
             if not request.path.startswith("/"):
                 raise InvalidRequest(f"the path of a shared folder begins with /, unlike {request.path!r}")
             if not request.remove and not _is_folder(request.path):
                 raise NotFound(f"node {self.config.node_id} has no folder {request.path}: create it, or name another")
-        return self.change(access_change(request, self._newest.config, self._newest.text), who=who, at=at)
+        change, notes = access_change(request, self._newest.config, self._newest.text)
+        outcome = self.change(change, who=who, at=at)
+        return replace(outcome, answer=replace(outcome.answer, warnings=(*outcome.answer.warnings, *notes)))
 
     def change_learner(self, request: JoinRequest | LeaveRequest, *, who: str, at: float) -> Outcome:
         """Carry out `raft.join` or `raft.leave`.

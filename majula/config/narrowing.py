@@ -51,7 +51,7 @@ def _allows_less(old: Sequence[RemoteRule], new: Sequence[RemoteRule]) -> bool:
     """Each pattern of nodes stands for the nodes that it matches."""
     for name in {name for rule in (*old, *new) for name in rule.nodes}:
         (was_allowed, was_denied), (allowed, denied) = _scopes(old, name), _scopes(new, name)
-        if not allowed <= was_allowed or (allowed and not was_denied <= denied):
+        if "-*:*" not in denied and not (allowed <= was_allowed and was_denied <= denied):
             return False
     return True
 

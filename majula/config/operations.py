@@ -184,6 +184,19 @@ class AllowRequest(msgspec.Struct, frozen=True):
     dry_run: bool = False
 
 
+class DenyRequest(msgspec.Struct, frozen=True):
+    """to: the node that is denied the scopes; `*` matches any text. scopes: as those of tokens; the node keeps its others.
+    remove: lift these denials.
+
+    dry_run: show the result without changing anything.
+    """
+
+    to: FunctionName
+    scopes: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
+    remove: bool = False
+    dry_run: bool = False
+
+
 class OffersRequest(msgspec.Struct, frozen=True):
     """No parameters."""
 
@@ -349,6 +362,18 @@ ALLOW = Operation(
     role=roles.CONFIG,
 )
 
+DENY = Operation(
+    name="config.deny",
+    summary="Deny another node scopes, for what it does here and what it offers, as a change of the configuration.",
+    request=DenyRequest,
+    answer=ConfigChangeAnswer,
+    idempotent=True,
+    errors=(NotFound, Conflict, ConfigError, DiskFull),
+    sdk="deny",
+    cli="deny",
+    role=roles.CONFIG,
+)
+
 OFFERS = Operation(
     name="offers.list",
     summary="List the services that the node exposes and the folders that it shares.",
@@ -371,5 +396,6 @@ OPERATIONS = (
     REMOVE_CHANNEL,
     SHARE,
     ALLOW,
+    DENY,
     OFFERS,
 )

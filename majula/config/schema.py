@@ -341,7 +341,10 @@ class RemoteRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         tuple[Annotated[str, meta("", "scope")], ...],
         meta("Allowed scopes, `verb:pattern` as in tokens. A rule grants `raft` and `elect` only if it names them."),
     ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*")
-    deny: Annotated[tuple[Annotated[str, meta("", "scope")], ...], meta("Denied scopes. They override `allow`.")] = ()
+    deny: Annotated[
+        tuple[Annotated[str, meta("", "scope")], ...],
+        meta("Denied scopes. They override `allow`, and also stop what the nodes offer under these names."),
+    ] = ()
 
 
 class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

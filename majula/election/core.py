@@ -515,7 +515,7 @@ class Elections:
         except (*DECODE_ERRORS, InvalidRequest):
             return None
         rights = self._policy.rights(node)
-        if not rights.grants.allows("elect", group_name) or rights.missing_to_provide(group_name):
+        if not rights.grants.allows("elect", group_name) or rights.missing_for_reserved(group_name):
             self._hidden.add(group_name, node, name)
             return None
         is_valid = (row.state == "on_duty") == bool(row.counter)

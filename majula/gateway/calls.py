@@ -55,7 +55,7 @@ from majula.rpc.pending import PendingCall, PendingCalls
 from majula.rpc.services import Providers, Service, Services, provider_key
 from majula.wire.frames import Span, call_frame, call_tail, encode_frame, read_call, read_result, renumbered_result
 from majula.wire.headers import HOLD_MS, NAME_BYTES, NOT_BEGUN, Call, Cancel, Fault, Hold, Result
-from majula.wire.reserved import is_fetch, is_reserved
+from majula.wire.reserved import is_fetch
 
 # The longest time that a call may take; a longer one is cut to it.
 _TIMEOUT_LIMIT_MS = 3_600_000
@@ -136,7 +136,7 @@ class Calls:
         self._pending.limit = limits.pending_calls
 
     def set_policy(self, policy: RemotePolicy) -> None:
-        """Decide by this policy which other nodes may provide stores and the bridge."""
+        """Decide by this policy which other nodes may provide functions."""
         self._policy = policy
         self.services.admit(lambda service: not policy.rights(service.node).missing_to_provide(service.function))
 
@@ -498,7 +498,7 @@ class Calls:
             wanted = [service for service in wanted if service.node == at]
         what = f"{header.function!r} at node {header.node!r}" if header.node else repr(header.function)
         if not wanted:
-            if is_reserved(header.function) and (refused := self.services.refused(header.function)):
+            if refused := self.services.refused(header.function):
                 step = how_to_allow(refused.node, self._policy.rights(refused.node).missing_to_provide(refused.function))
                 text = f"node {refused.node!r} offers {what}, but mesh.remote_policy of node {self.node_id!r} refuses it: {step}"
                 raise NoProvider(text, function=header.function)

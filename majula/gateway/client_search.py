@@ -20,6 +20,7 @@ from typing import Protocol
 
 import msgspec
 
+from majula.auth.remote_policy import RemotePolicy
 from majula.errors import MajulaError
 from majula.flow.operations import FIND, FindAnswer, FindRequest
 from majula.gateway.mesh_egress import MeshEgress
@@ -104,6 +105,12 @@ class ClientSearch:
         self._searches: dict[str, _Search] = {}
         self._questions = 0
         self._left: dict[str, float] = {}  # clients of this node -> when they left, oldest first
+        self._policy = RemotePolicy()
+
+    def set_policy(self, policy: RemotePolicy) -> None:
+        """From now on, ask no node for a client id that this policy denies it."""
+        self._policy = policy
+        self._searches.clear()
 
     def find(self, client: str, now: float) -> tuple[str, ...]:
         """The other nodes at which this client is, as far as that is known now. Begins a search if it is time for one."""
@@ -142,7 +149,7 @@ class ClientSearch:
         return now >= search.began_at + pause_s
 
     def _begin(self, client: str, last: _Search | None, now: float) -> _Search | None:
-        nodes = [*self._mesh.hops]
+        nodes = [node for node in self._mesh.hops if not self._policy.rights(node).grants.denial("send", client)]
         if self._questions and self._questions + len(nodes) > _QUESTIONS:
             return last
         found = last.nodes if last is not None else []

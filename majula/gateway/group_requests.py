@@ -316,7 +316,9 @@ class GroupRequests:
 
     def apply(self, entries: Mapping[str, bytes], removed: Iterable[str], now: float) -> None:
         """The table `groups` has changed."""
-        changed = self.groups.apply(entries, removed)
+        self._groups_changed(self.groups.apply(entries, removed), now)
+
+    def _groups_changed(self, changed: Collection[str], now: float) -> None:
         for group in changed:
             self._follow_leader(group, now)
             if self.groups.has_full_disks(group):
@@ -336,8 +338,9 @@ class GroupRequests:
                     self._send(pending, _asked(pending), now)
         self._retry(list(self._waiting.values()), now)
 
-    def refuse_denied_reads(self, policy: RemotePolicy, now: float) -> None:
-        """Refuse the waiting reads of other nodes that this policy does not allow."""
+    def set_policy(self, policy: RemotePolicy, now: float) -> None:
+        """Use no member at a node that is denied its group, and refuse the waiting reads that this policy does not allow."""
+        self._groups_changed(self.groups.admit(lambda node, group: not policy.rights(node).grants.denial("raft", group)), now)
         for pending in list(self._pending):
             end, operation = pending.origin, GROUP_OPERATIONS[_asked(pending).operation]
             if not isinstance(end, RemoteGateway) or operation.method != "GET" or self.groups.is_member(pending.target, end.node):
@@ -427,6 +430,9 @@ class GroupRequests:
     # --- inside
 
     def _check_known(self, group: str, now: float) -> None:
+        view = self.groups.view(group)
+        if view.refused and not view.announced:
+            raise NotFound(f"there is no Raft group {group!r} that this node may use: {view.refusal()}", group=group)
         if not self.groups.is_known(group) and now >= self._settled_at:
             names = self.groups.names()
             known = f"the groups are {', '.join(names[:_NAMED])}" if names else "no reachable node has any"
@@ -448,7 +454,8 @@ class GroupRequests:
         members, missing = self.groups.members(group), list(self.groups.describe(group).missing)
         view = self.groups.view(group)
         reasons = [problem] if (problem := view.problem()) else []
-        reasons += [f"{node} cannot be reached" for node in missing if node not in view.announced]
+        reasons += [view.refusal()] if view.refused else []
+        reasons += [f"{node} cannot be reached" for node in missing if node not in view.announced and node not in view.refused]
         nodes_with: dict[str, list[str]] = {}
         for node in sorted(members):
             nodes_with.setdefault(members[node].problem, []).append(node)

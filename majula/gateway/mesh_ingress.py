@@ -473,11 +473,11 @@ class MeshIngress:
 
 
 def _may_publish(sender: _Sender, grants: Grants, topic: str, header_bytes: bytes) -> bool:
-    """Whether the policy allows this publication. Events of a node (`$SYS.`) are always allowed, as no client can publish
+    """Whether the policy allows this publication. Events of a node (`$SYS.`) need no allowance, as no client can publish
     them."""
     if header_bytes in sender.allowed:
         return True
-    if not topic.startswith(SYSTEM_PREFIX) and not grants.allows("publish", topic):
+    if grants.denial("publish", topic) if topic.startswith(SYSTEM_PREFIX) else grants.missing("publish", topic):
         return False
     if header_bytes and len(header_bytes) <= KEPT_HEADER_BYTES:
         if len(sender.allowed) >= KEPT_HEADERS:

@@ -203,7 +203,7 @@ class IncomingRequests:
     def policy_changed(self, policy: RemotePolicy) -> None:
         """Refuse the reads under way that this policy does not allow, such as watches. A change that has begun is answered."""
         self._local_requests.refuse_denied_reads(policy, self.now)
-        self._groups.refuse_denied_reads(policy, self.now)
+        self._groups.set_policy(policy, self.now)
 
     def take_refused(self) -> Iterable[tuple[str, str]]:
         """Nodes, each with a scope that `mesh.remote_policy` has refused to its clients since the last call."""

@@ -22,7 +22,7 @@ from collections.abc import Callable, Mapping
 from math import inf
 from random import Random
 
-from majula.auth.remote_policy import Rights
+from majula.auth.remote_policy import RemotePolicy, Rights
 from majula.errors import InvalidRequest, NoSuchNode, Overloaded, PermissionDenied, ProtocolError, TooLarge
 from majula.flow.operations import BroadcastRequest, FindAnswer, FindRequest, SendRequest
 from majula.flow.outflow import SEVERAL
@@ -108,6 +108,12 @@ class PrivateMessages:
         self._unrouted = 0
         self._refused = 0
         self._lost_receipts = 0
+        self._policy = RemotePolicy()
+
+    def set_policy(self, policy: RemotePolicy) -> None:
+        """Decide by this policy under which ids the clients of other nodes get messages."""
+        self._policy = self.sending.policy = policy
+        self.search.set_policy(policy)
 
     # --- from clients
 
@@ -261,6 +267,8 @@ class PrivateMessages:
             ingress = self._mesh.ingress(header.node)
             if ingress is None:
                 self._refuse(header, frame, _NO_ROUTE if SEVERAL in header.node else NoSuchNode.code, now)
+            elif self._policy.rights(header.node).grants.denial("send", header.target):
+                self._refuse(header, frame, PermissionDenied.code, now)
             elif not self._egress.call(ingress, frame, now):
                 self._refuse(header, frame, Overloaded.code, now)
             return

@@ -207,7 +207,7 @@ class Routes:
         return asked is None or asked.allows("subscribe", topic)
 
     def _may_join(self, node: str, group: str, topic: str) -> bool:
-        return self._may_read(node, topic) and not self.policy.rights(node).missing_to_provide(group)
+        return self._may_read(node, topic) and not self.policy.rights(node).missing_for_reserved(group)
 
     def _allowed_group(self, group: interest.Group[Session], topic: str) -> interest.Group[Session]:
         far = tuple((role, count) for role, count in group.far if self._may_join(split_far_role(role)[0], group.name, topic))

@@ -19,7 +19,8 @@ from random import Random
 
 import msgspec
 
-from majula.errors import InvalidRequest, MajulaError, NoSuchNode, Overloaded, TooLarge, from_code
+from majula.auth.remote_policy import RemotePolicy
+from majula.errors import InvalidRequest, MajulaError, NoSuchNode, Overloaded, PermissionDenied, TooLarge, from_code
 from majula.flow import FlowLimits, Sender, Verdict, headers_size, message_id
 from majula.flow.operations import BroadcastAnswer, BroadcastRequest, SendAnswer, SendRequest
 from majula.gateway.chores import Chores
@@ -156,6 +157,7 @@ class Sending:
     ) -> None:
         self._node_id = node_id
         self._mesh = mesh
+        self.policy = RemotePolicy()
         self._egress = egress
         self._chores = chores
         self._random = random
@@ -208,6 +210,7 @@ class Sending:
             raise InvalidRequest("ttl_s is more than 0 and at most 3600")
         if len(self._broadcasts) >= _BROADCASTS:
             raise Overloaded("too many broadcasts are under way", retry_after_s=1.0)
+        others = self._other_nodes(session, asked.node)
         encoding, data = self._message(header.encoding, body)
         is_here = asked.node in ("", self._node_id)
         sender = session.client_id if session.is_claimed else ""  # a client of another node is not among `clients`
@@ -217,8 +220,6 @@ class Sending:
         broadcast.deadline = now + asked.ttl_s
         self._broadcasts.append(broadcast)
         named = f"{self._random.randint(1, (1 << 53) - 1):x}"
-        # A request from another node concerns this node only: the first node asks all others.
-        others = [] if session.node or asked.node == self._node_id else [asked.node] if asked.node else [*self._mesh.hops]
         wait_s = asked.wait_s + _FAR_S if others and asked.wait_s else asked.wait_s
         broadcast.waiting = self._wait(session, header, SendAnswer(named, "pending"), wait_s, now, broadcast=broadcast)
         for node in others:
@@ -418,6 +419,16 @@ class Sending:
             broadcast.delivered += counts.delivered
             broadcast.written += counts.written
         self._advance(now)
+
+    def _other_nodes(self, session: Session, named: str) -> list[str]:
+        """The nodes to which a broadcast goes on. Raises PermissionDenied if the named one may get no messages."""
+        if session.node or named == self._node_id:
+            return []  # a request from another node concerns this node only: the first node asks all others
+        if not named:
+            return [node for node in self._mesh.hops if not self.policy.rights(node).grants.denies_all("send")]
+        if self.policy.rights(named).grants.denies_all("send"):
+            raise PermissionDenied(f"mesh.remote_policy of node {self._node_id!r} denies send:* to node {named!r}")
+        return [named]
 
     def _unreached(self, broadcast: _Broadcast, node: str) -> None:
         broadcast.waits_for.pop(node, None)

@@ -107,7 +107,6 @@ class Switch:
         )
         self.routes = Routes(role, self.mesh)
         self._rules = settings.remote_policy
-        self.routes.set_policy(RemotePolicy(self._rules))
         self._clients: dict[str, Session] = {}  # claimed ids only
         self._version = settings.version
         self._surfaces = tuple(
@@ -142,7 +141,6 @@ class Switch:
             node_info=self._node_info,
             groups=self.group_requests,
         )
-        self.calls.set_policy(self.routes.policy)
         self.session_changes = SessionChanges(
             limits=self.limits,
             egress=self.egress,
@@ -203,6 +201,7 @@ class Switch:
         self.client_ingress = ClientIngress(self)
         self.peer_ingress = PeerIngress(self)
         self.mesh_ingress = MeshIngress(self)
+        self._apply_policy()
 
     # --- sessions
 
@@ -220,10 +219,15 @@ class Switch:
             session.meter = self._meter(session.identity, is_stream=session.is_claimed)
         if settings.remote_policy != self._rules:
             self._rules = settings.remote_policy
-            self.routes.set_policy(RemotePolicy(self._rules))
-            self.calls.set_policy(self.routes.policy)
-            self.mesh_ingress.policy_changed()
-            self.incoming_requests.policy_changed(self.routes.policy)
+            self._apply_policy()
+
+    def _apply_policy(self) -> None:
+        policy = RemotePolicy(self._rules)
+        self.routes.set_policy(policy)
+        self.calls.set_policy(policy)
+        self.messages.set_policy(policy)
+        self.mesh_ingress.policy_changed()
+        self.incoming_requests.policy_changed(policy)
 
     @property
     def frame_limit_bytes(self) -> int:

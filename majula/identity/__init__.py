@@ -6,7 +6,7 @@ Read in this order:
 - `keys`: the two keys of a node; signatures and fingerprints.
 - `certificate`: the certificate for TLS, and those of an authority.
 - `trust`, `verdicts`: proofs inside connections, introductions in announcements, and the results of verifying them.
-- `seal`: end-to-end encryption of message bodies.
+- `seal`: end-to-end encryption of message bodies. `audience`: of one value for many nodes.
 - `known`: the first key that was seen for each id.
 - `invites`, `renewal`, `register`: how a node gets a certificate and renews it, and what the authority stores.
 - `removals`: the keys that the authority has removed, and how nodes pass them on.

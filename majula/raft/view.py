@@ -10,7 +10,7 @@ A member of version 1 announces no identity, nor does one without a copy. Such a
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 import msgspec
 
@@ -37,26 +37,54 @@ class Groups:
         self._node_id = node_id
         # Also groups without reachable members, so that they are not taken for unknown ones.
         self._views: dict[str, GroupView] = {}
+        self._admits: Callable[[str, str], bool] = lambda node, group: True
+
+    def admit(self, admits: Callable[[str, str], bool]) -> list[str]:
+        """From now on, use a member only if its node and group pass this test, or if the member here lists it as a voter.
+        Returns the names of the changed groups."""
+        self._admits = admits
+        changed = [group for group in self._views if self._sort_out(group)]
+        for group in changed:
+            self._views[group].update()
+        return changed
 
     def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> set[str]:
         """The table `groups` has changed. Returns the names of the changed groups."""
         changed: set[str] = set()
         for key in removed:
             node, group = split_mesh_key(key) if "\n" in key else (self._node_id, key)
+            self.view(group).refused.pop(node, None)
             if self.view(group).announced.pop(node, None) is not None:
                 changed.add(group)
         for value in entries.values():
             member = _decode(value)
             view = self._views[member.group] = self.view(member.group)
+            view.refused.pop(member.node, None)
             view.announced[member.node or self._node_id] = member
             changed.add(member.group)
         for group in changed:
+            self._sort_out(group)
             self._views[group].update()
         if len(self._views) > _FORGOTTEN:
-            away = [name for name, view in self._views.items() if not view.announced]
+            away = [name for name, view in self._views.items() if not view.announced and not view.refused]
             for name in away[:-_FORGOTTEN]:
                 del self._views[name]
         return changed
+
+    def _sort_out(self, group: str) -> bool:
+        """Move members between `announced` and `refused`. Returns whether any has moved."""
+        view = self._views[group]
+        members = view.announced | view.refused
+        before, view.refused = view.refused, {}
+        for node, member in members.items():
+            if node != self._node_id and not self._admits(node, group) and not self.is_member(group, node):
+                view.refused[node] = member
+        if view.refused.keys() == before.keys():
+            return False
+        view.announced = {node: member for node, member in members.items() if node not in view.refused}
+        if view.voters and view.refused.keys() >= set(view.voters):
+            view.give_up()
+        return True
 
     def view(self, group: str) -> GroupView:
         """What is known under this name, perhaps nothing."""
@@ -114,7 +142,8 @@ class GroupView:
     """The groups of one name. After a change of `announced`, call `update`.
 
     Attributes:
-        announced: all reachable members of this name, by node.
+        announced: all reachable members of this name, by node, except
+        refused: those that `mesh.remote_policy` keeps out.
         members: those of the group that the gateway uses.
         voters: of that group, as last known.
         switches: how often the gateway has gone over to another group.
@@ -124,6 +153,7 @@ class GroupView:
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
         self.announced: dict[str, Member] = {}
+        self.refused: dict[str, Member] = {}
         self.members: dict[str, Member] = {}
         self.leader = NOBODY
         self.voters: tuple[str, ...] = ()
@@ -150,6 +180,15 @@ class GroupView:
             self.switches += 1
             self._choose(successor)
             self._follow()
+
+    def give_up(self) -> None:
+        """Let the next `update` choose anew: all voters of the chosen group are refused."""
+        self.switches += 1
+        self._choose(None)
+
+    def refusal(self) -> str:
+        """Names the refused members."""
+        return f"mesh.remote_policy of node {self._node_id} denies the group to {', '.join(sorted(self.refused))}"
 
     def learn(self, leader: Leader) -> None:
         """A member has named the leader that it follows. It knows it earlier than the table."""

@@ -195,6 +195,7 @@ class Services:
             str, Service
         ] = {}  # services from the table; an own registration hides one of the same name on this node
         self._refused: dict[str, Service] = {}  # services from the table that `_admits` keeps out
+        self._refused_keys: dict[str, set[str]] = {}  # by function
         self._admits: Callable[[Service], bool] = lambda _: True
         self.version = 0
         """Grows with each change."""
@@ -267,8 +268,8 @@ class Services:
 
     def refused(self, function: str) -> Service | None:
         """A provider of the function that is not admitted."""
-        name = registered_name(function)
-        return next((service for service in self._refused.values() if service.function == name), None)
+        keys = self._refused_keys.get(registered_name(function))
+        return self._refused[next(iter(keys))] if keys else None
 
     def providers(self, function: str) -> Providers:
         """The providers of a function; empty: there are none. The object stays the same until the last provider is gone, and
@@ -298,15 +299,22 @@ class Services:
         if service.node and not self._admits(service):
             self._forget(key)
             self._refused[key] = service
+            self._refused_keys.setdefault(service.function, set()).add(key)
             return
-        self._refused.pop(key, None)
+        self._forget_refusal(key)
         self._remote[key] = service
         here = self._functions.get(service.function, _NOBODY).get(provider_key(service.provider, service.node))
         if here is None or here.gateway != self._role:
             self._put(service)
 
+    def _forget_refusal(self, key: str) -> None:
+        if (service := self._refused.pop(key, None)) is not None:
+            self._refused_keys[service.function].remove(key)
+            if not self._refused_keys[service.function]:
+                del self._refused_keys[service.function]
+
     def _forget(self, key: str) -> None:
-        self._refused.pop(key, None)
+        self._forget_refusal(key)
         service = self._remote.pop(key, None)
         if service is None:
             return

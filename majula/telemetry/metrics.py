@@ -124,6 +124,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "retained_removals_forgotten": _count("Removals of retained values that were forgotten within a day for lack of room."),
         "retained_kept": Metric("Retained values and removals that this node stores for all nodes."),
         "retained_without_room": Metric("Retained values of other nodes that exceed the limit of this one."),
+        "retained_sealed": Metric("Retained values that other nodes announce sealed, as their policy limits the readers."),
         "retained_unreadable": _count("Malformed retained values of other nodes."),
         "retained_nodes": Metric("Other nodes whose topic manager is reachable."),
         "interest_unreadable": _count("Malformed subscriptions of gateways and other nodes."),

@@ -32,9 +32,13 @@ RETAINED_BYTES = 64 * 1024 * 1024
 
 
 class RetainedSettings(msgspec.Struct, frozen=True):
-    """Settings of the topic manager. limit_bytes: of all retained values of all nodes together."""
+    """Settings of the topic manager.
+
+    limit_bytes: of all retained values of all nodes together. remote_policy: nodes, allow and deny of each rule.
+    """
 
     limit_bytes: int = RETAINED_BYTES
+    remote_policy: tuple[tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]], ...] = ()
 
 
 class RetainedValue(msgspec.Struct, frozen=True, array_like=True):

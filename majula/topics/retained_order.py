@@ -28,13 +28,16 @@ All removals together have the same limit, but at least 64 MiB, which is enough 
 one day. Beyond the limit the oldest removals are forgotten (`retained_removals_forgotten` counts them), and a node that comes
 back may bring these values back.
 
+A record counts only if both the node where it was published and the one that announces it may publish to its topic here. A value
+that this node may not read comes `Unopened`: like one beyond the limit, it only removes the older value.
+
 Other nodes may send anything. Records that are malformed, have the frame of another topic, or an impossible place are
 counted (`retained_unreadable`) and ignored.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import heapify, heappop, heappush
 from itertools import islice
 from math import inf
@@ -56,7 +59,7 @@ NODE_RETAINED = "node.retained"
 MESH_RETAINED = "mesh.retained"
 
 HERE = "\n"
-"""Key in every node's `node.retained`, with an empty value. It shows the others that the node is reachable."""
+"""Key in every node's `node.retained`. It shows the others that the node is reachable."""
 
 REMOVAL_S = 86_400.0
 # A node with a lower limit for values still remembers what the others have removed.
@@ -78,6 +81,9 @@ _NEXT_PORTION_S = 0.01
 _RETRIES = 64
 _FRAME_BYTES = 1 << 30
 
+# These stand for the value of an `Unopened` record, and sort before any real one.
+_AWAITED, _REFUSED = b"", b"\0"
+
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -93,6 +99,20 @@ _value = msgspec.msgpack.Decoder(RetainedValue).decode
 
 _Order = tuple[int, str, bool, bytes]
 """Sequence, node, is removal, value. The last two only make all nodes agree if two records have the same place."""
+
+
+class Unopened(msgspec.Struct, frozen=True):
+    """The place of a value that another node has sealed. is_refused: this node may not read it; else its key is under way."""
+
+    sequence: int
+    node: str
+    is_refused: bool
+
+
+def place_of(value: bytes) -> tuple[int, str]:
+    """Sequence and node of an encoded `RetainedValue`."""
+    place = _place(value)
+    return place.sequence, place.node
 
 
 class RetainedChanges(msgspec.Struct, frozen=True):
@@ -122,6 +142,8 @@ class RetainedOrder:
     def __init__(self, node: str, *, limit_bytes: int = RETAINED_BYTES) -> None:
         self.limit_bytes = limit_bytes
         """Can be changed. Existing values stay."""
+        self.may_publish: Callable[[str, str], bool] = lambda node, topic: True
+        """Whether another node may publish to a topic here. After a change, `review` all topics."""
         self.unreadable = 0
         self._node = node
         self._sequence = 0
@@ -197,7 +219,9 @@ class RetainedOrder:
             self._sweep_at = now + _SWEEP_S
         return self._done(now, wall_us)
 
-    def mesh_changed(self, entries: Mapping[str, bytes], removed: Iterable[str], now: float, wall_us: int) -> RetainedChanges:
+    def mesh_changed(
+        self, entries: Mapping[str, bytes | Unopened], removed: Iterable[str], now: float, wall_us: int
+    ) -> RetainedChanges:
         """The table `mesh.retained` has changed."""
         touched: dict[str, None] = {}
         limit = max(wall_us, _LEAST_US) + _AHEAD_US
@@ -233,6 +257,17 @@ class RetainedOrder:
             self._sweep_at = now + _SWEEP_S
         return self._done(now, wall_us)
 
+    def review(self, topics: Iterable[str], now: float, wall_us: int) -> RetainedChanges:
+        """The rights of other nodes have changed. Drop and take their records accordingly, and announce the own ones again."""
+        for topic in topics:
+            record = self._records.get(topic)
+            if record is not None and not self._is_allowed(record.order[1], topic):
+                self._drop(topic)
+            elif record is not None:
+                self._announce(_key(topic, record.order[2]), record.order[3], is_due=record.is_kept)
+            self._judge(topic, now, wall_us)
+        return self._take()
+
     def timer(self, now: float, wall_us: int) -> RetainedChanges:
         """The deadline has come. Calls that are early or repeated do no harm."""
         since = self._adopt_since(now)
@@ -263,6 +298,10 @@ class RetainedOrder:
     def topics(self) -> Iterator[str]:
         """All topics that have a value."""
         return (topic for topic, record in self._records.items() if not record.order[2])
+
+    def known_topics(self) -> list[str]:
+        """All topics with a record, here or at another node."""
+        return [*self._records.keys() | self._others.keys()]
 
     def size_of(self, topic: str) -> int:
         """Size of a topic's stored value in bytes; 0: it has none."""
@@ -307,28 +346,43 @@ class RetainedOrder:
     def _judge(self, topic: str, now: float, wall_us: int) -> None:
         """The record of a topic has changed here or on another node. Decide which one wins, and who announces it."""
         self._waiting.pop(topic, None)
-        said = self._others.get(topic, _NOTHING).values()
+        said = [
+            (order, node)
+            for order, node in self._others.get(topic, _NOTHING).values()
+            if self._is_allowed(node, topic) and self._is_allowed(order[1], topic)
+        ]
         record = self._records.get(topic)
         if record is None and all(_is_old(order, wall_us) for order, _ in said):
             return
         best = max(said)[0] if said else None
         if best is not None and (record is None or best > record.order):
             self._orphans.pop(topic, None)
-            if best[2] or self._has_room(topic, len(best[3])):
+            is_open = best[3] not in (_AWAITED, _REFUSED)
+            if is_open and (best[2] or self._has_room(topic, len(best[3]))):
                 self._store(topic, best, now, is_kept=False)
-            else:
-                if record is not None:
-                    self._drop(topic)
+                return
+            if record is not None:
+                self._drop(topic)
+            if is_open:
                 self._waiting[topic] = None
         elif record is not None:
-            keepers = [node for order, node in said if order == record.order]
-            if record.is_kept:
-                if keepers and min(keepers) < self._node:
-                    self._store(topic, record.order, now, is_kept=False)
-            elif keepers:
-                self._orphans.pop(topic, None)
-            elif self._is_begun:
-                self._orphans.setdefault(topic, now)
+            self._choose_keeper(topic, record, said, now)
+
+    def _choose_keeper(self, topic: str, record: _Record, said: list[tuple[_Order, str]], now: float) -> None:
+        """No other node has a newer record. said: theirs, each with the node that announces it."""
+        place = record.order[:3]
+        keepers = [node for order, node in said if order in (record.order, (*place, _AWAITED))]
+        if keepers:
+            self._orphans.pop(topic, None)
+            if record.is_kept and min(keepers) < self._node:
+                self._store(topic, record.order, now, is_kept=False)
+        elif record.order[1] != self._node and any(order == (*place, _REFUSED) for order, _ in said):
+            self._drop(topic)  # this node has lost the right to read it
+        elif self._is_begun and not record.is_kept:
+            self._orphans.setdefault(topic, now)
+
+    def _is_allowed(self, node: str, topic: str) -> bool:
+        return node == self._node or self.may_publish(node, topic)
 
     def _has_expired(self, topic: str, order: _Order, now: float, wall_us: int) -> bool:
         """Whether this is a removal that may be forgotten, or a record that was replaced."""
@@ -435,10 +489,13 @@ def _is_old(order: _Order, wall_us: int) -> bool:
     return order[2] and order[0] + REMOVAL_S * 1e6 < wall_us
 
 
-def _checked(topic: str, value: bytes, *, is_removal: bool, limit: int) -> _Order | None:
+def _checked(topic: str, value: bytes | Unopened, *, is_removal: bool, limit: int) -> _Order | None:
     """Check a record from another node; None: it is malformed or impossible. limit: of its sequence."""
     try:
         check_publish(topic)
+        if isinstance(value, Unopened):
+            is_possible = 0 < value.sequence <= limit and value.node and not is_removal
+            return (value.sequence, value.node, False, _REFUSED if value.is_refused else _AWAITED) if is_possible else None
         retained = _value(value)
         if not (0 < retained.sequence <= limit and retained.node):
             return None

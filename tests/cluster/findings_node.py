@@ -16,6 +16,7 @@ from majula.actors.raft import member
 from majula.actors.store import actor as store
 from majula.actors.store import capture, functions, jetstream
 from majula.actorsystem import sockets
+from majula.auth.retained_readers import RetainedReaders
 from majula.link import dialing
 from majula.rates import FailureStreak
 from majula.routing import duplicates
@@ -23,6 +24,7 @@ from majula.runner import machine_watch, plan
 from majula.runner.__main__ import main
 from majula.store import health, tables
 from majula.supervision import PingSettings, SupervisorSettings
+from majula.topics.retained_order import HERE
 from majula.transfer import writing
 from tests.cluster.bad_disk_node import FileOnBadDisk
 
@@ -54,6 +56,8 @@ if __name__ == "__main__":
         sys.modules["acme"] = None
     if "SHOWS_ROOT" not in os.environ:
         replace(proxy.ProxyManagerActor, findings=without_root(proxy.ProxyManagerActor.findings))
+    if "CANNOT_OPEN" in os.environ:  # as a node before 0.3.0 announces itself
+        replace(RetainedReaders, _tell_here=lambda readers: readers._told.update({HERE: b""}))
     replace(member, _SAVE_ENTRIES=1)
     replace(store, _LOOK_S=0.25)
     for module in (functions, tables, jetstream):

@@ -23,6 +23,15 @@ DAY_S = 86_400
 GROUP = "raft_group:orders"
 
 
+@scene(Expected(findings.RETAINED_NOT_SEALED, "topic_manager", "older than 0.3.0: b"))
+async def older_node_may_read_a_value_that_others_may_not(stage):
+    a, b = await stage.pair({"mesh": {"remote_policy": [{"nodes": ["b"]}]}}, {"environment": {"CANNOT_OPEN": "1"}})
+    yield
+    await (await a.connect()).publish("door.code", 4711, retain=True, ack=True)
+    yield
+    await b.stop()
+
+
 # --- identity
 
 

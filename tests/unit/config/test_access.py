@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
-from majula.config.access import allowed, shared
+from majula.config.access import allowed, denied, shared
 from majula.config.files_schema import SharedFolder
-from majula.config.operations import AllowRequest, ShareRequest
+from majula.config.operations import AllowRequest, DenyRequest, ShareRequest
 from majula.errors import Conflict, NotFound
 
 NODES = {"a1": {"a1"}, "b1": {"b1"}, "a*": {"a1", "a2"}, "*1": {"a1", "b1"}, "*": {"a1", "a2", "b1", "b2"}}
@@ -42,6 +42,35 @@ def test_allow_changes_exactly_the_named_right(rules: tuple[RemoteRule, ...], to
 def test_undoing_a_change_leaves_no_rules(scope: str, remove: bool) -> None:
     rules = allowed((), AllowRequest("a1", (scope,), remove))
     assert rules and allowed(rules, AllowRequest("a1", (scope,), not remove)) == ()
+
+
+@given(st.lists(RULE, max_size=4).map(tuple), st.sampled_from(list(NODES)), st.sampled_from(NARROW))
+def test_deny_denies_the_scope_to_exactly_the_named_nodes(rules, to, scope):
+    def denials(rules):
+        policy = RemotePolicy(rules)
+        return {(node, one) for node, one in product(NODES["*"], NARROW) if policy.rights(node).grants.denial(*one.split(":"))}
+
+    named = {(node, scope) for node in NODES[to]}
+    try:
+        after = denied(rules, DenyRequest(to, (scope,)))
+    except Conflict:
+        assert to in ("a*", "*1")
+    else:
+        assert (denials(after), rights(after)) == (denials(rules) | named, rights(rules) - named)
+
+
+@pytest.mark.parametrize("scope", ["*:*", "register:door.*", "-send:*"])
+def test_lifting_a_denial_leaves_no_rules_and_cannot_be_repeated(scope):
+    rules = denied(denied((), DenyRequest("a1", (scope,))), DenyRequest("a1", (scope,)))
+    assert rules[0].deny == (scope.removeprefix("-"),) and denied(rules, DenyRequest("a1", (scope,), remove=True)) == ()
+    with pytest.raises(NotFound, match="no rule denies exactly"):
+        denied((), DenyRequest("a1", (scope,), remove=True))
+
+
+def test_withdrawing_a_scope_that_needs_no_allowance_names_the_denial():
+    rules = (RemoteRule(("*",), ("send:*", "raft:*")),)
+    with pytest.raises(NotFound, match=r"can still answer calls .*`majula deny a1 'register:\*'`"):
+        allowed(rules, AllowRequest("a1", ("register:*",), remove=True))
 
 
 def test_write_goes_to_the_named_node_alone_and_keeps_limit_and_order() -> None:

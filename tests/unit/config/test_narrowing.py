@@ -2,7 +2,9 @@
 
 import pytest
 
+from majula.config.narrowing import only_withdraws
 from majula.config.operations import AllowRequest, ShareRequest
+from majula.config.schema import MeshOptions, NodeConfig, RemoteRule
 from majula.errors import DiskFull, Unavailable
 from majula.tunnel.operations import ExposeRequest
 from tests.unit.config.test_live import TEXT, Place
@@ -70,6 +72,13 @@ def test_change_that_may_grant_something_is_refused(place, wanted):
     with pytest.raises(DiskFull):
         change(place, wanted)
     assert (place.live.revision, place.live.unstored) == (1, None)
+
+
+def test_lifting_a_denial_is_no_withdrawal_though_nothing_is_allowed():
+    def config(*deny):
+        return NodeConfig(mesh=MeshOptions(remote_policy=(RemoteRule(allow=(), deny=deny),)))
+
+    assert only_withdraws(config(), config("register:*")) and not only_withdraws(config("register:*"), config())
 
 
 def test_file_on_another_disk_gets_the_withdrawal_so_that_an_edit_keeps_it(place):

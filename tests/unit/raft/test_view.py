@@ -2,8 +2,8 @@
 
 import pytest
 
-from majula.raft.groups import Member
-from majula.raft.view import GroupView
+from majula.raft.groups import Member, member_entry
+from majula.raft.view import Groups, GroupView
 
 
 def announce(view, nodes, identity, *predecessors, leader="", peers="", term=1, problem=""):
@@ -86,3 +86,31 @@ def test_own_member_that_lags_does_not_hide_a_new_voter_that_leads(view, news):
     announce(view, "abn", 1)
     assert announce(view, "d", 1, peers="abnd", leader="d", term=2) == ""
     assert announce(view, identity=1, **news) == "d"
+
+
+def table(nodes, identity, leader):
+    members = (
+        Member("g", 1, node == leader, False, tuple(nodes), node="" if node == "n" else node, identity=identity) for node in nodes
+    )
+    return {member.node: member_entry(member)[1] for member in members}
+
+
+def test_denial_frees_the_name_from_the_group_that_came_first():
+    groups = Groups("n")
+    groups.apply(table("x", 2, leader="x"), ())
+    groups.apply(table("abc", 1, leader="a"), ())
+    assert groups.leader("g")[1] == "x"
+    assert groups.admit(lambda node, _: node != "x") == ["g"]
+    assert (groups.leader("g")[1], groups.describe("g").problems) == ("a", {})
+    groups.apply(table("x", 2, leader="x"), ())
+    groups.apply({}, ["x\ng"])
+    assert groups.admit(lambda *_: True) == []
+
+
+def test_voters_use_each_other_whatever_is_denied():
+    groups = Groups("n")
+    groups.admit(lambda *_: False)
+    groups.apply({"x": table("nx", 1, leader="x")["x"]}, ())
+    assert not groups.names()
+    groups.apply({"": table("nx", 1, leader="x")[""]}, ())
+    assert groups.leader("g")[1] == "x"

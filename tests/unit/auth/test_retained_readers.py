@@ -1,0 +1,242 @@
+"""Retained values between nodes whose policies limit each other."""
+
+import os
+
+import pytest
+
+from majula.auth.remote_policy import RemotePolicy, RemoteRule
+from majula.auth.retained_readers import RetainedReaders
+from majula.tables.mesh import mesh_key
+from majula.topics.retained import REMOVAL
+from majula.topics.retained_order import HERE, RetainedChanges, RetainedOrder
+from tests.unit.topics.test_retained_order import WALL, frame
+
+SECRET = b"the code is 4711"
+OTHERS = RemoteRule(("*",), ("publish:*", "subscribe:*"))
+SENSOR = RemoteRule(("sensor",), ("publish:cellar.>", "subscribe:weather.>"))
+
+
+def update(table, changes):
+    for key, value in changes.items():
+        if value is None:
+            table.pop(key, None)
+        else:
+            table[key] = value
+
+
+class Manager:
+    """What a topic manager makes of `RetainedOrder` and `RetainedReaders`. here, told: `retained` and `node.retained`."""
+
+    def __init__(self, node, *rules, former=()):
+        self.node, self.here, self.told, self.seen, self.all_told = node, dict(former), {}, {}, []
+        self.order, self.readers = RetainedOrder(node), RetainedReaders(node, rules, os.urandom)
+        self.take(self.order.load(self.here))
+        self.set_rules(*rules)
+        self.take(self.order.begin(0.0))
+
+    def set_rules(self, *rules):
+        policy = RemotePolicy(rules)
+        self.order.may_publish = lambda node, topic: policy.rights(node).grants.allows("publish", topic)
+        self.readers.set_rules(rules)
+        self.take(RetainedChanges({}, {}))
+        self.take(self.order.review(self.order.known_topics(), 0.0, WALL))
+
+    def take(self, changes):
+        update(self.here, changes.here)
+        told = self.readers.announce(changes.node)
+        update(self.told, told)
+        self.all_told += filter(None, told.values())
+
+    def put(self, topic, text=SECRET):
+        self.take(self.order.put(topic, frame(topic, text), 0.0, WALL))
+
+    def see(self, mesh):
+        """Returns whether anything was new."""
+        changes = dict.fromkeys(self.seen.keys() - mesh.keys()) | dict(mesh.items() - self.seen.items())
+        self.seen, is_new = mesh, bool(changes)
+        while changes:
+            self.take(self.order.mesh_changed(*self.readers.read(changes), 0.0, WALL))
+            changes = self.readers.take_reread()
+        if self.readers.take_outdated():
+            self.take(self.order.review(self.order.known_topics(), 0.0, WALL))
+        return is_new
+
+    def has(self, topic, text=SECRET):
+        return text in self.here.get(topic, b"")
+
+
+class OlderManager(Manager):
+    def take(self, changes):
+        update(self.here, changes.here)
+        update(self.told, changes.node)
+
+    def see(self, mesh):
+        is_new = mesh != self.seen
+        self.take(self.order.mesh_changed(mesh, self.seen.keys() - mesh.keys(), 0.0, WALL))
+        self.seen = mesh
+        return is_new
+
+
+def announced_by(*managers):
+    return {mesh_key(one.node, key): value for one in managers for key, value in one.told.items()}
+
+
+def settle(*managers, now=0.0):
+    """Exchange announcements until nothing changes; `now` lets the managers adopt."""
+    for _ in range(20):
+        is_new = False
+        for one in managers:
+            is_new |= one.see(announced_by(*(other for other in managers if other is not one)))
+            one.take(one.order.timer(now, WALL))
+        if not is_new:
+            return
+    raise AssertionError("the nodes do not come to rest")
+
+
+@pytest.fixture
+def nodes():
+    found = Manager("house", SENSOR, OTHERS), Manager("friend"), Manager("sensor")
+    settle(*found)
+    return found
+
+
+def test_value_reaches_the_nodes_that_may_subscribe_and_is_in_no_announcement(nodes):
+    house, friend, sensor = nodes
+    house.put("door.code")
+    house.put("weather.wind", b"calm")
+    settle(*nodes, now=60.0)
+    assert friend.has("door.code") and "door.code" not in sensor.here
+    assert friend.has("weather.wind", b"calm") and sensor.has("weather.wind", b"calm")
+    assert not any(SECRET in value for one in nodes for value in one.all_told)
+    assert [one.order.unreadable for one in nodes] == [0, 0, 0]
+
+
+def test_key_of_another_audience_opens_nothing(nodes):
+    """The sensor's own program may be changed: it claims the friend's audience, and takes what was sealed for the friend."""
+    house, _, sensor = nodes
+    house.put("door.code")
+    settle(*nodes)
+    of_house = sensor.readers._others["house"]
+    assert sensor.readers._cipher.open_from(of_house.public, house.told[f"{HERE}{HERE}friend"]) is None
+    of_house.key = type(of_house.key)(of_house.key.series, 1, of_house.key.key)
+    assert list(sensor.readers.read(dict(of_house.values))[0].values()) == [b""]
+
+
+@pytest.mark.parametrize("rules", [(RemoteRule(("friend",), ("subscribe:*",)),), (RemoteRule(("late",)), OTHERS)])
+def test_value_is_sealed_also_before_a_limited_node_comes(rules):
+    house, friend, late = Manager("house", *rules), Manager("friend"), Manager("late")
+    house.put("door.code")
+    settle(house, friend)
+    settle(house, friend, late)
+    assert friend.has("door.code") and not late.here
+    assert not any(SECRET in value for value in house.all_told)
+
+
+def test_without_limits_values_are_announced_as_they_are():
+    house, friend = Manager("house"), Manager("friend")
+    house.put("door.code")
+    settle(house, friend)
+    assert house.told.keys() == {HERE, "door.code"} and house.told["door.code"] == house.here["door.code"]
+
+
+def test_node_that_may_not_publish_neither_sets_nor_removes_a_value(nodes):
+    house, friend, sensor = nodes
+    house.put("weather.wind", b"calm")
+    house.put("weather.rain", b"none")
+    settle(*nodes)
+    sensor.put("weather.wind", b"storm")
+    sensor.take(sensor.order.remove("weather.rain", 0.0, WALL))
+    sensor.put("door.open", b"yes")
+    sensor.put("cellar.water", b"dry")
+    settle(*nodes)
+    assert friend.has("weather.wind", b"storm")
+    settle(house, friend, now=60.0)  # the friend announces the sensor's records now
+    assert REMOVAL + "weather.rain" in friend.told
+    assert house.here.keys() == {"weather.wind", "weather.rain", "cellar.water"} and house.has("weather.wind", b"calm")
+    house.put("weather.wind", b"breeze")
+    settle(house, friend)
+    assert friend.has("weather.wind", b"breeze")
+
+
+def test_limited_node_cannot_announce_a_value_in_the_name_of_another(nodes):
+    house, _, sensor = nodes
+    impostor = Manager("friend")
+    impostor.put("door.open", b"yes")
+    sensor.told["door.open"] = impostor.here["door.open"]
+    settle(house, sensor)
+    assert not house.here
+
+
+def test_change_of_the_policy_applies_to_the_values_that_are_there():
+    nodes = house, friend, sensor = Manager("house"), Manager("friend"), Manager("sensor")
+    house.put("door.code")
+    sensor.put("door.open", b"yes")
+    settle(*nodes)
+    house.set_rules(SENSOR, OTHERS)
+    settle(*nodes, now=60.0)
+    assert (house.here.keys(), sensor.here.keys()) == ({"door.code"}, {"door.open"})
+    assert friend.has("door.code") and "door.code" not in friend.told
+    house.set_rules()
+    settle(*nodes)
+    assert house.has("door.open", b"yes") and sensor.has("door.code")
+    assert house.told.keys() == {HERE, "door.code"}
+
+
+def test_former_key_does_not_open_values_after_a_change(nodes):
+    house, friend, _ = nodes
+    house.put("door.code", b"old")
+    settle(*nodes)
+    former = friend.readers._others["house"].key.key
+    house.set_rules(RemoteRule(("friend", "sensor")), OTHERS)
+    house.put("door.code")
+    settle(*nodes)
+    assert former not in house.readers._keys.values() and not friend.here
+
+
+def test_restarted_reader_keeps_its_copy_and_does_not_announce_it_while_its_key_is_under_way(nodes):
+    house, friend, sensor = nodes
+    house.put("door.code")
+    settle(*nodes)
+    friend = Manager("friend", former=friend.here)
+    friend.see(announced_by(house, sensor))
+    friend.take(friend.order.timer(60.0, WALL))
+    assert friend.has("door.code") and "door.code" not in friend.told
+    house.put("door.code", b"a new one")
+    friend.see(announced_by(house, sensor))
+    assert not friend.here  # rather none than an outdated one
+    settle(house, friend, sensor)
+    assert friend.has("door.code", b"a new one")
+
+
+def test_values_stay_open_while_an_older_node_may_read_them_and_a_finding_says_so(nodes):
+    house, _, sensor = nodes
+    older = OlderManager("older")
+    house.put("door.code")
+    settle(house, sensor, older)
+    assert older.has("door.code") and sensor.has("door.code")
+    assert [(one.code, one.text.rpartition(" ")[2]) for one in house.readers.findings()] == [("retained_not_sealed", "older")]
+    settle(house, sensor)
+    assert not sensor.here and not [*house.readers.findings()]
+
+
+def test_limited_node_gains_nothing_by_being_older():
+    house, sensor = Manager("house", SENSOR, OTHERS), OlderManager("sensor")
+    house.put("door.code")
+    house.put("weather.wind", b"calm")
+    settle(house, sensor)
+    assert sensor.here.keys() == {"weather.wind"} and not [*house.readers.findings()]
+
+
+@pytest.mark.parametrize(
+    "junk", [b"", b"\x01", b"\xc1", b"\x01" + bytes(32), b"\xc1\x95\x01\xa1a\xc4\x00\x80\xc4\x00", bytes(80)]
+)
+@pytest.mark.parametrize("key", [HERE, f"{HERE}{HERE}house", "cellar.water", f"{REMOVAL}cellar.water"])
+def test_malformed_entries_are_ignored(nodes, key, junk):
+    house, friend, sensor = nodes
+    house.put("door.code")
+    settle(*nodes)
+    sensor.told[key] = junk
+    house.see(announced_by(friend, sensor))
+    assert house.here.keys() == {"door.code"} and SECRET not in house.told["door.code"]
+    house.see({})
+    assert not house.readers._others
