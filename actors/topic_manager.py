@@ -165,25 +165,28 @@ class TopicManagerActor(MajulaActor):
     def _begin(self, now: float) -> None:
         """Announce the retained values of this node, once those of other nodes were processed, or if there is no router to
         bring them."""
-        if self._mesh_at < inf and not self._unseen and (now >= self._mesh_at or self._tables.is_current(MESH_RETAINED)):
+        if self._mesh_at < inf and not self._has_work and (now >= self._mesh_at or self._tables.is_current(MESH_RETAINED)):
             self._mesh_at = inf
             self._change(self._order.begin(now))
             self._step(self._tables.open_table(NODE_RETAINED, now))
 
+    @property
+    def _has_work(self) -> bool:
+        return bool(self._unseen or self._unreviewed) or self._readers.has_more
+
     def _look(self) -> None:
-        if self._is_loaded and (self._unseen or self._unreviewed) and self._is_settled.is_set():
+        if self._is_loaded and self._has_work and self._is_settled.is_set():
             self._is_settled.clear()
             self.spawn(self._look_at_mesh(), name="mesh.retained")
 
     async def _look_at_mesh(self) -> None:
-        """Process the retained values of other nodes in portions. 100,000 at once would block the actor for a second."""
-        while self._unseen or self._unreviewed:
+        """Process the values of other nodes and changed rights in portions. 100,000 at once would block for seconds."""
+        while self._has_work:
             if self._unseen:
                 self._read_portion()
-            if self._unreviewed:
-                topics = self._unreviewed[-PORTION:]
-                del self._unreviewed[-PORTION:]
-                self._change(self._order.review(topics, self.loop.time(), _wall_us()))
+            topics = self._unreviewed[-PORTION:]
+            del self._unreviewed[-PORTION:]
+            self._change(self._order.review(topics, self.loop.time(), _wall_us()))
             self._arm()
             await asyncio.sleep(0)
         self._is_settled.set()
@@ -202,6 +205,8 @@ class TopicManagerActor(MajulaActor):
         now = self.loop.time()
         self._retained.apply(changes.here, now)
         self._announced.apply(self._readers.announce(changes.node), now)
+        if self._readers.has_more:
+            self._look()
 
     def _retain(self, message: Retain, sender: Address) -> None:
         now = self.loop.time()
@@ -235,7 +240,7 @@ class TopicManagerActor(MajulaActor):
         return answer
 
     def _arm(self) -> None:
-        mesh_at = inf if self._unseen else self._mesh_at
+        mesh_at = inf if self._has_work else self._mesh_at
         deadline = min(self._tables.next_deadline(), self._order.next_deadline(), mesh_at)
         self.arm(deadline if deadline < inf else None)
 

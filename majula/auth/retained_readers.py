@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -36,6 +37,8 @@ _SEALED: Final = b"\xc1"  # no MessagePack begins so
 _FOR_NODE: Final = HERE + HERE
 _SERIES_BYTES: Final = 8
 _MOST_NAMED: Final = 8
+# Values that are sealed at a time, in 40 ms. When the first other node comes, all are due at once.
+_PORTION: Final = 1_000
 
 
 class _Sealed(msgspec.Struct, frozen=True, array_like=True):
@@ -95,6 +98,7 @@ class RetainedReaders:
         self._series = b""  # empty: nothing was sealed by these rules yet
         self._keys: dict[int, bytes] = {}
         self._is_here = self._knows_others = self._is_outdated = False
+        self._due: Changes = {}
         self._told: Changes = {}
         self._reread: dict[str, bytes | None] = {}
 
@@ -110,9 +114,11 @@ class RetainedReaders:
             self._note_version(node, is_older=other.here == b"")
 
     def announce(self, changes: Changes) -> Changes:
-        """These changes of `node.retained` as other nodes get them, and all else that is due."""
+        """These changes of `node.retained` as other nodes get them, and all else that is due. Call it again while `has_more`."""
+        self._due |= changes
         found: Changes = {}
-        for key, value in changes.items():
+        for key in list(islice(self._due, _PORTION if self._policy.limits_reading else None)):
+            value = self._due.pop(key)
             if key == HERE:
                 self._is_here = True
                 self._tell_here()
@@ -120,6 +126,10 @@ class RetainedReaders:
                 found[key] = value if value is None or key.startswith(REMOVAL) else self._seal(key, value)
         told, self._told = self._told, {}
         return told | found
+
+    @property
+    def has_more(self) -> bool:
+        return bool(self._due)
 
     def read(self, changes: Mapping[str, bytes | None]) -> tuple[dict[str, bytes | Unopened], list[str]]:
         """These changes of `mesh.retained` as entries and removals for `RetainedOrder`."""

@@ -132,6 +132,17 @@ def test_value_is_sealed_also_before_a_limited_node_comes(rules):
     assert not any(SECRET in value for value in house.all_told)
 
 
+def test_many_values_are_sealed_in_portions_and_the_last_change_wins():
+    house, friend = Manager("house", SENSOR, OTHERS), Manager("friend")
+    for number in range(2_500):
+        house.put(f"door.{number}", b"old")
+    house.see(announced_by(friend))
+    assert house.readers.has_more
+    house.put("door.2499")
+    settle(house, friend)
+    assert len(friend.here) == 2_500 and friend.has("door.2499") and not house.readers.has_more
+
+
 def test_without_limits_values_are_announced_as_they_are():
     house, friend = Manager("house"), Manager("friend")
     house.put("door.code")
