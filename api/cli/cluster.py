@@ -58,7 +58,7 @@ def up(folder: Path, data: Path | None) -> NoReturn:
 
 @cluster.command()
 @EXPIRES
-@click.option("--node", "node_id", default="", metavar="ID", help="Only the node with this id may use the invite.")
+@click.option("--node", "node_id", default="", metavar="ID", help="Only the node with this id, or pattern, may use the invite.")
 @node_options
 def invite(options: NodeOptions, expires_in_s: float, node_id: str) -> None:
     """Make an invite for one node, at the authority. Standard output has only the invite, which is shown once."""

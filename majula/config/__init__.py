@@ -18,7 +18,7 @@ Modules in reading order. `files`, `load` and `revisions` alone access the file 
 - `live`: the configuration of a running node and its changes; `compare`: differences, and which of them need a restart;
   `outcome`: the answer to a change; `narrowing`: changes that only withdraw access; `engines`: those that would hide messages;
   `editing`: edits of the operator's file; `revisions`: earlier configurations; `actor`: settings of the config actor.
-- `entries`: names of the entries of its lists, for the audit.
+- `entries`: names of the entries of its lists, for the audit. `named_rights`: what it gives to nodes by their names.
 - `operations`: the declared operations; `reference` and `template`: the documentation and the templates, from the schema;
   `signaling_server`: the schema of that server's file.
 """

@@ -9,7 +9,7 @@ from typing import Final, Generic, TypeVar
 import msgspec
 
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound, Unauthorized
-from majula.identity.certificate import issue, make_authority, read_certificate, to_pem
+from majula.identity.certificate import issue, issuer_node_of, make_authority, read_certificate, to_pem
 from majula.identity.invites import INVITE_BYTES, Invitation, answer_mac, invite_key, invite_name, make_invite, write_invitation
 from majula.identity.keys import fingerprint
 from majula.identity.known import IdentityEvent, KnownKeys
@@ -19,14 +19,20 @@ from majula.identity.operations import (
     ForgetRequest,
     IdentityAnswer,
     InviteAnswer,
+    InviteLine,
     InviteRequest,
+    InvitesAnswer,
+    InvitesRequest,
     JoinAnswer,
     JoinRequest,
     RemoveNodeAnswer,
     RemoveNodeRequest,
     RenewAnswer,
     RenewRequest,
+    RevokeInviteRequest,
     UnconfirmedMember,
+    invite_command,
+    only_the_authority,
 )
 from majula.identity.register import Authority, Invite, Register
 from majula.identity.removals import REMOVALS, Removal, sign_removal
@@ -47,10 +53,16 @@ _LISTED: Final = 1_000
 _INSTEAD_OF_REMOVAL: Final = {
     "token": "with mesh.auth: token, any machine with the token can link. Set a new token on all other nodes and restart them",
     "pinned": "with mesh.auth: pinned, each node decides by its own file. Delete {node} from mesh.peers on all other nodes",
-    "authority": "this node is not the cluster's authority. Run `majula nodes remove {node}` there",
 }
 
 A = TypeVar("A")
+
+
+class NamedRight(msgspec.Struct, frozen=True):
+    """Something that the authority holds for certain nodes. names: an id, or a pattern. place: where, in words."""
+
+    names: str
+    place: str
 
 
 class Decision(msgspec.Struct, Generic[A], frozen=True):
@@ -94,6 +106,7 @@ class IdentityDecisions:
         if authority is not None and node_id in authority.register.members:  # it needs no confirmation itself
             self._authority = msgspec.structs.replace(authority, register=authority.register.confirmed([node_id]))
         self._random_bytes = random_bytes
+        self._issuer = issuer_node_of(identity.trust.certificate) if identity.trust.certificate else ""
         self._removed: Mapping[str, Removal] = {}
         self._guesses: OrderedDict[str, tuple[int, float]] = OrderedDict()
 
@@ -116,6 +129,7 @@ class IdentityDecisions:
     def certificates_stored(self, certificate: bytes, root: bytes) -> None:
         """Apply new certificates of this node and of its authority, DER."""
         self._identity = msgspec.structs.replace(self._identity, certificate=read_certificate(certificate))
+        self._issuer = issuer_node_of(certificate)
         if self._authority is not None:
             self._authority = msgspec.structs.replace(self._authority, certificate=root)
 
@@ -156,7 +170,10 @@ class IdentityDecisions:
         authority = self._authority
         is_member = authority is not None and request.node_id in authority.register.members
         if not is_known and not is_member:
-            raise NotFound(f"no key is kept for {request.node_id}", node=request.node_id)
+            problem = f"no key is kept for {request.node_id}"
+            if authority is None and self._identity.mode == "authority":
+                problem += f" here; {only_the_authority(self._issuer, f'majula node forget {request.node_id}')}"
+            raise NotFound(problem, node=request.node_id)
         register = authority.register.forgotten(request.node_id) if authority is not None and is_member else None
         return Decision(None, register=register, forgotten=request.node_id, audited={"node": request.node_id})
 
@@ -168,7 +185,8 @@ class IdentityDecisions:
         """
         node_id, authority = request.node_id, self._authority
         if authority is None or self._identity.mode != "authority":
-            advice = _INSTEAD_OF_REMOVAL[self._identity.mode].format(node=node_id)
+            at_member = only_the_authority(self._issuer, f"majula nodes remove {node_id}")
+            advice = _INSTEAD_OF_REMOVAL.get(self._identity.mode, at_member).format(node=node_id)
             raise Conflict(f"{node_id} was not removed: {advice}", reason="not_authority")
         if node_id == self._node_id:
             raise Conflict(
@@ -190,31 +208,56 @@ class IdentityDecisions:
         answer = RemoveNodeAnswer(node_id, fingerprints, unconfirmed=tuple(sorted(register.members)), new_keys=new_keys)
         return Decision(answer, register=register, removals=new, audited={"node": node_id, "keys": " ".join(fingerprints)})
 
-    def invite(self, request: InviteRequest, now_wall_s: float) -> Decision[InviteAnswer]:
-        authority = self._require_authority()
-        if request.node_id and request.uses > 1:
-            raise InvalidRequest(f"only one node can be called {request.node_id}: give either a name or a number of uses")
+    def invite(self, request: InviteRequest, now_wall_s: float, who: str = "") -> Decision[InviteAnswer]:
+        """who: makes it, as in `Caller`."""
+        authority = self._require_authority(invite_command(request.node_id, request.uses))
+        only_name = "" if "*" in request.node_id else request.node_id
+        if only_name and request.uses > 1:
+            raise InvalidRequest(f"only one node can be called {only_name}: give either a name or a number of uses")
         secret = make_invite(self._random_bytes(INVITE_BYTES))
         name = invite_name(secret)
         expires_at = now_wall_s + request.expires_in_s
-        invite = Invite(invite_key(secret).hex(), expires_at, request.node_id, uses=request.uses)
+        invite = Invite(invite_key(secret).hex(), expires_at, request.node_id, uses=request.uses, made_by=who)
         register = authority.register.invited(name, invite, now_wall_s)
-        invitation = Invitation(secret, self._public_address, request.node_id, fingerprint(authority.keys.public))
+        invitation = Invitation(secret, self._public_address, only_name, fingerprint(authority.keys.public))
         long_form = write_invitation(invitation) if self._public_address else ""
         answer = InviteAnswer(name, secret, rfc3339(expires_at), request.node_id, request.uses, long_form)
         return Decision(answer, register=register, audited={"invite": name, "node": request.node_id, "uses": str(request.uses)})
 
-    def join(self, request: JoinRequest, address: str, now_wall_s: float) -> Decision[JoinAnswer]:
+    def invites(self, request: InvitesRequest, now_wall_s: float) -> InvitesAnswer:
+        register = self._require_authority("majula invites").register
+        names = [name for name, invite in register.invites.items() if invite.is_open(now_wall_s)]
+        return InvitesAnswer(register.lines(names[request.offset : request.offset + request.limit]), len(names))
+
+    def revoke_invite(self, request: RevokeInviteRequest) -> Decision[InviteLine]:
+        name = request.invite.lower()
+        register = self._require_authority(f"majula invites revoke {name}").register
+        if name in register.revoked:
+            return Decision(register.lines([name])[0])
+        register = register.with_revoked(name)
+        (line,) = register.lines([name])
+        return Decision(line, register=register, audited={"invite": name, "node": line.node_id})
+
+    def choice_of(self, request: JoinRequest, now_wall_s: float) -> str:
+        """As `Register.choice_of`. If it is not empty, `join` needs to know the rights of the chosen name."""
+        return "" if self._authority is None else self._authority.register.choice_of(request, now_wall_s)
+
+    def join(
+        self, request: JoinRequest, address: str, now_wall_s: float, right: NamedRight | None = None
+    ) -> Decision[JoinAnswer]:
+        """right: one that the chosen name has, and that the invite does not give."""
         authority = self._require_authority()
         expires_at = int(now_wall_s) + self._certificate_s
         try:
             register = authority.register.joined(request, now_wall_s=now_wall_s, expires_at=expires_at)
         except Unauthorized as error:
-            self._count_guess(address, now_wall_s)
+            if error.detail["reason"] != "invite_revoked":  # each machine of a fleet behind one address learns the cause
+                self._count_guess(address, now_wall_s)
             error.detail["authority"] = fingerprint(authority.keys.public)  # shows the node that its invite is another cluster's
             raise
         self._refuse_removed_key(request.node_id, request.key)
         self._refuse_removed_name(request, authority.register)
+        self._refuse_reserved_name(request, authority.register, right, now_wall_s)
         certificate = to_pem(self._issue(request.node_id, request.key, now_wall_s)).decode()
         root = to_pem(authority.certificate).decode()
         key = bytes.fromhex(authority.register.invites[request.invite].key)
@@ -261,7 +304,8 @@ class IdentityDecisions:
         return Decision((self._issue(self._node_id, key, now_wall_s), root), register=register)
 
     def confirm(self, request: ConfirmRequest, now_wall_s: float) -> Decision[ConfirmAnswer]:
-        register = self._require_authority().register
+        words = ["majula cluster confirm", *request.nodes[:_LISTED], *(["--all"] if request.unexpired else [])]
+        register = self._require_authority(" ".join(words)).register
         names = set(request.nodes)
         if request.unexpired:  # expiry may have been the way to shut a machine out
             names |= {name for name, one in register.unconfirmed().items() if one.expires_at > now_wall_s}
@@ -295,6 +339,25 @@ class IdentityDecisions:
                 reason="name_removed",
             )
 
+    def _refuse_reserved_name(
+        self, request: JoinRequest, register: Register, right: NamedRight | None, now_wall_s: float
+    ) -> None:
+        """Rights go by names, so a machine that chooses its name must not choose its rights."""
+        node_id = request.node_id
+        if not register.choice_of(request, now_wall_s):
+            return
+        if right is None and register.is_invited(node_id, now_wall_s):
+            right = NamedRight(node_id, "another invite")
+        if right is not None:
+            command = invite_command(right.names, register.invites[request.invite].uses if "*" in right.names else 1)
+            raise Conflict(
+                f"{self._node_id} reserves the name {right.names} (for {right.place}), and this invite does not give it: get one"
+                f" from `{command}` at {self._node_id}, or choose another name (`majula join --name NAME`),"
+                " for which this invite is still valid",
+                node=node_id,
+                reason="name_reserved",
+            )
+
     def _issue(self, node_id: str, key: str, issued_at: float) -> bytes:
         authority = self._require_authority()
         return issue(
@@ -308,12 +371,20 @@ class IdentityDecisions:
             issuer_node=self._node_id,
         )
 
-    def _require_authority(self) -> Authority:
-        if self._authority is None:
-            raise Conflict(
-                "this node is not the cluster's authority: `majula cluster init` makes one of it", reason="not_authority"
+    def _require_authority(self, command: str = "") -> Authority:
+        """command: the one to run at the authority; empty: the request is that of another machine."""
+        if self._authority is not None:
+            return self._authority
+        if self._identity.mode != "authority":
+            problem = (
+                f"this node has mesh.auth: {self._identity.mode}, and so no authority: `majula cluster init` makes it that of a"
+                " new cluster"
             )
-        return self._authority
+        elif command:
+            problem = only_the_authority(self._issuer, command)
+        else:
+            problem = f"{self._node_id} is only a member: use the address of the authority {self._issuer}".rstrip()
+        raise Conflict(problem, reason="not_authority")
 
     def _count_guess(self, address: str, now_wall_s: float) -> None:
         """Limit wrong invites. A valid invite is accepted all the same."""

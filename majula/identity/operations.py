@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
-from shlex import quote
+from shlex import join, quote
 from typing import Annotated
 
 import msgspec
 
 from majula import roles
 from majula.errors import Conflict, DiskFull, LimitReached, NotFound, Unauthorized
-from majula.operations import END, Operation
+from majula.operations import END, ListLimit, ListOffset, Operation
 
 NodeId = Annotated[str, msgspec.Meta(min_length=1, max_length=128, pattern=rf"^[A-Za-z0-9._-]+{END}")]
 """A node's name."""
 
 AnyNodeId = Annotated[str, msgspec.Meta(max_length=128, pattern=rf"^[A-Za-z0-9._-]*{END}")]
 """The same, or empty."""
+
+InvitedNames = Annotated[str, msgspec.Meta(max_length=128, pattern=rf"^[A-Za-z0-9._*-]*{END}")]
+"""A node's name, a pattern in which `*` stands for any text, or empty."""
+
+InviteId = Annotated[str, msgspec.Meta(pattern=rf"^[0-9a-fA-F]{{16}}{END}")]
+"""The id of an invite, which is not secret."""
 
 Hex32 = Annotated[str, msgspec.Meta(pattern=rf"^[0-9a-f]{{64}}{END}")]
 """32 bytes as hexadecimal digits."""
@@ -51,6 +57,21 @@ class IdentityAnswer(msgspec.Struct, frozen=True):
     is_authority: bool = False
     known: int = 0
     authority: str = ""
+
+
+def only_the_authority(authority: str, command: str) -> str:
+    """The sentence with which a member refuses a command. authority: its node; empty: not known."""
+    return f"only the cluster's authority does this: run `{command}` at {authority or 'the node that has begun the mesh'}"
+
+
+def invite_command(names: str, uses: int = 1) -> str:
+    """The command that makes such an invite."""
+    words = ["majula", "invite"]
+    if names:
+        words.append(names)
+    if uses > 1:
+        words += ["--uses", str(uses)]
+    return join(words)
 
 
 class ForgetRequest(msgspec.Struct, frozen=True):
@@ -101,16 +122,16 @@ class RemoveNodeAnswer(msgspec.Struct, frozen=True):
 
 
 class InviteRequest(msgspec.Struct, frozen=True):
-    """expires_in_s: seconds from now, a minute to a year. node_id: the only node that may use it; empty: any.
-    uses: how many nodes may join with it."""
+    """expires_in_s: seconds from now, a minute to a year. node_id: the only node that may use it, or a pattern such as
+    `garage-*`; empty: any name that has no rights of its own at the authority. uses: how many nodes may join with it."""
 
     expires_in_s: InviteLifetime = 3_600.0
-    node_id: AnyNodeId = ""
+    node_id: InvitedNames = ""
     uses: InviteUses = 1
 
 
 class InviteAnswer(msgspec.Struct, frozen=True):
-    """invite: its name, which is not secret. secret: the invite, shown only here. expires: RFC 3339.
+    """invite: its id, which is not secret. secret: the invite, shown only here. expires: RFC 3339.
     invitation: the invite together with address, name and the authority's fingerprint, for `majula join`; empty: this node has no
     section `public`."""
 
@@ -124,6 +145,41 @@ class InviteAnswer(msgspec.Struct, frozen=True):
     def __repr__(self) -> str:
         """Without the secret: an answer may end up in a log or a traceback."""
         return f"InviteAnswer(invite={self.invite!r}, secret='***', expires={self.expires!r}, node_id={self.node_id!r})"
+
+
+class InvitesRequest(msgspec.Struct, frozen=True):
+    """offset: number of lines to skip. limit: maximum number of lines, up to 1,024; `of` in the answer is the total."""
+
+    offset: ListOffset = 0
+    limit: ListLimit = 1_024
+
+
+class InviteLine(msgspec.Struct, frozen=True):
+    """An invite without its secret.
+
+    invite: its id. node_id: the name or pattern that it is for; empty: none. uses_left: how many more nodes it admits.
+    used_by: the nodes that have joined with it. expires: RFC 3339. made_by: as `who` in the audit; empty: not known.
+    """
+
+    invite: str
+    node_id: str
+    uses_left: int
+    used_by: tuple[str, ...]
+    expires: str
+    made_by: str
+
+
+class InvitesAnswer(msgspec.Struct, frozen=True):
+    """Ordered by time of creation. of: number of all open invites."""
+
+    invites: tuple[InviteLine, ...]
+    of: int
+
+
+class RevokeInviteRequest(msgspec.Struct, frozen=True):
+    """invite: its id."""
+
+    invite: InviteId
 
 
 class JoinRequest(msgspec.Struct, frozen=True):
@@ -242,6 +298,32 @@ INVITE = Operation(
     role=roles.IDENTITY,
 )
 
+INVITES = Operation(
+    name="cluster.invites",
+    summary="List the invites that can still be used, without their secrets.",
+    request=InvitesRequest,
+    answer=InvitesAnswer,
+    scope="admin",
+    method="GET",
+    errors=(Conflict,),
+    sdk="invites",
+    cli="invites",
+    role=roles.IDENTITY,
+)
+
+REVOKE_INVITE = Operation(
+    name="cluster.revoke_invite",
+    summary="Revoke an invite. The nodes that have joined with it stay members.",
+    request=RevokeInviteRequest,
+    answer=InviteLine,
+    path="/cluster/invites/{invite}",
+    method="DELETE",
+    errors=(NotFound, Conflict, DiskFull),
+    sdk="revoke_invite",
+    cli="invites revoke",
+    role=roles.IDENTITY,
+)
+
 JOIN = Operation(
     name="cluster.join",
     summary="Get a certificate of this cluster with an invite. It needs no token.",
@@ -276,4 +358,4 @@ CONFIRM = Operation(
     role=roles.IDENTITY,
 )
 
-OPERATIONS = (IDENTITY, FORGET, REMOVE, INVITE, JOIN, RENEW, CONFIRM)
+OPERATIONS = (IDENTITY, FORGET, REMOVE, INVITE, INVITES, REVOKE_INVITE, JOIN, RENEW, CONFIRM)

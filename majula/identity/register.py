@@ -9,6 +9,7 @@ Each refusal has a code in its detail `reason`.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from fnmatch import fnmatchcase
 from typing import Final
 
 import msgspec
@@ -17,8 +18,8 @@ from msgspec.structs import replace
 from majula.datadir import FORMAT, decode_stored
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound, PermissionDenied, Unauthorized
 from majula.identity.invites import is_proven, is_signed
-from majula.identity.keys import KEY_BYTES, NodeKeys
-from majula.identity.operations import JoinRequest
+from majula.identity.keys import KEY_BYTES, NodeKeys, fingerprint
+from majula.identity.operations import InviteLine, JoinRequest
 from majula.operations import rfc3339
 
 INVITES: Final = 10_000
@@ -30,8 +31,8 @@ _ANOTHER: Final = "get another one at the authority (`majula invite`)"
 
 
 class Invite(msgspec.Struct, frozen=True):
-    """key: hex. expires_at: seconds since 1970. node: id that may use it; empty: any. used_by: id that has taken its last
-    use. uses: how many keys it admits. admitted: the keys that have used it, hex."""
+    """key: hex. expires_at: seconds since 1970. node: id that may use it, or a pattern with `*`; empty: any. used_by: id that
+    has taken its last use. uses: how many keys it admits. admitted: the keys that have used it, hex. made_by: as in `Caller`."""
 
     key: str
     expires_at: float
@@ -39,6 +40,16 @@ class Invite(msgspec.Struct, frozen=True):
     used_by: str = ""
     uses: int = 1
     admitted: tuple[str, ...] = ()
+    made_by: str = ""
+
+    @property
+    def names(self) -> str:
+        """The pattern of the ids that may use it."""
+        return self.node or "*"
+
+    def is_open(self, now_wall_s: float) -> bool:
+        """Whether another node can join with it."""
+        return not self.used_by and now_wall_s < self.expires_at
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -54,6 +65,7 @@ class Register(msgspec.Struct, frozen=True):
 
     stamp: shows a restore, see `majula.identity.files`; empty: a former version has written the file.
     former: key -> id, of the latest forgotten members. They can still be removed.
+    revoked: the latest revoked invites. They stand apart, so that a version without this field refuses them too.
     """
 
     version: int = FORMAT
@@ -61,6 +73,7 @@ class Register(msgspec.Struct, frozen=True):
     members: dict[str, Member] = {}
     stamp: str = ""
     former: dict[str, str] = {}
+    revoked: dict[str, Invite] = {}
 
     def invited(self, name: str, invite: Invite, now_wall_s: float) -> Register:
         """Add an invite and drop those that expired long ago.
@@ -75,11 +88,47 @@ class Register(msgspec.Struct, frozen=True):
             raise LimitReached(f"there are {INVITES} invites that have not expired", limit="invites")
         return replace(self, invites=kept | {name: invite})
 
+    def with_revoked(self, name: str) -> Register:
+        """Revoke an invite, also a used or expired one.
+
+        Raises:
+            NotFound: there is no such invite.
+        """
+        invites = dict(self.invites)
+        if name not in invites:
+            raise NotFound(f"there is no invite {name}: `majula invites` lists the open ones", invite=name)
+        revoked = self.revoked | {name: invites.pop(name)}
+        return replace(self, invites=invites, revoked=dict(list(revoked.items())[-INVITES:]))
+
+    def lines(self, names: Iterable[str]) -> tuple[InviteLine, ...]:
+        """These invites as lists show them."""
+        node_of = self.former | {member.key: node_id for node_id, member in self.members.items()}
+        lines = []
+        for name in names:
+            invite = self.invites.get(name) or self.revoked[name]
+            uses_left = 0 if invite.used_by or name in self.revoked else invite.uses - len(invite.admitted)
+            used_by = tuple(node_of.get(key) or fingerprint(bytes.fromhex(key)) for key in invite.admitted)
+            lines.append(InviteLine(name, invite.node, uses_left, used_by, rfc3339(invite.expires_at), invite.made_by))
+        return tuple(lines)
+
+    def choice_of(self, request: JoinRequest, now_wall_s: float) -> str:
+        """The pattern within which a new node with a valid invite has chosen its id; empty: this is no such request."""
+        try:
+            invite = self._valid_invite(request, now_wall_s)
+        except (Unauthorized, InvalidRequest):
+            return ""
+        is_new = invite.is_open(now_wall_s) and request.node_id not in self.members
+        return invite.names if is_new and "*" in invite.names else ""
+
+    def is_invited(self, node_id: str, now_wall_s: float) -> bool:
+        """Whether an open invite has this name, in any letter case."""
+        return any(one.node.lower() == node_id.lower() and one.is_open(now_wall_s) for one in self.invites.values())
+
     def joined(self, request: JoinRequest, *, now_wall_s: float, expires_at: float) -> Register:
         """Use an invite for the node that sent this request. A member may repeat its join, as the answer may have been lost.
 
         Raises:
-            Unauthorized: `unknown_invite`, also if the node does not have it; `invite_expired`.
+            Unauthorized: `unknown_invite`, also if the node does not have it; `invite_revoked`, `invite_expired`.
             Conflict: `invite_used`; `name_taken`: the id belongs to another key.
             PermissionDenied: `other_name`: the invite is for another node.
             InvalidRequest: the node does not have the private key.
@@ -92,8 +141,9 @@ class Register(msgspec.Struct, frozen=True):
         is_repeated = has_used and member is not None and member.key == request.key
         if (invite.used_by or has_used) and not is_repeated:
             raise Conflict(f"this invite was used already: {_ANOTHER}", node=invite.used_by, reason="invite_used")
-        if invite.node not in ("", node_id):
-            raise PermissionDenied(f"this invite is for {invite.node}: join under that name", scope="", reason="other_name")
+        if not fnmatchcase(node_id, invite.names):
+            step = f"join under such a name (`--name`), not as {node_id}" if "*" in invite.node else "join under that name"
+            raise PermissionDenied(f"this invite is for {invite.node}: {step}", scope="", reason="other_name")
         if member is not None and member.key != request.key:
             raise Conflict(
                 f"the name {node_id} is taken by a node with another key: choose another name, or, if that node is gone, run"
@@ -109,9 +159,11 @@ class Register(msgspec.Struct, frozen=True):
         return replace(self, invites=self.invites | {request.invite: invite}).certified(node_id, request.key, expires_at)
 
     def _valid_invite(self, request: JoinRequest, now_wall_s: float) -> Invite:
-        invite = self.invites.get(request.invite)
+        invite = self.invites.get(request.invite) or self.revoked.get(request.invite)
         if invite is None or not is_proven(request, bytes.fromhex(invite.key)):
             raise Unauthorized(f"this invite is void, or is for another cluster: {_ANOTHER}", reason="unknown_invite")
+        if request.invite in self.revoked:
+            raise Unauthorized(f"this invite was revoked: {_ANOTHER}", reason="invite_revoked")
         if now_wall_s >= invite.expires_at:
             raise Unauthorized(f"this invite expired at {rfc3339(invite.expires_at)}: {_ANOTHER}", reason="invite_expired")
         if not is_signed(request):
@@ -202,7 +254,7 @@ def decode_register(data: bytes) -> Register:
         ValueError: as `decode_stored`.
     """
     register = decode_stored(data, Register) if data else Register()
-    entries: list[tuple[str, Invite | Member]] = [*register.invites.items(), *register.members.items()]
+    entries: list[tuple[str, Invite | Member]] = [*register.invites.items(), *register.revoked.items(), *register.members.items()]
     for name, entry in entries:
         if len(bytes.fromhex(entry.key)) != KEY_BYTES:
             raise ValueError(f"the key of {name!r} does not have {KEY_BYTES} bytes")

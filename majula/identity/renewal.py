@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from majula.identity.certificate import SKEW_S, CertificateError, check_issued, from_pem, validity
+from majula.identity.certificate import SKEW_S, CertificateError, check_issued, from_pem, issuer_node_of, validity
 from majula.identity.keys import NodeKeys, verify
 from majula.identity.known import IdentityEvent
 from majula.identity.operations import RenewAnswer, RenewRequest
@@ -68,6 +68,8 @@ class RenewalSchedule:
     def problem(self, now_wall_s: float) -> str:
         """A sentence for the status; empty: all is well."""
         cause = f"its renewal fails: {self.failure}" if self.failure else "it is being renewed"
+        if self.failure and (issuer := issuer_node_of(self.certificate)):
+            cause += f" (the authority is {issuer})"
         if now_wall_s >= self.expires_at:
             return f"the certificate expired at {rfc3339(self.expires_at)}, so other nodes refuse this one; {cause}"
         if self.failure and not self.due_in_s(now_wall_s):

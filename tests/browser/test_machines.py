@@ -159,6 +159,21 @@ async def test_member_names_the_authority_for_inviting_and_removing(console):
     assert await console.dialog.get_by_role("button").all_inner_texts() == ["Copy", "Close"]
 
 
+async def test_invite_is_listed_and_revoked_at_the_authority_which_a_member_names(console, cluster):
+    await console.open("machines")
+    await console.begin(console.panel("Machines"), "Invite a machine", {"Name of the machine": "pi-*", "Number of machines": "3"})
+    made = await console.finish("Invite")
+    (line,) = (await cluster.vps.client.invites()).invites
+    assert line.invite in made
+    await console.open("access?node=home")
+    await console.sees("Use the console of vps", console.panel("Invites"))
+    await console.open("access")
+    await console.sees("pi-*", console.row("Invites", line.invite))
+    await console.begin(console.row("Invites", line.invite), "Revoke")
+    assert "is revoked" in await console.finish("Revoke")
+    await console.sees("No invite is open", console.panel("Invites"))
+
+
 async def test_machine_is_invited_and_another_is_removed(console, cluster):
     await console.open("machines")
     await console.begin(console.panel("Machines"), "Invite a machine", {"Name of the machine": "garage", "Valid for": "2 days"})

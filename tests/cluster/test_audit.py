@@ -28,7 +28,10 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 OPERATIONS = {operation.name: operation for operation in all_operations()}
 TRAFFIC = ("topics.", "rpc.", "calls.", "messages.", "sessions.", "raft.put", "raft.delete", "raft.write", "tunnels.check")
 """Operations that change nothing of the node: the data of programs, and a probe."""
-NEED_OTHER_NODES = {"cluster.invite", "cluster.join", "cluster.renew", "cluster.confirm", "cluster.remove", "links.connect"}
+NEED_OTHER_NODES = {
+    *("cluster.invite", "cluster.revoke_invite", "cluster.join", "cluster.renew", "cluster.confirm", "cluster.remove"),
+    "links.connect",
+}
 """Their handlers write entries, but only at an authority, or with a signaling server."""
 
 
@@ -157,8 +160,9 @@ async def test_changes_of_the_members_of_a_cluster_name_the_member(tmp_path: Pat
         address = authority.url().removeprefix("http://")
         code, _, error = await run_majula("node", "join", address, str(member), "--token", "-", given=f"{invite.secret}\n")
         assert code == 0, error
+        await ask(client, "cluster.revoke_invite", invite=invite.invite)
         await ask(client, "cluster.confirm", nodes=["home"])
         await ask(client, "cluster.remove", node_id="home")
-        for what in ("cluster.invite", "cluster.join", "cluster.confirm", "cluster.remove"):
+        for what in ("cluster.invite", "cluster.revoke_invite", "cluster.join", "cluster.confirm", "cluster.remove"):
             (entry,) = await entries(client, what)
             assert "home" in entry.detail.values()

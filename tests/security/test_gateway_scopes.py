@@ -63,6 +63,7 @@ SHORTEST: dict[str, Any] = {
     "hosts": ["a"],
     "targets": [{"url": "a"}],
     "direction": "upload",
+    "invite": "0" * 16,
 }
 """Of what is no name."""
 

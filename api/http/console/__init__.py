@@ -7,7 +7,7 @@
 - `views.js`    each view: which operations, which columns, which actions.
 - `table.js`    the one table; `values.js` shows values with their units, and errors.
 - `machines.js` the first view, with `offers.js` (ports, folders, sites), `dependents.js` (of an unreachable machine)
-                and `membership.js` (invite, remove).
+                and `membership.js` (invite, remove, and the list of invites).
 - `charts.js`   draws the rates that `traffic.js` computes and keeps.
 - `actions.js`  each action with the words of its form; `settings.js` changes the configuration by single settings.
 - `form.js`     the one form, with preview and confirmation; `fields.js` has the kinds of fields.

@@ -12,6 +12,7 @@ import { Charts } from "./charts.js";
 import { Drawing } from "./drawing.js";
 import { concerning, condition, findingsOf, withOwnHealth } from "./findings.js";
 import { Machines } from "./machines.js";
+import { Invites } from "./membership.js";
 import { settingsOf } from "./settings.js";
 import { Stores } from "./stores.js";
 import { Tail } from "./tail.js";
@@ -152,6 +153,7 @@ const access = [
     title: "Tokens", read: "tokens.list", columns: "id state note scopes expires last_used",
     actions: [actions.createToken], rowActions: [actions.revokeToken],
   },
+  { component: Invites },
   { title: "Audit", read: "audit.list", columns: "number at who what detail" },
 ];
 

@@ -72,10 +72,9 @@ async def test_a_key_that_was_seen_is_known_until_it_is_forgotten_and_another_on
 
 
 async def test_exactly_one_of_several_joins_at_once_wins_and_is_kept(rig: ControlRig, data_dir: Path) -> None:
-    invite = (await rig.perform(ROLE, INVITE, InviteRequest())).secret
+    invite = (await rig.perform(ROLE, INVITE, InviteRequest(node_id="home"))).secret
     requests = [
-        join_request(invite, f"n{number}", NodeKeys.from_bytes(secrets.token_bytes(32)), secrets.token_bytes(32))
-        for number in range(5)
+        join_request(invite, "home", NodeKeys.from_bytes(secrets.token_bytes(32)), secrets.token_bytes(32)) for _ in range(5)
     ]
     answers = await asyncio.gather(*(rig.perform(ROLE, JOIN, request) for request in requests), return_exceptions=True)
     ((request, answer),) = [pair for pair in zip(requests, answers, strict=True) if not isinstance(pair[1], Conflict)]

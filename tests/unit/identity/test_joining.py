@@ -232,9 +232,9 @@ def test_answer_to_another_request_is_not_accepted() -> None:
         accept(invite, wanting(invite, nonce=b"m" * 32), answer, NOW)
 
 
-def test_node_that_is_no_authority_says_so() -> None:
+def test_member_that_does_not_know_its_authority_describes_it() -> None:
     authority = AuthorityNode(is_authority=False)
-    with pytest.raises(Conflict, match="cluster init"):
+    with pytest.raises(Conflict, match="run `majula invite` at the node that has begun the mesh"):
         authority.invite()
 
 

@@ -167,7 +167,7 @@ def test_failing_renewal_is_reported_once_slows_down_and_is_shown_until_it_succe
     schedule = RenewalSchedule(*cluster.first)
     attempts = [(schedule.failed("no route"), schedule.pause_s(LATER)) for _ in range(6)]
     assert attempts == [(True, 1), *((False, pause_s) for pause_s in (2, 4, 8, 15, 15))]
-    assert schedule.problem(LATER).endswith("its renewal fails: no route")
+    assert schedule.problem(LATER).endswith("its renewal fails: no route (the authority is vps)")
     assert "other nodes refuse this one" in schedule.problem(NOW + 90 * DAY_S)
     schedule.renewed(*cluster.renew())
     assert schedule.problem(LATER) == ""
