@@ -21,6 +21,7 @@ from tests.unit.sdk.gateway import FakeGateway
 DECLARED = [operation for operation in all_operations() if operation.sdk]
 ASKED = [operation for operation in DECLARED if operation.frame is Request and operation.name != "messages.broadcast"]
 REQUIRED = {
+    "invite": "0" * 16,
     "path": "/srv",
     "hosts": "shop.test",
     "targets": "http://127.0.0.1:3000",
