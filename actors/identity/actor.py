@@ -24,6 +24,7 @@ from majula import findings, roles
 from majula.actors.identity.removals import Removals
 from majula.actors.identity.renewal import AuthorityClient, keep_renewing, renew_if_due
 from majula.actors.identity.requests import NodeRequests
+from majula.actors.identity.rights import NamedRights
 from majula.actors.identity.trust import TrustSender
 from majula.actors.io.late_write import PATIENCE_S, LateWrite, reason_of
 from majula.actorsystem.actor import MajulaActor
@@ -41,22 +42,28 @@ from majula.identity.operations import (
     FORGET,
     IDENTITY,
     INVITE,
+    INVITES,
     JOIN,
     REMOVE,
     RENEW,
+    REVOKE_INVITE,
     ConfirmAnswer,
     ConfirmRequest,
     ForgetRequest,
     IdentityAnswer,
     IdentityRequest,
     InviteAnswer,
+    InviteLine,
     InviteRequest,
+    InvitesAnswer,
+    InvitesRequest,
     JoinAnswer,
     JoinRequest,
     RemoveNodeAnswer,
     RemoveNodeRequest,
     RenewAnswer,
     RenewRequest,
+    RevokeInviteRequest,
 )
 from majula.identity.removals import Removal
 from majula.identity.renewal import RenewalSchedule
@@ -112,6 +119,7 @@ class IdentityActor(MajulaActor):
         self._certificate_files = LateWrite(self, self._store_certificates, name="certificates")
         self._check_at = now
         self._requests = NodeRequests(self)
+        self._rights = NamedRights(self._requests)
         self._removals = Removals(
             self,
             await asyncio.to_thread(load_removals, self._data_dir),
@@ -204,11 +212,21 @@ class IdentityActor(MajulaActor):
 
     @serves(INVITE, bound=WAITING)
     async def invite(self, request: InviteRequest, caller: Caller) -> InviteAnswer:
-        return await self._change(INVITE, caller, lambda now: self._decisions.invite(request, now))
+        return await self._change(INVITE, caller, lambda now: self._decisions.invite(request, now, caller.who))
+
+    @serves(INVITES)
+    def list_invites(self, request: InvitesRequest, caller: Caller) -> InvitesAnswer:
+        return self._decisions.invites(request, time.time())
+
+    @serves(REVOKE_INVITE, bound=WAITING)
+    async def revoke_invite(self, request: RevokeInviteRequest, caller: Caller) -> InviteLine:
+        return await self._change(REVOKE_INVITE, caller, lambda now: self._decisions.revoke_invite(request))
 
     @serves(JOIN, bound=WAITING)
     async def join(self, request: JoinRequest, caller: Caller) -> JoinAnswer:
-        return await self._change(JOIN, caller, lambda now: self._decisions.join(request, caller.address, now))
+        choice = self._decisions.choice_of(request, time.time())
+        right = await self._rights.find(request.node_id, choice) if choice else None
+        return await self._change(JOIN, caller, lambda now: self._decisions.join(request, caller.address, now, right))
 
     @serves(RENEW, bound=WAITING)
     async def renew(self, request: RenewRequest, caller: Caller) -> RenewAnswer:

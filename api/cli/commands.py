@@ -33,6 +33,8 @@ DECLARED = {
     "elect status": "election:LIST",
     "events": "telemetry:EVENTS",
     "expose": "tunnel:EXPOSE",
+    "invites": "identity:INVITES",
+    "invites revoke": "identity:REVOKE_INVITE",
     "links": "routing:LINKS",
     "links disconnect": "routing:UNLINK",
     "log level": "telemetry:LEVEL",

@@ -1,4 +1,4 @@
-"""`majula up`, `restart`, `down`, `invite` and `join`: the node of this machine. `majula.runner.machine` does the work."""
+"""`majula up`, `restart`, `down` and `join`: the node of this machine. `majula.runner.machine` does the work."""
 
 from __future__ import annotations
 
@@ -8,15 +8,8 @@ from functools import wraps
 from typing import Any, NoReturn
 
 import click
-import msgspec
 
-from majula.api.cli.cluster import EXPIRES
 from majula.api.cli.node import INVITE_SOURCE, run_runner
-from majula.api.cli.output import print_json, printable
-from majula.api.cli.requests import NodeOptions, ask, node_options
-from majula.config import operations as config
-from majula.errors import Conflict
-from majula.identity import operations as identity
 
 
 def _start_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -78,35 +71,3 @@ def join(**options: object) -> NoReturn:
     if click.get_current_context().args:  # click's own message would repeat the invite
         raise click.UsageError("other users could read an invite in an argument: run `majula join`, which asks for it")
     run_runner("machine", "join", json.dumps(options))
-
-
-@click.command()
-@click.argument("name", default="")
-@click.option("--uses", type=click.IntRange(1, 10_000), default=1, show_default=True, help="How many machines may join.")
-@EXPIRES
-@node_options
-def invite(options: NodeOptions, name: str, uses: int, expires_in_s: float) -> None:
-    """Invite a machine to the mesh of this public node. Without NAME it chooses its name.
-
-    Standard output has only the invite, which is shown once.
-    """
-    try:
-        msgspec.convert(name, identity.AnyNodeId)
-    except ValueError:
-        raise click.UsageError(f"NAME: expected up to 128 letters, digits and ._-, got {name!r}") from None
-    if name and uses > 1:
-        raise click.UsageError("a NAME is for one machine: leave out NAME or --uses")
-    if not ask(options, config.SHOW, config.ConfigShowRequest(defaults=False)).document.get("public"):
-        raise Conflict(
-            "this node is not public: invite at the mesh's public node, or begin a mesh with `majula up --public HOST`"
-        )
-    answer: identity.InviteAnswer = ask(options, identity.INVITE, identity.InviteRequest(expires_in_s, name, uses))
-    if not answer.invitation:
-        raise Conflict("the section `public` is not in force yet: run `majula restart`")
-    if options.as_json:
-        print_json(answer)
-        return
-    whom = printable(name) or ("one machine" if uses == 1 else f"{uses} machines")
-    click.echo(f"invite for {whom}, valid until {answer.expires}; keep it secret:", err=True)
-    click.echo(answer.invitation)
-    click.echo("run this there, and paste the invite:  majula join", err=True)

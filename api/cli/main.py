@@ -26,7 +26,8 @@ _MODULES = {
     "events": "monitoring",
     "expose": "access",
     "init": "node",
-    "invite": "machine",
+    "invite": "invites",
+    "invites": "invites",
     "join": "machine",
     "links": "mesh",
     "log": "debug",
@@ -64,7 +65,7 @@ _MODULES = {
 """The module of this package that has a function named after the command."""
 
 _SECTIONS = {
-    "First steps": ("up", "invite", "join", "nodes", "status", "console", "restart", "down", "demo"),
+    "First steps": ("up", "invite", "invites", "join", "nodes", "status", "console", "restart", "down", "demo"),
     "Daily jobs": ("ssh", "serve", "expose", "tunnels", "share", "ls", "cp", "transfers", "allow", "deny", "proxies"),
     "Messages and calls": ("pub", "sub", "call", "reply", "send", "receive", "store", "topics", "services", "clients"),
     "Agreement between nodes": ("raft", "elect"),
@@ -82,6 +83,7 @@ _LISTS = {
         for words in ("deny", "services", "share", "topics", "config revisions", "proxies certificates", "signaling nodes")
     },
     "elect": "elect status",
+    "invites": "invites",
     "node": "nodes",
     "raft": "raft status",
     "raft members": "raft status",

@@ -15,7 +15,7 @@ from majula.config.operations import ConfigDocument, OffersAnswer
 from majula.election import operations as election_operations
 from majula.election.operations import ElectionsAnswer
 from majula.identity import operations as identity_operations
-from majula.identity.operations import ConfirmAnswer, IdentityAnswer, InviteAnswer, RemoveNodeAnswer
+from majula.identity.operations import ConfirmAnswer, IdentityAnswer, InviteAnswer, InviteLine, InvitesAnswer, RemoveNodeAnswer
 from majula.nats import operations as nats_operations
 from majula.nats.operations import NatsAnswer
 from majula.operations import ConfigChangeAnswer
@@ -366,7 +366,8 @@ class Operations(Requests):
 
         Args:
             expires_in_s: seconds from now, a minute to a year.
-            node_id: the only node that may use it; empty: any.
+            node_id: the only node that may use it, or a pattern such as `garage-*`; empty: any name that has no rights of its
+                own at the authority.
             uses: how many nodes may join with it.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -378,6 +379,49 @@ class Operations(Requests):
         found: InviteAnswer = await self.ask(
             identity_operations.INVITE,
             identity_operations.InviteRequest(expires_in_s=expires_in_s, node_id=node_id, uses=uses),
+            node=node,
+            timeout_s=timeout_s,
+        )
+        return found
+
+    async def invites(self, offset: int = 0, *, limit: int = 1024, node: str = "", timeout_s: float = ASK_S) -> InvitesAnswer:
+        """List the invites that can still be used, without their secrets.
+
+        Args:
+            offset: number of lines to skip.
+            limit: maximum number of lines, up to 1,024; `of` in the answer is the total.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            Ordered by time of creation.
+        Raises:
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+        """
+        found: InvitesAnswer = await self.ask(
+            identity_operations.INVITES,
+            identity_operations.InvitesRequest(offset=offset, limit=limit),
+            node=node,
+            timeout_s=timeout_s,
+        )
+        return found
+
+    async def revoke_invite(self, invite: str, *, node: str = "", timeout_s: float = ASK_S) -> InviteLine:
+        """Revoke an invite. The nodes that have joined with it stay members.
+
+        Args:
+            invite: its id.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            An invite without its secret.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+        """
+        found: InviteLine = await self.ask(
+            identity_operations.REVOKE_INVITE,
+            identity_operations.RevokeInviteRequest(invite=invite),
             node=node,
             timeout_s=timeout_s,
         )

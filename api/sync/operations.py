@@ -12,7 +12,7 @@ from majula.api.sync.requests import Requests
 from majula.auth.operations import RevokedToken, TokenCreateAnswer, TokenLine, TokensAnswer
 from majula.config.operations import ConfigDocument, OffersAnswer
 from majula.election.operations import ElectionsAnswer
-from majula.identity.operations import ConfirmAnswer, IdentityAnswer, InviteAnswer, RemoveNodeAnswer
+from majula.identity.operations import ConfirmAnswer, IdentityAnswer, InviteAnswer, InviteLine, InvitesAnswer, RemoveNodeAnswer
 from majula.nats.operations import NatsAnswer
 from majula.operations import ConfigChangeAnswer
 from majula.proxy.operations import CertificatesAnswer, NginxAnswer, ProxiesAnswer
@@ -296,7 +296,8 @@ class Operations(Requests):
 
         Args:
             expires_in_s: seconds from now, a minute to a year.
-            node_id: the only node that may use it; empty: any.
+            node_id: the only node that may use it, or a pattern such as `garage-*`; empty: any name that has no rights of its
+                own at the authority.
             uses: how many nodes may join with it.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -306,6 +307,37 @@ class Operations(Requests):
             LimitReached: the client has reached a limit; `limit` in the detail names it.
         """
         return self._thread.wait(self._async.invite(expires_in_s, node_id=node_id, uses=uses, node=node, timeout_s=timeout_s))
+
+    def invites(self, offset: int = 0, *, limit: int = 1024, node: str = "", timeout_s: float = ASK_S) -> InvitesAnswer:
+        """List the invites that can still be used, without their secrets.
+
+        Args:
+            offset: number of lines to skip.
+            limit: maximum number of lines, up to 1,024; `of` in the answer is the total.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            Ordered by time of creation.
+        Raises:
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+        """
+        return self._thread.wait(self._async.invites(offset, limit=limit, node=node, timeout_s=timeout_s))
+
+    def revoke_invite(self, invite: str, *, node: str = "", timeout_s: float = ASK_S) -> InviteLine:
+        """Revoke an invite. The nodes that have joined with it stay members.
+
+        Args:
+            invite: its id.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            An invite without its secret.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+        """
+        return self._thread.wait(self._async.revoke_invite(invite, node=node, timeout_s=timeout_s))
 
     def confirm_members(
         self, nodes: Sequence[str] = (), *, unexpired: bool = False, node: str = "", timeout_s: float = ASK_S

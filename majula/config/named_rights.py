@@ -16,7 +16,7 @@ from majula.auth.remote_policy import RemotePolicy, RemoteRule, Rights
 from majula.auth.scopes import EVERYTHING, VERBS, Scope, covers, overlaps
 from majula.identity.decisions import NamedRight
 
-_WITHOUT_ALLOW: Final = ("register", "raft", "admin")
+_WITHOUT_ALLOW: Final = ("register", "send", "raft", "admin")
 """Verbs of which a node can have a part without an entry in `allow`. Only a denial takes that away."""
 
 

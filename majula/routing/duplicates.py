@@ -106,7 +106,8 @@ class Duplicates:
         if self._is_mere_server:
             return f"stop the node, run `{move}`, and add it to the mesh as a new node with another `node_id`"
         if self.authority is not None:
-            return f"run `majula down && {move}`, then `majula join` with an invite from `majula invite NEW_NAME`"
+            place = self.authority or "the authority"
+            return f"run `majula down && {move}`, then `majula join` with an invite from `majula invite NEW_NAME` at {place}"
         return f"stop the node, run `{move}`, set another `node_id` in its file, and start it"
 
 
