@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import configparser
 import importlib
+import importlib.metadata
 import os
 import pkgutil
 import re
@@ -120,6 +121,43 @@ def test_built_package_holds_every_module_of_the_tree_and_needs_no_warning(tmp_p
     copies = {root: tmp_path / folder.name for root, folder in FOLDERS.items()}
     tree = {str(Path(root.replace(".", "/"), path.relative_to(copy))) for root, copy in copies.items() for path in sources(copy)}
     assert built == tree
+
+
+def imported_modules(path: Path) -> Iterator[str]:
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+            yield node.module
+
+
+def test_every_package_that_the_source_imports_is_declared() -> None:
+    """One that only comes with another package may go, or change, with any release of that."""
+
+    def names(requirements: list[str]) -> set[str]:
+        return {re.sub(r"[-_.]+", "-", re.split(r"[^\w.-]", one)[0]).lower() for one in requirements}
+
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    extras, providers = project["optional-dependencies"], importlib.metadata.packages_distributions()
+    extra_of = {  # by the beginning of a module's name
+        "majula.actors.proxy.acme_order": "acme",
+        "majula.actors.io.nats": "nats",
+        "majula.actors.nats": "nats",
+        "majula.actors.store": "nats",
+        "majula.otel": "otel",
+        "majula.testing.plugin": "test",
+    }
+    undeclared = set()
+    for path in sources(*FOLDERS.values()):
+        declared = names(project["dependencies"])
+        for beginning, extra in extra_of.items():
+            if module_name(path).startswith(beginning):
+                declared |= names(extras[extra])
+        for module in imported_modules(path):
+            top = module.partition(".")[0]
+            if top not in {"majula", *sys.stdlib_module_names} and declared.isdisjoint(names(providers.get(top, [top]))):
+                undeclared.add(f"{module_name(path)}: {top}")
+    assert undeclared == set()
 
 
 # --- rooms explain themselves

@@ -1,9 +1,13 @@
 """How the password of a proxy is checked, stored and kept."""
 
+import tomllib
+from pathlib import Path
+
 import msgspec
 import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
+from packaging.requirements import Requirement
 
 from majula.actors.proxy.passwords import write_password_files
 from majula.api.cli.proxies import set_proxy
@@ -23,6 +27,12 @@ def test_only_a_salted_hash_is_stored():
     assert decode_entries(stored, "a") == ENTRIES
     assert "sesame" not in stored.decode() + repr(REQUEST)
     assert hash_password(REQUEST.password, b"123456")[-22:] != HASHED[-22:]
+
+
+def test_installation_keeps_the_passlib_that_most_users_have():
+    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
+    (passlib,) = (one for one in map(Requirement, project["dependencies"]) if one.name == "passlib")
+    assert "1.7.4" in passlib.specifier
 
 
 def test_change_with_a_user_keeps_the_password_and_one_without_removes_it():
