@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 import time
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
@@ -14,16 +13,16 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from majula import findings
-from majula.actors.proxy.acme import AcmeAccount, remove_expired
+from majula.actors.proxy.acme import AcmeAccount, Held, remove_expired, write_if_accepted
 from majula.actorsystem.actor import MajulaActor
 from majula.findings import Finding
 from majula.operations import rfc3339
-from majula.proxy.acme import why_unobtainable
+from majula.proxy.acme import SLOW_S, why_unobtainable
 from majula.proxy.certificates import Certificate, covering, is_address, read_certificate, without_name
 from majula.proxy.entries import Entries
 from majula.proxy.operations import CertificateLine
 from majula.proxy.settings import ProxySettings
-from majula.storage import read_file, write_beside
+from majula.storage import read_file
 
 _DAY_S = 86_400.0
 _TIDY_S = 3_600.0
@@ -61,12 +60,17 @@ class Certificates:
         self._account: AcmeAccount | None = None
         self._automatic: dict[str, str] = {}  # the file of each host
         self._was_ordering = False
-        self._warned_at: dict[str, float] = {}
+        self._is_taken = True
+        self._hindrance = ""  # why nginx serves no challenges
+        self._warned_at: dict[tuple[str, float], float] = {}  # by file and expiry
         self._copies: set[str] | None = None
         self._tidy_at = 0.0
 
     async def read(self, settings: ProxySettings, entries: Entries) -> None:
         """Read all files again."""
+        if not self._is_taken:
+            self._hindrance = "nginx does not take its configuration"
+        self._is_taken = False
         hosts = sorted({host for proxy in entries.proxies.values() for host in proxy.hosts})
         await self._use_account(settings, hosts)
         account = self._account
@@ -99,6 +103,8 @@ class Certificates:
             has_http: the port for challenges is open. Without it an order would fail, and count against the authority's limits.
         """
         self.served = self.usable
+        self._is_taken = True
+        self._hindrance = "" if has_http else "the port of proxy.http is closed"
         if self._account is not None and has_http and not self._was_ordering:  # its certificate may be newer than the reading
             await self._account.order_next(self._obtained())
         copies = {one.copy for one in self.usable.values()}
@@ -128,11 +134,14 @@ class Certificates:
             if one.state == "unobtainable":
                 continue
             name = f"certificate of {one.hosts[0] if one.hosts else one.file}"
+            outlook = _outlook(one)
             if one.error:
-                yield findings.PROXY_CERTIFICATE_FAILING(f"{name}: {one.error}", subject=one.file)
+                yield findings.PROXY_CERTIFICATE_FAILING(f"{name}: {one.error}{outlook}", subject=one.file)
+            elif one.state == "pending" and one.next_order > rfc3339(time.time() + SLOW_S):
+                yield findings.PROXY_CERTIFICATE_FAILING(f"{name}: there is none{outlook}", subject=one.file)
             if one.hosts and one.state in ("expiring", "expired"):
                 end = f"it {'ended' if one.state == 'expired' else 'ends'} at {one.expires}"
-                yield findings.PROXY_CERTIFICATE_EXPIRING(f"{name}: {end}", subject=one.file)
+                yield findings.PROXY_CERTIFICATE_EXPIRING(f"{name}: {end}{outlook}", subject=one.file)
 
     def _line(self, file: str) -> CertificateLine:
         one, refused, now = self.served.get(file, _NONE), self._refused.get(file, _Refusal("")).reason, time.time()
@@ -156,17 +165,24 @@ class Certificates:
         line = replace(line, hosts=(host,), error=account.error(host) or line.error)
         if why_unobtainable(host, account.settings.directory):
             return replace(line, state="unobtainable")
-        next_order = rfc3339(max(account.next_order_at(host, self.usable.get(file)), time.time()))
-        return replace(line, state="failed" if line.state == "pending" and line.error else line.state, next_order=next_order)
+        if line.state == "pending" and line.error:
+            line = replace(line, state="failed")
+        held = self._held(file)
+        if held is None or self._hindrance or account.obstacle:
+            return replace(line, next_order_reason=self._hindrance or "the error must be removed first")
+        at, reason = account.next_order(host, held)
+        return replace(line, next_order=rfc3339(max(at, time.time())), next_order_reason=reason)
 
-    def _obtained(self) -> dict[str, Certificate | None]:
-        """The hosts that an order can help. A lost file counts as none, although its former content is still served."""
-        found = {}
-        for host, file in self._automatic.items():
-            refusal = self._refused.get(file)
-            if refusal is None or refusal.is_lost:
-                found[host] = None if refusal else self.usable.get(file)
-        return found
+    def _held(self, file: str) -> Held | None:
+        """None: the fault is of this machine, and an order would not help."""
+        refusal = self._refused.get(file)
+        if refusal is not None and not refusal.is_lost:
+            return None
+        return Held(self.usable.get(file), is_lost=refusal is not None)
+
+    def _obtained(self) -> dict[str, Held]:
+        """The hosts that an order can help."""
+        return {host: held for host, file in self._automatic.items() if (held := self._held(file)) is not None}
 
     async def _use_account(self, settings: ProxySettings, hosts: list[str]) -> None:
         account, wanted = self._account, settings.acme
@@ -203,11 +219,22 @@ class Certificates:
 
     def _warn_of_expiry(self) -> None:
         now = self._actor.loop.time()
-        self._warned_at = {file: at for file, at in self._warned_at.items() if now < at + _DAY_S}
+        self._warned_at = {key: at for key, at in self._warned_at.items() if now < at + _DAY_S}
         for file, one in self.usable.items():
-            if one.state(time.time()) != "valid" and file not in self._warned_at:
-                self._warned_at[file] = now
+            if one.state(time.time()) != "valid" and (file, one.expires_at) not in self._warned_at:
+                self._warned_at[file, one.expires_at] = now
                 self._actor.event("proxy.certificate_expiring", file=file, expires=rfc3339(one.expires_at))
+
+
+def _outlook(line: CertificateLine) -> str:
+    """The end of a finding's text. It stays the same while an order is due, although `next_order` moves with the clock."""
+    if not line.next_order_reason:
+        return ""
+    if not line.next_order:
+        return f"; no order is made: {line.next_order_reason}"
+    if line.next_order <= rfc3339(time.time()):
+        return "; the next order is due or under way"
+    return f"; the next order is at {line.next_order}: {line.next_order_reason}"
 
 
 def _uncovered(hosts: list[str], usable: dict[str, Certificate]) -> list[str]:
@@ -230,14 +257,7 @@ _parsed = lru_cache(maxsize=1_024)(read_certificate)  # the files are read every
 def _copy_certificate(file: str, key_file: str, folder: Path, is_automatic: bool) -> Certificate:
     found, content = _parsed(Path(file).read_bytes(), Path(key_file).read_bytes(), is_automatic)
     if read_file(folder / found.copy) != content:
-        tried = write_beside(folder / found.copy, content)
-        try:  # for one such certificate, nginx would refuse its whole configuration
-            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(tried, password="")
-            tried.replace(folder / found.copy)
-        except ssl.SSLError as error:
-            raise ValueError(f"OpenSSL refuses it: {error.reason or error}") from None
-        finally:
-            tried.unlink(missing_ok=True)
+        write_if_accepted(folder / found.copy, content)  # else nginx might refuse its whole configuration
     return found
 
 

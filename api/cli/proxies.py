@@ -169,9 +169,18 @@ def list_certificates(options: NodeOptions) -> None:
 
 def _print_certificates(answer: proxy.CertificatesAnswer) -> None:
     print_table(
-        ("file", "names", "expires", "hosts", "state", "next order", "last error"),
+        ("file", "names", "expires", "hosts", "state", "next order", "why", "last error"),
         (
-            (one.file, one.names, one.expires, one.hosts, one.state, one.next_order, one.error or one.problem)
+            (
+                one.file,
+                one.names,
+                one.expires,
+                one.hosts,
+                one.state,
+                one.next_order,
+                one.next_order_reason,
+                one.error or one.problem,
+            )
             for one in answer.certificates
         ),
     )

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.serialization import (
 from msgspec import Struct
 
 _WARNING_S: Final = 14 * 86_400.0
+_OBTAINED: Final = re.compile(rb"Obtained: ([0-9]{1,12})\s")
 _PEM_BODY: Final = re.compile(rb"(-----BEGIN [A-Z0-9 ]+-----)([A-Za-z0-9+/=\s]+)(?=-----END )")
 
 
@@ -36,6 +37,7 @@ class Certificate(Struct, frozen=True):
         is_current: it was valid when its files were last read.
         is_renewed_in_place: its successor has the same key and replaces its copy, so nginx needs no reload. A reload closes
             idle connections, and a request that is just being sent on one is lost.
+        obtained_at: when the node got it from its authority; 0: unknown.
     """
 
     copy: str
@@ -44,12 +46,23 @@ class Certificate(Struct, frozen=True):
     begins_at: float = 0.0
     is_current: bool = True
     is_renewed_in_place: bool = False
+    obtained_at: float = 0.0
+
+    @property
+    def life_s(self) -> float:
+        """Its lifetime. Authorities backdate the beginning, some by more than a short certificate lasts; that does not count."""
+        return self.expires_at - max(self.begins_at, self.obtained_at)
 
     def state(self, now: float) -> Literal["valid", "expiring", "expired"]:
         """It is `expiring` in its last 14 days; one that lasts less than 12 weeks, in the last sixth of its lifetime."""
         if now > self.expires_at:
             return "expired"
-        return "expiring" if self.expires_at - now < min(_WARNING_S, (self.expires_at - self.begins_at) / 6) else "valid"
+        return "expiring" if self.expires_at - now < min(_WARNING_S, self.life_s / 6) else "valid"
+
+
+def with_obtained_at(pem: bytes, now: float) -> bytes:
+    """With a first line from which `read_certificate` takes `obtained_at`. Other readers of PEM skip it (RFC 7468, 2)."""
+    return b"Obtained: %d\n%b" % (now, pem)
 
 
 def read_certificate(chain: bytes, key: bytes, is_renewed_in_place: bool = False) -> tuple[Certificate, bytes]:
@@ -71,12 +84,14 @@ def read_certificate(chain: bytes, key: bytes, is_renewed_in_place: bool = False
     names = (*alternatives.get_values_for_type(x509.DNSName), *alternatives.get_values_for_type(x509.IPAddress))
     content = b"".join(one.public_bytes(Encoding.PEM) for one in _upwards(own, certificates))
     public_key = own.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    obtained = _OBTAINED.match(chain)
     found = Certificate(
         f"{sha256(public_key if is_renewed_in_place else content).hexdigest()[:16]}.pem",
         tuple(str(name).lower() for name in names),
         own.not_valid_after_utc.timestamp(),
         own.not_valid_before_utc.timestamp(),
         is_renewed_in_place=is_renewed_in_place,
+        obtained_at=float(obtained[1]) if obtained else 0.0,
     )
     return found, content + private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 

@@ -142,7 +142,8 @@ class NginxAnswer(msgspec.Struct, frozen=True):
 class CertificateLine(msgspec.Struct, frozen=True):
     """An entry of `proxy.certificates`, or the automatic certificate of a host. names: that it covers. expires: RFC 3339.
     problem: why its files are not used. hosts: of proxies that get it, or wait for it. state: nginx has none while it is
-    `pending`, `failed` or `unobtainable`. error: of its files, or of its last order. next_order: RFC 3339."""
+    `pending`, `failed` or `unobtainable`. error: of its files, or of its last order. next_order: RFC 3339; empty
+    if none can be made. next_order_reason: why it is then, or why there is none."""
 
     file: str
     names: tuple[str, ...]
@@ -152,6 +153,7 @@ class CertificateLine(msgspec.Struct, frozen=True):
     state: Literal["valid", "expiring", "expired", "pending", "failed", "unobtainable"] = "valid"
     error: str = ""
     next_order: str = ""
+    next_order_reason: str = ""
 
 
 class CertificatesAnswer(msgspec.Struct, frozen=True):

@@ -109,6 +109,7 @@ async def test_failure_is_listed_outlasts_a_restart_and_ends_when_the_proxy_is_s
         return "certificate of late.test: the authority" in await problem(rig)
 
     await until(is_in_status)
+    assert f"the next order is at {line.next_order}: a pause after a failed order" in await problem(rig)
     await rig.node.until_said("proxy.order_failed")
     events = len(rig.node.events)
     os.kill(await rig.node.pid("proxy_manager"), signal.SIGKILL)
@@ -117,6 +118,21 @@ async def test_failure_is_listed_outlasts_a_restart_and_ends_when_the_proxy_is_s
     assert (again.state, again.next_order >= line.next_order) == ("failed", True)
     await rig.pebble.resolve("late.test", fails=False)
     await served(rig, "late.test")
+
+
+@pytest.mark.long
+async def test_certificates_of_half_a_minute_are_renewed_seven_times_and_none_expires(tmp_path):
+    http, https = free_ports(2)
+    async with Pebble().running(tmp_path, http, lifetime_s=36) as pebble, Service() as service:
+        proxy = {"http": f"127.0.0.1:{http}", "https": f"127.0.0.1:{https}", "acme": pebble.settings}
+        extra = f"proxy: {proxy}\ntunnel: {{expose: [{{address: 127.0.0.1, ports: [{service.port}]}}]}}\n"
+        connector = aiohttp.TCPConnector(force_close=True)  # each visit verifies the certificate
+        async with Node(extra=extra) as node, aiohttp.ClientSession(connector=connector) as session:
+            rig = SimpleNamespace(pebble=pebble, service=service, client=await node.connect(), session=session, https=https)
+            await served(rig, "short.test")
+            while len(node.said("proxy.certificate_obtained")) < 8:
+                assert await get(rig, "short.test") == 200
+                await asyncio.sleep(0.5)
 
 
 async def test_nobody_is_asked_for_a_password_by_http_while_the_certificate_is_missing(rig):

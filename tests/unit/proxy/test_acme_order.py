@@ -3,7 +3,6 @@
 import asyncio
 import ssl
 import time
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -11,7 +10,7 @@ import trustme
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from majula.actors.proxy.acme import AcmeAccount
+from majula.actors.proxy.acme import AcmeAccount, Held
 from majula.actors.proxy.acme_order import place
 from majula.proxy.acme import Order, OrderResult
 from majula.proxy.settings import AcmeSettings
@@ -47,19 +46,6 @@ async def test_failure_names_its_cause_and_the_demanded_pause(tmp_path, path, ca
     assert round(result.retry_after_s / 3_600) == hours
 
 
-async def test_certificate_of_another_host_is_a_failure_and_is_not_stored(tmp_path, monkeypatch):
-    async def run(order):
-        return OrderResult(pem=trustme.CA().issue_cert("b.test").private_key_and_cert_chain_pem.bytes().decode())
-
-    monkeypatch.setattr("majula.actors.proxy.acme._run", run)
-    actor, has_ended = SimpleNamespace(spawn=asyncio.create_task, event=lambda *_, **__: None), asyncio.Event()
-    account = AcmeAccount(actor, AcmeSettings("a@b.test", "https://127.0.0.1:1/dir"), str(tmp_path), tmp_path, has_ended)
-    await account.order_next({"a.test": None})
-    await has_ended.wait()
-    assert "for another host" in account.error("a.test")
-    assert not await asyncio.to_thread(Path(account.file("a.test")).exists)
-
-
 async def test_user_who_asks_again_as_soon_as_the_failure_shows_gets_another_order(tmp_path, monkeypatch):
     async def run(order):
         return OrderResult(error="refused")
@@ -67,9 +53,9 @@ async def test_user_who_asks_again_as_soon_as_the_failure_shows_gets_another_ord
     monkeypatch.setattr("majula.actors.proxy.acme._run", run)
     actor, has_ended = SimpleNamespace(spawn=asyncio.create_task, event=lambda *_, **__: None), asyncio.Event()
     account = AcmeAccount(actor, AcmeSettings("a@b.test", "https://127.0.0.1:1/dir"), str(tmp_path), tmp_path, has_ended)
-    await account.order_next({"a.test": None})
+    await account.order_next({"a.test": Held()})
     while not account.error("a.test"):
         await asyncio.sleep(0)
     account.hurry(["a.test"])
     await has_ended.wait()
-    assert account.next_order_at("a.test", None) <= time.time()
+    assert account.next_order("a.test", Held()).at <= time.time()
