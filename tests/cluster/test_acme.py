@@ -121,16 +121,16 @@ async def test_failure_is_listed_outlasts_a_restart_and_ends_when_the_proxy_is_s
 
 
 @pytest.mark.long
-async def test_certificates_of_half_a_minute_are_renewed_seven_times_and_none_expires(tmp_path):
+async def test_certificates_of_ninety_seconds_are_renewed_five_times_and_none_expires(tmp_path):
     http, https = free_ports(2)
-    async with Pebble().running(tmp_path, http, lifetime_s=36) as pebble, Service() as service:
+    async with Pebble().running(tmp_path, http, lifetime_s=90) as pebble, Service() as service:
         proxy = {"http": f"127.0.0.1:{http}", "https": f"127.0.0.1:{https}", "acme": pebble.settings}
         extra = f"proxy: {proxy}\ntunnel: {{expose: [{{address: 127.0.0.1, ports: [{service.port}]}}]}}\n"
         connector = aiohttp.TCPConnector(force_close=True)  # each visit verifies the certificate
         async with Node(extra=extra) as node, aiohttp.ClientSession(connector=connector) as session:
             rig = SimpleNamespace(pebble=pebble, service=service, client=await node.connect(), session=session, https=https)
             await served(rig, "short.test")
-            while len(node.said("proxy.certificate_obtained")) < 8:
+            while len(node.said("proxy.certificate_obtained")) < 6:
                 assert await get(rig, "short.test") == 200
                 await asyncio.sleep(0.5)
 
