@@ -271,7 +271,7 @@ PROXY_CERTIFICATE_EXPIRING: Final = _declare(
     "proxy_certificate_expiring",
     "problem",
     "The certificate of a published host ends soon, or has ended.",
-    "Replace its files; the node reads them by itself.",
+    "Replace its files; the node reads them by itself. For an automatic one, the text says when the next order is.",
 )
 PROXY_CERTIFICATE_FAILING: Final = _declare(
     "proxy_certificate_failing",
