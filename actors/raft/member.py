@@ -77,6 +77,7 @@ class RaftMember:
             timing=Timing(settings.heartbeat_s, settings.election_s),
             random=Random(secrets.randbits(64)),  # noqa: S311 - spreads elections, no secret
             now=transport.now,
+            is_returning=store.is_returning,
         )
         self.core.is_outvoted = store.was_outvoted
         self._stored_verdict: bool | None = store.was_outvoted

@@ -59,6 +59,7 @@ class RaftCore:
         me: its node.
         member: the random id of its file.
         peers: the nodes that found the group, as configured. If `me` is none of them, it begins as a learner.
+        is_returning: see `Member`.
     """
 
     def __init__(
@@ -71,9 +72,11 @@ class RaftCore:
         timing: Timing,
         random: Random,
         now: float,
+        is_returning: bool = False,
     ) -> None:
         self._timing = timing
         self._member = Member(me=me, id=member, peers=peers, stored=stored, syncs=Syncs(timing.election_s), now=now)
+        self._member.is_returning = is_returning
         self._elections = Elections(self._member, timing, random, now)
         self._founding = Founding(self._member, self._elections, timing, random)
         self._follower = Follower(self._member)

@@ -11,7 +11,7 @@ A new file knows nothing, so nobody can tell a new group from one that has lost 
 Members of one founding ignore those of another. But one that knows of no committed entry takes over the log of whoever leads.
 
 A member that was restored from a backup has a state, but belongs to no group. It founds the new one, and the others get its
-state.
+state. A member whose machine was restored returns empty, and founds nothing: if all do, their keys must come from a backup.
 
 A member that was away may not know the present members. The answers name them, so that it listens to them too.
 """
@@ -85,6 +85,8 @@ class Founding:
         """Found the group, if all members have agreed, and this is the one that does it."""
         member, log = self._member, self._member.log
         if member.is_founded or member.leader or member.is_learner or log.written < log.last_index:
+            return
+        if member.is_returning and not member.is_restored:
             return
         answers = self.answers
         if answers.keys() != set(member.others) or not all(map(self._agrees, answers.values())):

@@ -24,6 +24,8 @@ class Member:
         self.configured = peers
         self.predecessors = stored.members.predecessors
         """Of the group that it would found."""
+        self.is_returning = False
+        """Its machine was restored without the keys of the group, so an empty group would have lost them."""
         self.syncs = syncs
         self.now = now
         """The time of the last event."""

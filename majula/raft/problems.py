@@ -43,6 +43,7 @@ def problem_without_leader(member: Member, answers: Mapping[str, HelloAnswer], *
         _other_group(member, answers, path)
         or _other_peers(member, answers, name)
         or _lost_majority(member, answers, name)
+        or _all_lost(member, answers, name, path)
         or _absent_members(member, answers, name)
     )
 
@@ -108,6 +109,19 @@ def _lost_majority(member: Member, answers: Mapping[str, HelloAnswer], name: str
     if 2 * len(lost) < len(voters):
         return None
     return Problem("majority_lost", f"the data of {_listed(lost)} is lost, so no majority is left. {_restore_at(best, name)}")
+
+
+def _all_lost(member: Member, answers: Mapping[str, HelloAnswer], name: str, path: str) -> Problem | None:
+    if not member.is_returning or member.is_restored or member.log.last_index or not answers.keys() >= set(member.others):
+        return None
+    if any(answer.group or answer.restored for answer in answers.values()):
+        return None
+    return Problem(
+        "majority_lost",
+        f"this machine was restored, and no member has the keys of the group. At one member, stop the node, move its directory"
+        f" of this group away (here {path}), and run `majula raft restore {quote(name)} BACKUP CONFIG`; an archive of"
+        f" `majula backup` has BACKUP as raft/{name}. To begin without keys, move that directory away at each member",
+    )
 
 
 def _absent_members(member: Member, answers: Mapping[str, HelloAnswer], name: str) -> Problem | None:

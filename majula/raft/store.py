@@ -42,6 +42,8 @@ from majula.storage import not_stored, sync_directory
 FORMAT: Final = 2
 FILE: Final = "raft.sqlite3"
 """The name of the file in the directory of a group."""
+RETURNING: Final = "returning"
+"""An empty file beside it, from `majula restore`: the member's former group had keys, so it founds no empty one."""
 
 # After so many pages (8 MiB), SQLite's own log (`raft.sqlite3-wal`) is copied into the file, and then written again from its
 # start: to write a part that exists takes less time than to make the file longer.
@@ -123,6 +125,7 @@ class Store:
         with self._explained():
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             os.close(os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))  # SQLite would let others read it
+            self.is_returning = (directory / RETURNING).exists()
             self._connection = sqlite3.connect(self.path, isolation_level=None, timeout=0)
         self._run = self._connection.execute
         self._writes: LogTable[_Write] = LogTable(self._run, "writes", _Write)

@@ -74,7 +74,7 @@ class Group:
 
     # --- what happens to members
 
-    def start(self, name: str, *, is_new_disk: bool = False) -> None:
+    def start(self, name: str, *, is_new_disk: bool = False, is_returning: bool = False) -> None:
         """Start a member, from its disk or with a new one."""
         if is_new_disk:
             self.nodes[name] = Node(name, next(self._ids))
@@ -88,6 +88,7 @@ class Group:
             timing=Timing(),
             random=Random(self.random.random()),
             now=self.now,
+            is_returning=is_returning,
         )
 
     def stop(self, name: str, *, is_noticed: bool = False) -> None:

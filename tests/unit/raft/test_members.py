@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.raft.core import Stored
 from majula.raft.member import Member
@@ -67,6 +69,23 @@ def test_member_restored_from_a_backup_founds_the_group_with_its_state() -> None
     assert [node.applied[-1].index for node in group.nodes.values()] == [53] * 3
     group.stop("b", is_noticed=True)
     group.write(b"2")
+
+
+@pytest.mark.parametrize("peers", ["a", "abc"])
+def test_members_that_all_return_from_archives_found_no_empty_group(peers: str) -> None:
+    group = Group(*peers)
+    for name in peers:
+        group.start(name, is_new_disk=True, is_returning=True)
+    group.run(5)
+    for name in peers:
+        assert (group[name].core.leader, "majula raft restore g" in group.problem(name).text) == ("", True)
+
+
+def test_returning_member_is_readmitted_by_the_others() -> None:
+    group = Group("a", "b", "c")
+    group.write(b"x")
+    group.start("a", is_new_disk=True, is_returning=True)
+    group.run_until(lambda: group["a"].commands == [b"x"] and group["a"].core.role == "follower")
 
 
 def test_old_disk_of_an_abandoned_founding_is_taken_over() -> None:
