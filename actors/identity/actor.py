@@ -65,6 +65,7 @@ from majula.identity.operations import (
     RenewRequest,
     RevokeInviteRequest,
 )
+from majula.identity.register import Member
 from majula.identity.removals import Removal
 from majula.identity.renewal import RenewalSchedule
 from majula.identity.settings import IdentityRoleSettings
@@ -72,6 +73,7 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.link import Forgotten, Seen, TrustApplied
 from majula.messages.operations import Caller, OperationResponse
 from majula.operations import Operation
+from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
 from majula.storage import not_stored
 from majula.tables import Changed, Effect, TableExchange
 
@@ -361,7 +363,24 @@ class IdentityActor(MajulaActor):
         for news in self._tables.carry_out(effects, self.send, self.loop.time()):
             if isinstance(news, Changed):
                 self._removals.table_changed(news)
+                self._find_later_members(news)
         self._arm()
+
+    def _find_later_members(self, change: Changed) -> None:
+        """A restored authority learns from their certificates which nodes have joined or renewed since its backup."""
+        register = self._decisions.register
+        if change.table != FORWARDING_LINKS or register is None or not register.was_restored:
+            return
+        hops = {node: decode_hop(value) for node, value in change.entries.items()}
+        certified = {node: Member(hop.key.hex(), hop.expires_at) for node, hop in hops.items() if hop.expires_at}
+        if register.with_later_members(certified) is not register:
+            self.spawn(self._add_later_members(certified), name="identity.later_members")
+
+    async def _add_later_members(self, certified: dict[str, Member]) -> None:
+        async with self._turn_unless_stalled():
+            assert self._decisions.register is not None
+            self._decisions.stored(Decision(None, self._decisions.register.with_later_members(certified)))
+        self._register_file.begin()
 
     def _arm(self) -> None:
         deadline = min(self._tables.next_deadline(), self._check_at)

@@ -11,7 +11,7 @@ it. `values` reads arguments, `output` prints answers, `exits` ends the command 
 - `access`: expose, share, allow, deny. `tunnels`, `ssh`. `raft`, `raft_members`. `election`: elect.
 - `node`: run, stop, join, forget, init. A process of the runner does the work: this package also works where only the client is
   wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.
-- `machine`: up, down, join. `invites`: invite, invites. `console`: the web console, signed in.
+- `machine`: up, down, join, backup, restore. `invites`: invite, invites. `console`: the web console, signed in.
 - `unit`: the text of `node unit`.
 - `demo`: two private nodes and their traffic. `reference` writes docs/reference/cli.md.
 """

@@ -1,4 +1,4 @@
-"""`majula up`, `restart`, `down` and `join`: the node of this machine. `majula.runner.machine` does the work."""
+"""`majula up`, `restart`, `down`, `join`, `backup` and `restore`: the node of this machine. The runner does the work."""
 
 from __future__ import annotations
 
@@ -71,3 +71,32 @@ def join(**options: object) -> NoReturn:
     if click.get_current_context().args:  # click's own message would repeat the invite
         raise click.UsageError("other users could read an invite in an argument: run `majula join`, which asks for it")
     run_runner("machine", "join", json.dumps(options))
+
+
+@click.command()
+@click.argument("file", type=click.Path(allow_dash=True, readable=False))
+@click.option(
+    "--config", type=click.Path(exists=True, dir_okay=False), help="The file of another node than that of `up` or `join`."
+)
+@click.option("--without", multiple=True, metavar="NAME", help="Leave out this store or Raft group. Can be repeated.")
+def backup(**options: object) -> NoReturn:
+    """Write this machine's node into one private archive.
+
+    FILE is a tar file with the configuration, keys, sites, stores and Raft groups; - is standard output. The node may be running
+    or stopped. If a part cannot be included, the command names it and exits with 66.
+    """
+    run_runner("archive", "backup", json.dumps(options))
+
+
+@click.command()
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
+@click.option("--port", type=click.IntRange(1, 65_535), help="Port of the gateway. Default: that in the archive.")
+@click.option("--service", is_flag=True, help="Install and enable a systemd unit; without root, a user's unit.")
+@click.option("--above", type=click.IntRange(0), metavar="REVISION", help="As for `raft restore`, if a clock is or was wrong.")
+def restore(**options: object) -> NoReturn:
+    """Bring a machine back from an archive of `backup`.
+
+    This user must have no node yet, and the old machine must stay off. FILE may be compressed; - is standard input. The command
+    starts the node as `up` does, and prints what is left to do. A cut or damaged archive changes nothing.
+    """
+    run_runner("archive", "restore", json.dumps(options))

@@ -10,6 +10,7 @@ from majula.api.cli.lazy import LazyGroup
 _MODULES = {
     "allow": "access",
     "audit": "monitoring",
+    "backup": "machine",
     "call": "traffic",
     "channels": "channels",
     "clients": "monitoring",
@@ -43,6 +44,7 @@ _MODULES = {
     "receive": "traffic",
     "reply": "reply",
     "restart": "machine",
+    "restore": "machine",
     "routes": "mesh",
     "send": "traffic",
     "serve": "serve",
@@ -67,6 +69,7 @@ _MODULES = {
 _SECTIONS = {
     "First steps": ("up", "invite", "invites", "join", "nodes", "status", "console", "restart", "down", "demo"),
     "Daily jobs": ("ssh", "serve", "expose", "tunnels", "share", "ls", "cp", "transfers", "allow", "deny", "proxies"),
+    "Backups": ("backup", "restore"),
     "Messages and calls": ("pub", "sub", "call", "reply", "send", "receive", "store", "topics", "services", "clients"),
     "Agreement between nodes": ("raft", "elect"),
     "The mesh": ("links", "routes", "ping", "trace", "why", "connect", "netcheck"),

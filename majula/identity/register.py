@@ -61,7 +61,7 @@ class Member(msgspec.Struct, frozen=True):
 
 
 class Register(msgspec.Struct, frozen=True):
-    """Immutable: each change returns a new register.
+    """Immutable: each change returns a new register. was_restored: it may lack members that joined after its backup.
 
     stamp: shows a restore, see `majula.identity.files`; empty: a former version has written the file.
     former: key -> id, of the latest forgotten members. They can still be removed.
@@ -71,6 +71,7 @@ class Register(msgspec.Struct, frozen=True):
     version: int = FORMAT
     invites: dict[str, Invite] = {}
     members: dict[str, Member] = {}
+    was_restored: bool = False
     stamp: str = ""
     former: dict[str, str] = {}
     revoked: dict[str, Invite] = {}
@@ -208,7 +209,27 @@ class Register(msgspec.Struct, frozen=True):
 
     def restored(self) -> Register:
         """What still holds of a backup: since then, any invite may have been used and any member forgotten or removed."""
-        return replace(self, invites={}, members={name: replace(one, is_confirmed=False) for name, one in self.members.items()})
+        members = {name: replace(one, is_confirmed=False) for name, one in self.members.items()}
+        return replace(self, invites={}, members=members, was_restored=True)
+
+    def with_later_members(self, certified: dict[str, Member]) -> Register:
+        """After a restore, note the certificates that were issued since the backup. Their holders need confirmation too.
+
+        Args:
+            certified: by id, of reachable nodes.
+        """
+        register = self
+        for name, one in certified.items():
+            known = self.members.get(name)
+            if known is None or known.key != one.key:
+                is_later = one.key not in self.former and (known is None or known.expires_at < one.expires_at)
+            else:
+                is_later = not known.is_confirmed and known.expires_at < one.expires_at
+            if self.was_restored and is_later:
+                if known is not None and known.key != one.key:
+                    register = register.forgotten(name)
+                register = replace(register, members=register.members | {name: one})
+        return register
 
     def forgotten(self, node_id: str) -> Register:
         """Release an id, so that it may be certified for another key. The node's certificate stays valid until it expires."""

@@ -36,7 +36,7 @@ with paused_collector():
     from majula.runner.process import forget_variables
     from majula.runner.stored_files import damaged_files, unfit_for_keys
 
-_COMMANDS = ("check", "template", "init", "authority", "join", "cluster", "restore", "machine")
+_COMMANDS = ("check", "template", "init", "authority", "join", "cluster", "restore", "machine", "archive")
 _USAGE = """\
 usage: python -m majula.runner [CONFIG]
        python -m majula.runner signaling [FILE]

@@ -1,9 +1,10 @@
 """The commands of `python -m majula.runner` that need no running node: `check`, `template`, `init`, `authority`, `join`,
-`cluster`, `restore`, `machine`."""
+`cluster`, `restore`, `machine`, `archive`."""
 
 from __future__ import annotations
 
 import json
+import signal
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -112,6 +113,23 @@ def machine(arguments: list[str]) -> int:
     return run(arguments)
 
 
+def archive(arguments: list[str]) -> int:
+    """`archive backup|restore OPTIONS`, with the options as JSON: see `majula.runner.backup` and `majula.runner.restore`."""
+    from majula.runner import backup, restore  # noqa: PLC0415 - they need SQLite and cryptography
+
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) == signal.SIG_DFL:  # not under nohup
+            signal.signal(number, signal.default_int_handler)  # so that no unfinished file with keys stays
+    match arguments:
+        case ["backup", options]:
+            backup.backup(backup.BackupOptions(**json.loads(options)))
+        case ["restore", options]:
+            restore.restore(restore.RestoreOptions(**json.loads(options)))
+        case _:
+            raise NodeExit(USAGE, "use `majula backup` or `majula restore`")
+    return OK
+
+
 def restore(arguments: list[str]) -> int:
     """`restore GROUP SOURCE CONFIG [--above=REVISION] [--from-group=NAME]`: found a Raft group anew from a backup, or from the
     directory of a stopped member."""
@@ -155,6 +173,7 @@ COMMANDS: Mapping[str, Callable[[list[str]], int]] = {
     "cluster": run_cluster,
     "restore": restore,
     "machine": machine,
+    "archive": archive,
 }
 """By first argument, in place of a configuration file. A file with such a name must be given as `./check`."""
 

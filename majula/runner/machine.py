@@ -85,6 +85,7 @@ def up(options: Options) -> None:
     if public := config.public:
         print(f"machines join at {public.address}: open the ports {public.port} and {public.port + 1}, both for TCP and UDP")
         print("invite one:  majula invite")
+        print("only this machine has the mesh's authority, so keep a backup elsewhere:  majula backup FILE")
     if options.foreground:
         node.become()
 

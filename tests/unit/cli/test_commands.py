@@ -73,6 +73,7 @@ def test_help_has_a_whole_summary_of_each_command_in_80_columns(words: str) -> N
 def test_every_command_that_answers_can_answer_in_json(words: str) -> None:
     silent = {"cluster init", "cluster up", "completion", "config template", "demo", "init", "raft restore"}
     silent |= {"node join", "node run", "node stop", "node unit", "signaling run", "up", "restart", "down", "join"}
+    silent |= {"backup", "restore"}
     options = {name for parameter in COMMANDS[words].params for name in parameter.opts}
     assert ("--json" in options) is (words not in silent)
 

@@ -1,0 +1,217 @@
+"""The archive of `majula backup`: an ordinary tar file. All functions block.
+
+format          "majula backup 1", first, so that a later format is refused before anything else is read
+majula.yaml     the node's file
+config/...      the secret files and certificates that it names; below `restored`, by their whole path, those of other folders
+data/...        the data directory
+raft/GROUP      each Raft group, as `majula raft backup` writes it
+manifest.json   the `Manifest`, last, with the checksum of a stored file
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import os
+import re
+import tarfile
+import zlib
+from pathlib import Path
+from typing import IO, Final
+
+import msgspec
+
+from majula.datadir import with_checksum, without_checksum
+from majula.storage import sync_directory
+
+FORMAT: Final = 1
+NODE_FILE: Final = "majula.yaml"
+CONFIG: Final = "config"
+ELSEWHERE: Final = "restored"
+DATA: Final = "data"
+RAFT: Final = "raft"
+
+_FORMAT_ENTRY: Final = "format"
+_FORMAT_LINE: Final = re.compile(rb"majula backup ([0-9]{1,9})\n")
+_MANIFEST: Final = "manifest.json"
+_MANIFEST_BYTES: Final = 64 << 20
+_PIECE_BYTES: Final = 1 << 20
+
+_NO_BACKUP: Final = "it is no archive of `majula backup`, or its beginning is damaged"
+
+
+class BadArchive(Exception):
+    """The text says why an archive cannot be used."""
+
+
+class NamedFile(msgspec.Struct, frozen=True):
+    """A file that the configuration names. place: the keys that lead to its name. path: where it was. entry: of the archive."""
+
+    place: tuple[str, ...]
+    path: str
+    entry: str
+
+
+class Manifest(msgspec.Struct, kw_only=True):
+    """What an archive has.
+
+    Args:
+        majula: the version that wrote it.
+        made_at: seconds since 1970.
+        directory: where the relative paths of the configuration began.
+        voters: of each Raft group in the archive, by its log.
+        missing: a sentence for each thing that belongs in the archive, but could not be included.
+        left_out: likewise, for what the operator did not want.
+        sha256: of each entry.
+    """
+
+    format: int = FORMAT
+    majula: str
+    node_id: str
+    made_at: int
+    directory: str
+    named_files: list[NamedFile] = []
+    voters: dict[str, tuple[str, ...]] = {}
+    missing: list[str] = []
+    left_out: list[str] = []
+    sha256: dict[str, str] = {}
+
+
+class ArchiveWriter:
+    """Writes an archive to a stream. Without `finish` it has no manifest, and is refused as cut."""
+
+    def __init__(self, out: IO[bytes], manifest: Manifest) -> None:
+        self._out, self._manifest = out, manifest
+        self._written = 0
+        self._write(_FORMAT_ENTRY, io.BytesIO(b"majula backup %d\n" % FORMAT))
+
+    def add(self, name: str, content: IO[bytes]) -> None:
+        """content: a file that nobody changes meanwhile."""
+        self._manifest.sha256[name] = self._write(name, content)
+
+    def finish(self) -> None:
+        self._write(_MANIFEST, io.BytesIO(with_checksum(msgspec.json.format(msgspec.json.encode(self._manifest)))))
+        self._put(bytes(2 * tarfile.BLOCKSIZE))
+        self._put(bytes(-self._written % tarfile.RECORDSIZE))
+        self._out.flush()
+
+    def _write(self, name: str, content: IO[bytes]) -> str:
+        # Not by a TarFile: after a failure, its finalizer would write to the stream again.
+        header = tarfile.TarInfo(name)
+        header.size, header.mode, header.mtime = content.seek(0, os.SEEK_END), 0o600, self._manifest.made_at
+        self._put(header.tobuf())
+        digest = hashlib.sha256()
+        content.seek(0)
+        while piece := content.read(_PIECE_BYTES):
+            digest.update(piece)
+            self._put(piece)
+        self._put(bytes(-header.size % tarfile.BLOCKSIZE))
+        return digest.hexdigest()
+
+    def _put(self, data: bytes) -> None:
+        self._out.write(data)
+        self._written += len(data)
+
+
+def unpack(source: IO[bytes], folder: Path) -> Manifest:
+    """Write the entries of an archive, which may be compressed, into an empty folder, synced, and check them all.
+
+    Raises:
+        BadArchive, OSError: the folder may have some entries.
+    """
+    try:
+        tar = tarfile.open(fileobj=source, mode="r|*")  # noqa: SIM115 - its error has another meaning than later ones
+    except tarfile.TarError:
+        raise BadArchive(_NO_BACKUP) from None
+    try:
+        with tar:
+            manifest = _unpack(tar, folder)
+    except (tarfile.TarError, zlib.error, EOFError) as error:
+        raise BadArchive(f"it is cut or damaged ({error})") from None
+    for inner, _, _ in os.walk(folder):
+        sync_directory(Path(inner))
+    return manifest
+
+
+def _unpack(tar: tarfile.TarFile, folder: Path) -> Manifest:
+    _check_format(tar)
+    digests: dict[str, str] = {}
+    while (entry := tar.next()) is not None:
+        if entry.name == _MANIFEST:
+            manifest = _decode_manifest(_content(tar, entry).read(min(entry.size, _MANIFEST_BYTES)))
+            _check_entries(manifest, digests)
+            _check_end(tar)
+            return manifest
+        if not _is_entry_name(entry.name):
+            raise BadArchive(f"it has the entry {entry.name!r}, which does not belong to a node")
+        try:
+            digests[entry.name] = _store(_content(tar, entry), folder, entry.name)
+        except (FileExistsError, NotADirectoryError):
+            raise BadArchive(f"it has the entry {entry.name!r} twice") from None
+    raise BadArchive("it is cut or damaged: its manifest is missing")
+
+
+def _check_format(tar: tarfile.TarFile) -> None:
+    first = tar.next()
+    if first is None or first.name != _FORMAT_ENTRY or not (found := _FORMAT_LINE.fullmatch(_content(tar, first).read(64))):
+        raise BadArchive(_NO_BACKUP)
+    if int(found[1]) != FORMAT:
+        raise BadArchive(f"it has format {int(found[1])}, and this version of Majula reads format {FORMAT}: update Majula")
+
+
+def _is_entry_name(name: str) -> bool:
+    first, *rest = name.split("/")
+    if not rest:
+        return name == NODE_FILE
+    return first in (CONFIG, DATA, RAFT) and name.isprintable() and not {"", ".", ".."}.intersection(rest)
+
+
+def _content(tar: tarfile.TarFile, entry: tarfile.TarInfo) -> IO[bytes]:
+    content = tar.extractfile(entry) if entry.type == tarfile.REGTYPE else None
+    if content is None:
+        raise BadArchive(f"its entry {entry.name!r} is not a regular file")
+    return content
+
+
+def _store(content: IO[bytes], folder: Path, name: str) -> str:
+    for parent in reversed(Path(name).parents):
+        (folder / parent).mkdir(mode=0o700, exist_ok=True)
+    digest = hashlib.sha256()
+    with open(os.open(folder / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
+        while piece := content.read(_PIECE_BYTES):
+            digest.update(piece)
+            out.write(piece)
+        out.flush()
+        os.fsync(out.fileno())
+    return digest.hexdigest()
+
+
+def _decode_manifest(data: bytes) -> Manifest:
+    try:
+        content, has_checksum = without_checksum(data)
+        manifest = msgspec.json.decode(content, type=Manifest) if has_checksum else None
+    except ValueError:
+        manifest = None
+    if manifest is None:
+        raise BadArchive("its manifest is damaged")
+    return manifest
+
+
+def _check_entries(manifest: Manifest, digests: dict[str, str]) -> None:
+    for name in sorted(manifest.sha256.keys() | digests.keys()):
+        if manifest.sha256.get(name) != digests.get(name):
+            raise BadArchive(f"it is damaged: the entry {name!r} differs from its manifest")
+    named = [file.entry for file in manifest.named_files]
+    is_in_place = all(entry.startswith(f"{CONFIG}/") for entry in named)
+    if not is_in_place or not digests.keys() >= {NODE_FILE, *named, *(f"{RAFT}/{group}" for group in manifest.voters)}:
+        raise BadArchive("its manifest is damaged")
+
+
+def _check_end(tar: tarfile.TarFile) -> None:
+    """Only zeros follow the manifest, up to the end of a record."""
+    assert tar.fileobj is not None
+    while piece := tar.fileobj.read(tarfile.RECORDSIZE):
+        if any(piece):
+            raise BadArchive("its end is damaged")
+    if tar.fileobj.tell() % tarfile.RECORDSIZE:
+        raise BadArchive("its end is cut off")

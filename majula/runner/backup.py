@@ -1,0 +1,341 @@
+"""`majula backup`: one archive of a node, running or stopped.
+
+It takes every file of the data directory but `LEFT_OUT`. The node replaces these files as a whole, so each is consistent.
+Stores and Raft groups are not like that: see `databases`. The command takes no lock, so it never keeps a node from starting.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import secrets
+import shutil
+import stat
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from fnmatch import fnmatchcase
+from functools import partial
+from pathlib import Path
+from shlex import quote
+from tempfile import SpooledTemporaryFile, TemporaryDirectory, mkstemp
+from typing import IO, Any, Final
+
+import msgspec
+
+import majula
+from majula import findings
+from majula.api import folders
+from majula.api.local_sockets import LOCK
+from majula.config.compare import NAMED_BY, entry_name
+from majula.config.files import shown
+from majula.config.load import LoadedConfig, Surroundings, read_file, read_node_config
+from majula.config.plain import given_values
+from majula.config.signaling_server import ServerNode
+from majula.config.stores import with_dead_letters
+from majula.errors import DiskFull, MajulaError
+from majula.runner import archive, background
+from majula.runner.archive import ArchiveWriter, Manifest, NamedFile
+from majula.runner.databases import STORES, Databases
+from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
+from majula.runner.stored_files import damaged_files
+from majula.storage import not_stored, sync_directory
+from majula.store.operations import DEAD
+
+LEFT_OUT: Final = {
+    LOCK: "it belongs to a process",
+    "flight": "recordings of crashes",
+    "transfers": "they belong to files that the archive does not have",
+    "authority/stamp-*": "its absence tells the authority of the restore",
+    "raft": "an old file would make a member forget its votes; the archive has the keys of each group",
+    "stores/*.sqlite3": "the archive has a consistent copy under this name",
+    "stores/*.sqlite3-wal": "it is part of that copy",
+    "stores/*.reserve": "it only takes room",
+    "stores/*.new": "it is not finished",
+    "stores/*.new-journal": "it is not finished",
+    ".*.[0-9]*.????????": "it is not finished",
+    "*/.*.[0-9]*.????????": "it is not finished",
+    ".restore": "it is not finished",
+    "lost+found": "it belongs to the file system",
+    "node.log*": "the log, if it has the same folder",
+}
+"""The files and folders of a data directory that are not copied, and why."""
+
+_IN_MEMORY_BYTES: Final = 1 << 20
+
+
+class BackupOptions(msgspec.Struct, frozen=True):
+    """Those of the command line. file: `-` for standard output. without: names of stores and Raft groups."""
+
+    file: str
+    config: str | None = None
+    without: tuple[str, ...] = ()
+
+
+def backup(options: BackupOptions) -> None:
+    """Write the archive, and say what it has.
+
+    Raises:
+        NodeExit: INCOMPLETE after an archive was written; after any other code, none was.
+    """
+    file = _node_file(options.config)
+    directory = _working_directory(file)
+    loaded = _load(file, directory)
+    config = loaded.config
+    names = {store.name for store in with_dead_letters(config.stores)} | {group.group for group in config.raft}
+    if unknown := sorted(set(options.without) - names):
+        raise NodeExit(USAGE, f"--without: {config.node_id} has no store or Raft group {unknown[0]!r}")
+    manifest = Manifest(majula=majula.__version__, node_id=config.node_id, made_at=int(time.time()), directory=str(directory))
+
+    def write(out: IO[bytes], scratch_parent: Path) -> None:
+        with TemporaryDirectory(prefix=".majula-backup-", dir=scratch_parent) as scratch:
+            _Collector(loaded, file, manifest, ArchiveWriter(out, manifest), Path(scratch)).run(options.without)
+
+    if options.file == "-":
+        name = "standard output"
+        _to_output(write)
+    else:
+        name = quote(shown(_to_file(write, _target(options.file, file, loaded), manifest)))
+    _report(manifest, loaded, name, sys.stderr if options.file == "-" else sys.stdout)
+
+
+def named_files(given: Any, key: str = "", place: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], str]]:
+    """The place and the path, as it is written, of each secret file, key and certificate that a configuration names."""
+    if isinstance(given, dict):
+        for name, inner in given.items():
+            yield from named_files(inner, name, (*place, name))
+    elif isinstance(given, list):
+        for at, entry in enumerate(given):
+            if isinstance(entry, dict):
+                name = entry_name(key, entry, at) if key in NAMED_BY else at
+                yield from named_files(entry, "", (*place, str(name)))
+    elif isinstance(given, str) and given:
+        if key.endswith("_file"):
+            yield place, given
+        elif key in ("token", "password", "key") and given.startswith("file:"):
+            yield place, given.removeprefix("file:")
+
+
+# --- the node
+
+
+def _node_file(given: str | None) -> Path:
+    if given is not None:
+        return Path(given).absolute()
+    for file in (folders.node_file(), Path(folders.FILE_NAME).absolute()):
+        if file.exists():
+            return file
+    raise NodeExit(USAGE, "this user has no node of `majula up` or `join`: name the file of another node with --config")
+
+
+def _working_directory(file: Path) -> Path:
+    """Where the relative paths of the file begin."""
+    in_use = background.data_dir_in_use(file)
+    if in_use is not None and (pid := background.pid_of(in_use)) is not None:
+        with suppress(OSError):
+            return Path(os.readlink(f"/proc/{pid}/cwd"))
+    return file.parent if file == folders.node_file() else Path.cwd()
+
+
+def _load(file: Path, directory: Path) -> LoadedConfig:
+    text = read_file(file)
+    # The node has its environment, and this command may have another one.
+    stand_ins = dict.fromkeys(_variables(given_values(text)), secrets.token_hex(32))
+    loaded = read_node_config(text, shown(file), replace(Surroundings.own(directory=directory), secrets=stand_ins))
+    data_dir, in_use = Path(loaded.config.data_dir), background.data_dir_in_use(file)
+    if isinstance(loaded.config, ServerNode):
+        raise NodeExit(USAGE, f"{shown(file)} is of a stand-alone signaling server: copy it and {shown(data_dir)} with tar")
+    if in_use is not None and os.path.realpath(in_use) != os.path.realpath(data_dir):
+        raise NodeExit(BAD_CONFIG, f"the node runs with data_dir {shown(in_use)}, and its file names another: take that back")
+    if not os.path.isdir(data_dir):
+        raise NodeExit(BAD_CONFIG, f"there is no {shown(data_dir)}: run this as the node's user, and in its working directory")
+    return loaded
+
+
+def _variables(given: Mapping[str, Any]) -> list[str]:
+    """The secrets that are `env:NAME`."""
+    nats = given.get("nats")
+    values = (given.get("token"), nats.get("password") if isinstance(nats, dict) else None)
+    return [value for value in values if isinstance(value, str) and value.startswith("env:")]
+
+
+class _Collector:
+    """Puts the parts of a node into an archive, and what it cannot read into `Manifest.missing`."""
+
+    def __init__(self, loaded: LoadedConfig, file: Path, manifest: Manifest, writer: ArchiveWriter, scratch: Path) -> None:
+        self._loaded, self._file, self._manifest, self._writer, self._scratch = loaded, file, manifest, writer, scratch
+        self._config = loaded.config
+        self._data_dir = Path(loaded.config.data_dir)
+
+    def run(self, without: tuple[str, ...]) -> None:
+        status = background.status_of(self._config)
+        self._writer.add(archive.NODE_FILE, io.BytesIO(self._loaded.text))
+        self._add_named_files()
+        # Run directory and groups may lie in the data directory, under any name.
+        others = (self._file, self._config.run_dir, *(group.dbpath for group in self._config.raft))
+        self._add_folder(self._data_dir, "", {os.path.realpath(path) for path in others})
+        self._manifest.missing += damaged_files(self._data_dir, self._config.node_id)
+        for finding in background.findings_of(status):
+            is_revocation = (finding.code, finding.subject) == (findings.AUDIT_NOT_STORED.name, findings.REVOCATIONS)
+            if is_revocation or finding.code == findings.REMOVALS_NOT_STORED.name:
+                self._manifest.missing.append(f"changes that the node has only in memory: {finding.text}")
+        databases = Databases(self._config, status)
+        self._add_stores(databases, without)
+        self._add_groups(databases, without)
+        self._writer.finish()
+
+    def _add_named_files(self) -> None:
+        around = Surroundings.own(directory=Path(self._manifest.directory))
+        entries: dict[Path, str] = {}
+        for place, text in named_files(self._loaded.given):
+            path = Path(os.path.abspath(around.path(text)))
+            if path not in entries:
+                # A restore puts it beside the node's file, where its whole former path keeps it apart from others.
+                is_beside = path.is_relative_to(self._file.parent)
+                name = path.relative_to(self._file.parent) if is_beside else f"{archive.ELSEWHERE}{path}"
+                entries[path] = f"{archive.CONFIG}/{name}"
+                self._add_file(path, entries[path])
+            if entries[path] in self._manifest.sha256:
+                self._manifest.named_files.append(NamedFile(place, str(path), entries[path]))
+
+    def _add_folder(self, folder: Path, prefix: str, skipped: set[str]) -> None:
+        """Links are followed, as the node follows them. skipped: real paths."""
+        skipped = skipped | {os.path.realpath(folder)}  # a link to a folder above would never end
+        try:
+            names = sorted(os.listdir(folder))
+        except OSError as error:
+            self._manifest.missing.append(f"{shown(folder)}: {error.strerror}")
+            return
+        for name in names:
+            path, relative = folder / name, prefix + name
+            if any(fnmatchcase(relative, pattern) for pattern in LEFT_OUT) or os.path.realpath(path) in skipped:
+                continue
+            if os.path.isdir(path):
+                self._add_folder(path, f"{relative}/", skipped)
+            else:
+                self._add_file(path, f"{archive.DATA}/{relative}", may_vanish=not os.path.islink(path))
+
+    def _add_file(self, path: Path, entry: str, *, may_vanish: bool = False) -> None:
+        """By a copy, as the header has the size and a log may grow or shrink."""
+        with SpooledTemporaryFile(_IN_MEMORY_BYTES, dir=str(self._scratch)) as copy:
+            try:
+                if not entry.isprintable():
+                    raise OSError(0, "its name is not printable")
+                if may_vanish and stat.S_ISSOCK(path.stat().st_mode):
+                    return
+                if not stat.S_ISREG(path.stat().st_mode):
+                    raise OSError(0, "it is not a regular file")
+                with path.open("rb") as source:
+                    shutil.copyfileobj(source, copy)
+            except OSError as error:
+                if isinstance(not_stored(error), DiskFull):
+                    raise
+                if not (may_vanish and isinstance(error, FileNotFoundError)):
+                    self._manifest.missing.append(f"{shown(path)}: {error.strerror}")
+                return
+            self._writer.add(entry, copy)
+
+    def _add_stores(self, databases: Databases, without: tuple[str, ...]) -> None:
+        configured = {store.name: store.engine for store in with_dead_letters(self._config.stores)}
+        files = {path.stem for path in (self._data_dir / STORES).glob("*.sqlite3")}
+        # A store comes before its dead letters: a message that moves there meanwhile is in both, never in neither.
+        for name in sorted(files | configured.keys()):
+            if name in without or (name.removesuffix(DEAD) in without and name in configured):
+                self._manifest.left_out.append(f"the store {name}")
+                continue
+            if configured.get(name) == "nats":
+                advice = f"use `nats stream backup` for it, and `--without {name.removesuffix(DEAD)}` here"
+                self._manifest.missing.append(f"the store {name}: it is on JetStream; {advice}")
+            if name in files or configured[name] == "sqlite":
+                with self._copying(f"the store {name}", f"{archive.DATA}/{STORES}/{name}.sqlite3") as copy:
+                    databases.copy_store(name, copy)
+
+    def _add_groups(self, databases: Databases, without: tuple[str, ...]) -> None:
+        for group in self._config.raft:
+            if group.group in without:
+                self._manifest.left_out.append(f"the Raft group {group.group}")
+            elif not group.learner:  # its copy belongs to the backups of the voters
+                with self._copying(f"the Raft group {group.group}", f"{archive.RAFT}/{group.group}") as copy:
+                    self._manifest.voters[group.group] = databases.copy_group(group, copy)
+
+    @contextmanager
+    def _copying(self, what: str, entry: str) -> Iterator[Path]:
+        """Add the file that the block makes. So a database that fails midway leaves no part, and a slow pipe holds none up."""
+        with TemporaryDirectory(dir=self._scratch) as folder:
+            copy = Path(folder, Path(entry).name)
+            try:
+                yield copy
+            except MajulaError as error:
+                self._manifest.missing.append(f"{what}: {error.message}")
+                return
+            with copy.open("rb") as content:
+                self._writer.add(entry, content)
+
+
+# --- the output
+
+_Write = Callable[[IO[bytes], Path], None]
+
+
+def _target(given: str, file: Path, loaded: LoadedConfig) -> Path:
+    target = Path(os.path.realpath(given))  # a symbolic link stays one
+    if given.endswith("/") or (os.path.exists(target) and not os.path.isfile(target)):  # renaming would replace a device
+        raise NodeExit(USAGE, f"{shown(Path(given))} is not a regular file: give the name of one, or - for a pipe")
+    for own in (file, *loaded.own_paths):
+        if target.is_relative_to(os.path.realpath(own)):
+            raise NodeExit(USAGE, f"{shown(target)} would lie among the node's own files: give another place")
+    return target
+
+
+def _to_output(write: _Write) -> None:
+    if sys.stdout.isatty():
+        raise NodeExit(USAGE, "the archive has keys, and is not written to a terminal: give a FILE, or use a pipe")
+    is_file = stat.S_ISREG(os.fstat(1).st_mode)
+    if is_file:
+        with suppress(PermissionError):  # the shell of another user has opened it, as before `sudo -u`
+            os.fchmod(1, 0o600)
+    try:
+        write(sys.stdout.buffer, Path(os.environ.get("TMPDIR") or "/var/tmp"))  # noqa: S108 - /tmp is often memory
+        if is_file:
+            os.fsync(1)
+    except OSError as error:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes it once more at the end
+        raise NodeExit(CANNOT_WRITE, f"{error.filename or 'the archive'} cannot be written: {error.strerror}") from error
+
+
+def _to_file(write: _Write, target: Path, manifest: Manifest) -> Path:
+    """Returns the file that was written."""
+    try:
+        descriptor, unfinished = mkstemp(".part", f".{target.name[:50]}.", target.parent)
+        try:
+            with open(descriptor, "wb") as out:
+                if os.fstat(descriptor).st_mode & 0o077:
+                    raise NodeExit(USAGE, f"the disk of {shown(target)} lets other users read keys: mount it with umask=077")
+                write(out, target.parent)
+                os.fsync(descriptor)
+            if manifest.missing and target.exists():  # that may be the last whole one
+                target = target.with_name(f"{target.name}.incomplete")
+            os.replace(unfinished, target)
+        finally:
+            Path(unfinished).unlink(missing_ok=True)
+        sync_directory(target.parent)
+    except OSError as error:
+        raise NodeExit(CANNOT_WRITE, f"{shown(target)} cannot be written: {error.strerror}; nothing was changed") from error
+    return target
+
+
+def _report(manifest: Manifest, loaded: LoadedConfig, name: str, out: IO[str]) -> None:
+    if manifest.missing:
+        lines = [f"the archive of {manifest.node_id} in {name} is INCOMPLETE. It lacks:", *manifest.missing]
+        raise NodeExit(INCOMPLETE, "\n  ".join(lines))
+    stores = [Path(entry).stem for entry in manifest.sha256 if fnmatchcase(entry, f"{archive.DATA}/{STORES}/*.sqlite3")]
+    elsewhere = [f"the shared folder {shown(Path(share.path))}" for share in loaded.config.files]
+    elsewhere += [f"the secret {variable}" for variable in _variables(loaded.given)]
+    say = partial(print, file=out)
+    say(f"{manifest.node_id} is backed up to {name}")
+    for label, names in (("stores", stores), ("groups", manifest.voters), ("without", manifest.left_out + elsewhere)):
+        if names:
+            say(f"  {label:<8} {', '.join(names)}")
+    say("it has the node's keys: keep it on another machine, where nobody else can read it")

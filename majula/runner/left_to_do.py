@@ -1,0 +1,114 @@
+"""What the operator still has to do after `majula restore`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+from shlex import quote
+
+from majula.api import folders
+from majula.config import NodeConfig
+from majula.config.schema import RaftGroup
+from majula.config.values import split_address
+from majula.datadir import load_file
+from majula.errors import ConfigError
+from majula.identity.files import AUTHORITY_KEY
+from majula.proxy.entries import decode_entries
+from majula.proxy.installation import missing_programs
+from majula.runner import archive
+from majula.runner.archive import Manifest
+
+
+def left_to_do(
+    config: NodeConfig, manifest: Manifest, moved: Mapping[str, Path], *, archive_name: str, has_service: bool
+) -> Iterator[str]:
+    """A sentence for each step. moved: the new place of each file that the configuration names, by the old one."""
+    yield "the old machine must stay off: it has the same keys"
+    yield from _network(config)
+    if not has_service:
+        yield "to start the node at boot, run `majula up --service`"
+    for share in config.files:
+        if not os.path.isdir(share.path):
+            yield f"the shared folder {quote(share.path)} is missing: bring it back, or change it in the node's file"
+    for old, new in moved.items():
+        yield f"the node now uses {quote(str(new))}, a copy of {quote(old)}: if a tool renews that, name it again in the file"
+    yield "revoke again the tokens and rights that you withdrew after the backup; tokens made since are unknown"
+    if Path(config.data_dir, AUTHORITY_KEY).exists():
+        yield "all invites are void; removals since the backup come back from the members, so check `majula nodes --all`"
+        yield (
+            "no member renews its certificate until you confirm it: `majula cluster confirm` lists them, also those that"
+            " joined after the backup once they are linked; `majula cluster confirm --all` confirms them"
+        )
+    if config.stores:
+        yield "stores are as in the backup: later messages are gone, and jobs finished since run again"
+    for group in config.raft:
+        if not group.learner:
+            yield _group(group, manifest, archive_name)
+    for what in manifest.left_out:
+        yield f"the backup was made without {what}"
+
+
+def _network(config: NodeConfig) -> Iterator[str]:
+    names = set(_sites(config))
+    ports = {("TCP", split_address(address)[1]) for address in config.proxy.addresses.values()}
+    for channel in config.channels:
+        if channel.type == "server":
+            ports.add((channel.transport.upper(), split_address(channel.listen_addr)[1]))
+    if public := config.public:
+        ports |= {(kind, port) for kind in ("TCP", "UDP") for port in (public.port, public.port + 1)}
+        host = split_address(public.address)[0]
+        if _is_name(host):
+            names.add(host)
+        else:
+            yield f"members dial the IP address {host}: give it to this machine, or change it here and in each member's file"
+    if names:
+        yield f"in DNS, let {', '.join(sorted(names))} lead to this machine; nodes that dial a name follow by themselves"
+    if ports:
+        yield "open the ports " + ", ".join(f"{kind} {port}" for kind, port in sorted(ports))
+    if config.proxy.addresses:
+        yield from missing_programs(has_acme=config.proxy.acme is not None)
+
+
+def _is_name(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
+def _sites(config: NodeConfig) -> Iterator[str]:
+    with suppress(ConfigError, OSError):  # the node reports it
+        entries = load_file(Path(config.data_dir, "proxies.json"), lambda data: decode_entries(data, config.node_id))
+        for proxy in entries.proxies.values() if entries is not None else ():
+            yield from filter(_is_name, proxy.hosts)
+
+
+def _group(group: RaftGroup, manifest: Manifest, archive_name: str) -> str:
+    name = group.group
+    others = [node for node in group.peers if node != manifest.node_id]
+    if not others and name in manifest.voters:
+        return (
+            f"the Raft group {name} has the keys of the backup. If it got other voters since, run `majula down`, move"
+            f" {quote(group.dbpath)} away, and name them in `peers`"
+        )
+    if not others:
+        return f"the archive lacks the Raft group {name}, so it does not begin: `majula raft status {quote(name)}` says more"
+    if len(others) == 1:
+        text = f"the Raft group {name} has no majority without this member: `majula raft status {quote(name)}` names the repair"
+    else:
+        text = f"the Raft group {name} gets its copy from {', '.join(others)}: check `majula raft status {quote(name)}`"
+    if name not in manifest.voters:
+        return text
+    entry, path = quote(f"{archive.RAFT}/{name}"), quote(group.dbpath)
+    steps = (
+        f"tar -xf {'ARCHIVE' if archive_name == '-' else quote(archive_name)} {entry}",
+        "majula down",
+        f"mv {path} {path}.old",
+        f"majula raft restore {quote(name)} {entry} {quote(str(folders.node_file()))}",
+        "majula up",
+    )
+    return f"{text}. Only if all its members were lost, run at one of them:\n      {' && '.join(steps)}"

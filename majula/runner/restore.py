@@ -1,0 +1,296 @@
+"""`majula restore`: make the node of an archive this user's node, as that of `majula up`.
+
+The archive is unpacked and checked in a hidden folder of the empty data directory. Each later step can be undone, and the
+node's file comes last. So a failure or Ctrl-C changes nothing.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sys
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from shlex import quote
+from typing import Any, Final
+
+import msgspec
+
+from majula.api import folders
+from majula.api.cli.start import held_interrupts
+from majula.api.local_sockets import LOCK
+from majula.config import NodeConfig
+from majula.config.editing import Change, edited, merged
+from majula.config.files import shown
+from majula.config.load import Surroundings, read_node_config
+from majula.config.plain import given_values
+from majula.errors import ConfigError, Conflict, DiskFull
+from majula.identity.files import load_authority, store_register
+from majula.operations import rfc3339
+from majula.raft.restore import restore as restore_group
+from majula.raft.store import RETURNING
+from majula.runner import archive, machine
+from majula.runner.archive import BadArchive, Manifest
+from majula.runner.backup import named_files
+from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit, unusable
+from majula.runner.left_to_do import left_to_do
+from majula.runner.lock import DirectoryLock
+from majula.runner.stored_files import damaged_files, unfit_for_keys
+from majula.storage import UNCHANGED, make_file, sync_directory, write_file
+from majula.wire.backup import read_backup
+
+_STAGE: Final = ".restore"
+_NOT_OF_A_NODE: Final = {LOCK, _STAGE, "lost+found"}
+
+
+class RestoreOptions(msgspec.Struct, frozen=True):
+    """Those of the command line. file: `-` for standard input. port, service: as for `up`. above: as for `raft restore`."""
+
+    file: str
+    port: int | None = None
+    service: bool = False
+    above: int | None = None
+
+
+def restore(options: RestoreOptions) -> None:
+    """Put the files in place, start the node, and say what is left to do.
+
+    Raises:
+        NodeExit: INCOMPLETE after the node has started without a part; the codes of `up` if it has not started.
+    """
+    manifest, config, moved = place_files(options)
+    print(f"{manifest.node_id} is restored as it was at {rfc3339(manifest.made_at)}", flush=True)
+    try:
+        machine.run(["up", json.dumps({"port": options.port, "service": options.service})])
+    except NodeExit as error:
+        raise NodeExit(error.code, f"{error.reason}\nThe files are restored: remove that cause, then run `majula up`") from error
+    finally:
+        print("left to do:")
+        for step in left_to_do(config, manifest, moved, archive_name=options.file, has_service=options.service):
+            print(f"  - {step}", flush=True)
+    if manifest.missing:
+        raise NodeExit(INCOMPLETE, "\n  ".join([f"{manifest.node_id} runs, but the archive lacked:", *manifest.missing]))
+
+
+def place_files(options: RestoreOptions) -> tuple[Manifest, NodeConfig, dict[str, Path]]:
+    """Returns also the configuration, and the new place of each file that it names, by the old one."""
+    file, data_dir = folders.node_file(), folders.data_dir()
+    _refuse_a_node(file, data_dir)
+    try:
+        with ExitStack() as held, ExitStack() as undo:
+            _make_folder(data_dir, undo)
+            held.callback(DirectoryLock(data_dir).release)
+            _refuse_a_node(file, data_dir)  # another command may have had the lock first
+            undo.callback(_empty, data_dir)
+            stage = data_dir / _STAGE
+            manifest = _unpack(options.file, stage)
+            _check_data(stage / archive.DATA, manifest)
+            text, moved = _relocate(stage, manifest, undo)
+            config = read_node_config(text, shown(file), Surroundings.own(directory=file.parent)).config
+            _prepare_groups(stage, manifest, config, options.above)
+            with held_interrupts():
+                for path in (stage / archive.DATA).iterdir():
+                    path.rename(data_dir / path.name)
+                shutil.rmtree(stage)
+                sync_directory(data_dir)
+                _put(file, text, undo)
+                undo.pop_all()
+    except KeyboardInterrupt:
+        outcome = "; the files are restored, and `majula up` starts the node" if file.exists() else UNCHANGED
+        print(f"\nmajula: interrupted{outcome}", file=sys.stderr)
+        raise
+    except BadArchive as error:
+        raise NodeExit(BAD_ARCHIVE, f"{shown(Path(options.file))} cannot be restored: {error}{UNCHANGED}") from error
+    except ConfigError as error:
+        problems = error.problems or (error.message,)
+        raise NodeExit(BAD_CONFIG, "\n  ".join([f"the node of this archive cannot run here{UNCHANGED}:", *problems])) from error
+    except DiskFull as error:
+        raise NodeExit(CANNOT_WRITE, error.message) from error
+    except OSError as error:
+        failure = unusable(error.filename or data_dir, error)
+        raise NodeExit(failure.code, failure.reason + UNCHANGED) from error
+    return manifest, config, moved
+
+
+def _refuse_a_node(file: Path, data_dir: Path) -> None:
+    found = [file] if os.path.lexists(file) else []
+    with suppress(OSError):  # the lock says why the folder cannot be used
+        if set(os.listdir(data_dir)) - _NOT_OF_A_NODE:
+            found.append(data_dir)
+    if found:
+        suffix = time.strftime("%Y%m%d-%H%M%S")
+        moves = [f"mv {quote(str(path))} {quote(f'{path}.{suffix}')}" for path in found]
+        advice = f"To replace it, put its files aside, and restore again:\n  {' && '.join(['majula down', *moves])}"
+        raise NodeExit(USAGE, f"this user has a node already{UNCHANGED}. {advice}")
+
+
+def _unpack(name: str, stage: Path) -> Manifest:
+    shutil.rmtree(stage, ignore_errors=True)  # of a restore that was killed
+    stage.mkdir(mode=0o700)
+    (stage / archive.DATA).mkdir(mode=0o700)
+    if reason := unfit_for_keys(stage):
+        raise NodeExit(BAD_CONFIG, reason + UNCHANGED)
+    if name != "-":
+        with open(name, "rb") as source:
+            return archive.unpack(source, stage)
+    if sys.stdin.isatty():
+        raise NodeExit(USAGE, "standard input is a terminal: give a FILE, or use a pipe")
+    return archive.unpack(sys.stdin.buffer, stage)
+
+
+def _check_data(data: Path, manifest: Manifest) -> None:
+    for path in (data / LOCK, data / _STAGE, data / "raft"):
+        if path.exists():
+            raise BadArchive(f"it has the entry 'data/{path.name}', which no backup writes")
+    if damaged := damaged_files(data, manifest.node_id):
+        if manifest.missing:  # the backup has said so, and the start names the repair
+            return
+        raise BadArchive(f"Majula {manifest.majula} wrote it, and this version cannot use it ({damaged[0]})")
+    if (authority := load_authority(data)) is not None:
+        store_register(data, authority.register.restored())  # also one without a stamp, which shows no restore by itself
+
+
+# --- the configuration
+
+
+def _relocate(stage: Path, manifest: Manifest, undo: ExitStack) -> tuple[bytes, dict[str, Path]]:
+    """Store the files that the configuration names. Returns its text for this user, and the files that have moved."""
+    text = (stage / archive.NODE_FILE).read_bytes()
+    given = given_values(text)
+    folder = folders.node_file().parent
+    change = _change_of_folders(given, manifest)
+    written = dict(named_files(given))
+    moved: dict[str, Path] = {}
+    for named in manifest.named_files:
+        content = (stage / named.entry).read_bytes()
+        target = folder / named.entry.removeprefix(f"{archive.CONFIG}/")
+        if named.place not in written:
+            raise BadArchive("its manifest does not fit its configuration")
+        prefix = "" if named.place[-1].endswith("_file") else "file:"
+        meant = _meaning(written[named.place])
+        is_of_machine = named.entry == f"{archive.CONFIG}/{archive.ELSEWHERE}{named.path}"
+        if is_of_machine and meant is not None and _has(meant, content) and meant.stat().st_uid in (0, os.geteuid()):
+            continue  # such as a certificate that a tool renews
+        if not _has(target, content):
+            _put(target, content, undo)
+        if meant != target:
+            _set(change, named.place, f"{prefix}{target}")
+            moved[named.path] = target
+    if merged(given, change) == given:
+        return text, moved
+    # A rollback to one of these would bring back paths that this machine does not have.
+    shutil.rmtree(stage / archive.DATA / "config", ignore_errors=True)
+    try:
+        return edited(text, change), moved
+    except Conflict:  # the comments are lost, and stay in the archive
+        return json.dumps(merged(given, change), indent=2, ensure_ascii=False).encode() + b"\n", moved
+
+
+def _change_of_folders(given: dict[str, Any], manifest: Manifest) -> Change:
+    change: Change = {"node_id": manifest.node_id}
+    if _meaning(str(given.get("data_dir", ""))) != folders.data_dir():
+        change["data_dir"] = str(folders.data_dir())
+    if "run_dir" in given and not _can_be_made(given["run_dir"]):
+        change["run_dir"] = None
+    for gateway in given.get("majula_servers", ()):
+        socket = gateway.get("native", {}).get("unix", "off")
+        if socket not in ("off", False) and not _can_be_made(socket):
+            _set(change, ("majula_servers", str(gateway["port"]), "native", "unix"), None)
+    for group in given.get("raft", ()):
+        name = str(group["group"])
+        if "dbpath" in group:
+            _set(change, ("raft", name, "dbpath"), None)
+        # An empty member goes by its file. With `peers` that are behind, it could found a second group.
+        voters = manifest.voters.get(name, ())
+        if manifest.node_id in voters and set(voters) != set(map(str, group["peers"])):
+            _set(change, ("raft", name, "peers"), list(voters))
+    if Path(manifest.directory) != folders.node_file().parent:
+        # A share stays the folder that it was: here the same relative path may lead to keys.
+        for at, share in enumerate(given.get("files", ())):
+            if not str(share["path"]).startswith(("/", "~", "$")):
+                _set(change, ("files", str(at), "path"), str(Path(manifest.directory, str(share["path"]))))
+    return change
+
+
+def _meaning(path: str) -> Path | None:
+    """Of a path in this user's file. None: its variable is not set."""
+    try:
+        return Surroundings.own(directory=folders.node_file().parent).path(path)
+    except ValueError:
+        return None
+
+
+def _can_be_made(path: str) -> bool:
+    meant = _meaning(path)
+    return meant is not None and os.access(meant.parent, os.W_OK) and (os.access(meant, os.W_OK) or not os.path.lexists(meant))
+
+
+def _has(path: Path, content: bytes) -> bool:
+    try:
+        return path.is_file() and path.stat().st_size == len(content) and path.read_bytes() == content
+    except OSError:
+        return False
+
+
+def _set(change: Change, place: tuple[str, ...], value: object) -> None:
+    for key in place[:-1]:
+        change = change.setdefault(key, {})
+    change[place[-1]] = value
+
+
+# --- Raft
+
+
+def _prepare_groups(stage: Path, manifest: Manifest, config: NodeConfig, above: int | None) -> None:
+    """Only a group without another voter gets the keys of the archive.
+
+    Any other member begins with a new file, and so with a new id: its votes count again when it has the whole log.
+    """
+    for group in config.raft:
+        folder = Path(group.default_dbpath(str(stage / archive.DATA)))
+        folder.parent.mkdir(mode=0o700, exist_ok=True)
+        folder.mkdir(mode=0o700)
+        if manifest.voters.get(group.group) == (config.node_id,):
+            parts = read_backup((stage / archive.RAFT / group.group).read_bytes())[1]
+            restore_group(parts, folder, group=group.group, wall_clock_s=time.time(), above=above)
+        elif not group.learner:
+            write_file(folder / RETURNING, b"")
+        sync_directory(folder.parent)
+
+
+# --- steps that can be undone
+
+
+def _make_folder(folder: Path, undo: ExitStack) -> None:
+    for path in (*reversed(folder.parents), folder):
+        if not path.is_dir():
+            path.mkdir(mode=0o700)
+            undo.callback(_remove_if_empty, path)
+            sync_directory(path.parent)
+
+
+def _put(path: Path, content: bytes, undo: ExitStack) -> None:
+    with held_interrupts():
+        _make_folder(path.parent, undo)
+        if not make_file(path, content):
+            raise NodeExit(USAGE, f"{shown(path)} exists, and the archive has another one: move it away{UNCHANGED}")
+        undo.callback(path.unlink)
+
+
+def _remove_if_empty(folder: Path) -> None:
+    with suppress(OSError):
+        folder.rmdir()
+
+
+def _empty(data_dir: Path) -> None:
+    """It had no file of a node when it was locked."""
+    with held_interrupts():
+        for path in data_dir.iterdir():
+            if path.name == "lost+found":
+                continue
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
