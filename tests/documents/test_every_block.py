@@ -21,6 +21,7 @@ RUN_BY = {
     "docs/tour.md": ("documents/test_from_nothing.py", "console python"),
     "docs/tutorial/README.md": ("documents/test_from_nothing.py", "console python"),
     "docs/coming-from.md": ("documents/test_guides.py", "python text"),
+    "docs/guides/backups.md": ("netns/test_backup.py", "console"),
     "docs/guides/cli.md": ("documents/test_guides.py", "console"),
     "docs/guides/configuration.md": ("documents/test_guides.py", "console yaml"),
     "docs/guides/elections.md": ("documents/test_from_nothing.py", "console python"),

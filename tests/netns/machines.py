@@ -30,12 +30,13 @@ SYSCTL_FOLDER = Path("/etc/sysctl.d")
 _UID = 4242
 _RUNTIME = f"/run/user/{_UID}"
 _SERVER_NET = "198.51.100"
-NETS = {"vps": _SERVER_NET, "home": "203.0.113", "laptop": "192.0.2", "spare": "198.18.0"}
+NETS = {"vps": _SERVER_NET, "vps2": "198.19.0", "home": "203.0.113", "laptop": "192.0.2", "spare": "198.18.0"}
 """The public network of each machine."""
 
+_NAMES = "vps.example.org photos.example.org"
 _ETC = {
     "passwd": f"root:x:0:0::/root:/bin/sh\nsshd:x:99:99::/run/sshd:/bin/false\nada:*:{_UID}:{_UID}::{HOME}:/bin/sh",
-    "hosts": f"127.0.0.1 localhost\n{_SERVER_NET}.2 vps.example.org photos.example.org",
+    "hosts": f"127.0.0.1 localhost\n{_SERVER_NET}.2 {_NAMES}",
     "nsswitch.conf": "passwd: files\ngroup: files\nhosts: files",
 }
 
@@ -92,6 +93,20 @@ class Machine:
         self._stack.callback(self._holder.stdin.close)  # ends the machine, before the stack waits for this process
         return process
 
+    def destroy(self) -> None:
+        """Its address falls silent without a word to anybody, and then its processes end."""
+        self.space.run("ip", "link", "set", "wan", "down")
+        self._holder.stdin.close()
+        self._holder.wait()
+
+    def path(self, name: str) -> Path:
+        """For us, of a path in the machine."""
+        return Path(f"/proc/{self.init}/root", Path(HOME, name).relative_to("/"))
+
+    def resolve_names_to(self, server: str) -> None:
+        """As after a change in DNS."""
+        self.path("/run/hosts").write_text(f"127.0.0.1 localhost\n{NETS[server]}.2 {_NAMES}\n")
+
     def run(self, line: str, *, typed: str = "", succeeds: bool = True) -> str:
         """Run a command line and return what it says. typed: waits at its terminal."""
         keyboard, terminal = os.openpty()
@@ -107,16 +122,19 @@ class Machine:
 
 
 @contextmanager
-def open_machines(behind_routers: Sequence[str] = ("home", "laptop")) -> Iterator[dict[str, Machine]]:
-    """`vps`, which is vps.example.org and photos.example.org to all, and these of `NETS`."""
+def open_machines(
+    behind_routers: Sequence[str] = ("home", "laptop"), servers: Sequence[str] = ("vps",)
+) -> Iterator[dict[str, Machine]]:
+    """These of `NETS`. `vps` is vps.example.org and photos.example.org to all."""
     for folder in ("majula", "actors", "api"):
         compileall.compile_dir(REPOSITORY / folder, quiet=1)  # the user cannot store bytecode
     with ExitStack() as stack:
         internet = stack.enter_context(Space())
-        spaces = {name: stack.enter_context(Space()) for name in ("vps", *behind_routers)}
-        routers = {"vps": internet}
-        _attach(spaces["vps"], internet, _SERVER_NET)
-        spaces["vps"].run("nft", "-f", "-", stdin=_FIREWALL)
+        spaces = {name: stack.enter_context(Space()) for name in (*servers, *behind_routers)}
+        routers = dict.fromkeys(servers, internet)
+        for name in servers:
+            _attach(spaces[name], internet, NETS[name])
+            spaces[name].run("nft", "-f", "-", stdin=_FIREWALL)
         for name in behind_routers:
             router = routers[name] = stack.enter_context(Space())
             _attach(router, internet, NETS[name])

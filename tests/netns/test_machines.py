@@ -28,11 +28,11 @@ class Reader:
     options: are added to the commands that begin with their key.
     """
 
-    def __init__(self, machines: dict[str, Machine], options: dict[str, str] | None = None) -> None:
+    def __init__(self, machines: dict[str, Machine], options: dict[str, str] | None = None, guide: str = "machines") -> None:
         self._machines = machines
         self._options = options or {}
         self._invite = ""
-        parts = (REPOSITORY / "docs/guides/machines.md").read_text().split("\n## ")
+        parts = (REPOSITORY / f"docs/guides/{guide}.md").read_text().split("\n## ")
         self.unread = {part.partition("\n")[0]: blocks for part in parts if (blocks := blocks_of(part))}
 
     def follow(self, heading: str) -> list[str]:
@@ -78,7 +78,7 @@ def echoes(session: subprocess.Popen[str]) -> bool:
 
 def until_listed(machine: Machine, what: str, is_wanted: Callable[[dict], bool]) -> None:
     deadline = time.monotonic() + PATIENCE_S
-    while not any(map(is_wanted, lines := json.loads(machine.run(f"majula {what} --json"))[what])):
+    while not any(map(is_wanted, lines := json.loads(machine.run(f"majula {what} --json"))[what.rsplit(maxsplit=1)[-1]])):
         assert time.monotonic() < deadline, lines
 
 
