@@ -174,7 +174,7 @@ class _Collector:
         self._writer.add(archive.NODE_FILE, io.BytesIO(self._loaded.text))
         self._add_named_files()
         # Run directory and groups may lie in the data directory, under any name.
-        others = (self._file, self._config.run_dir, *(group.dbpath for group in self._config.raft))
+        others = (str(self._file), self._config.run_dir, *(group.dbpath for group in self._config.raft))
         self._add_folder(self._data_dir, "", {os.path.realpath(path) for path in others})
         self._manifest.missing += damaged_files(self._data_dir, self._config.node_id)
         for finding in background.findings_of(status):
@@ -283,7 +283,7 @@ def _target(given: str, file: Path, loaded: LoadedConfig) -> Path:
     target = Path(os.path.realpath(given))  # a symbolic link stays one
     if given.endswith("/") or (os.path.exists(target) and not os.path.isfile(target)):  # renaming would replace a device
         raise NodeExit(USAGE, f"{shown(Path(given))} is not a regular file: give the name of one, or - for a pipe")
-    for own in (file, *loaded.own_paths):
+    for own in (str(file), *loaded.own_paths):
         if target.is_relative_to(os.path.realpath(own)):
             raise NodeExit(USAGE, f"{shown(target)} would lie among the node's own files: give another place")
     return target
