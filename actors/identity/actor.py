@@ -21,6 +21,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from majula import findings, roles
+from majula.actors.identity.addresses import Addresses
 from majula.actors.identity.removals import Removals
 from majula.actors.identity.renewal import AuthorityClient, keep_renewing, renew_if_due
 from majula.actors.identity.requests import NodeRequests
@@ -32,10 +33,18 @@ from majula.actorsystem.serving import Bound, serves
 from majula.datadir import load_file, store_file
 from majula.errors import MajulaError
 from majula.findings import Finding
+from majula.identity.address_operations import ANNOUNCE, AnnounceAnswer, AnnounceRequest
 from majula.identity.certificate import issuer_node_of
 from majula.identity.decisions import Decision, IdentityDecisions
 from majula.identity.files import KNOWN as KNOWN_FILE
-from majula.identity.files import load_authority, load_identity, load_removals, store_certificates, store_register
+from majula.identity.files import (
+    load_address_book,
+    load_authority,
+    load_identity,
+    load_removals,
+    store_certificates,
+    store_register,
+)
 from majula.identity.known import KNOWN, KNOWN_ROUTER, IdentityEvent, KnownKeys
 from majula.identity.operations import (
     CONFIRM,
@@ -122,6 +131,7 @@ class IdentityActor(MajulaActor):
         self._check_at = now
         self._requests = NodeRequests(self)
         self._rights = NamedRights(self._requests)
+        address_book = await asyncio.to_thread(load_address_book, self._data_dir)
         self._removals = Removals(
             self,
             await asyncio.to_thread(load_removals, self._data_dir),
@@ -130,6 +140,15 @@ class IdentityActor(MajulaActor):
             trust_sender=self._trust_sender,
             on_list=self._decisions.apply_removals,
             on_published=self._arm,
+        )
+        self._addresses = Addresses(
+            self,
+            config,
+            address_book,
+            authority=None if authority is None else authority.keys,
+            trust=self._identity.trust,
+            removals=self._removals,
+            requests=self._requests,
         )
         if config.unstored:
             self._take_over(msgpack.decode(config.unstored, type=list[Removal]))
@@ -192,6 +211,8 @@ class IdentityActor(MajulaActor):
             yield findings.REMOVALS_NOT_STORED(self._removals.problem)
         if warning := self._decisions.members_warning(time.time()):
             yield findings.MEMBERS_NOT_RENEWING(warning)
+        if problem := self._addresses.problem():
+            yield findings.ADDRESS_NOT_FOLLOWED(problem)
 
     # --- operations
 
@@ -211,6 +232,13 @@ class IdentityActor(MajulaActor):
         linked_key = self._removals.reachable.get(request.node_id)
         signed = await self._change_at_once(REMOVE, caller, lambda now: self._decisions.remove(request, linked_key, now))
         return await self._removals.follow(signed, self._requests)
+
+    @serves(ANNOUNCE, bound=WAITING)
+    async def announce(self, request: AnnounceRequest, caller: Caller) -> AnnounceAnswer:
+        register = self._decisions.register
+        answer = await self._addresses.announce(request, () if register is None else register.members)
+        self.audit(caller.who, ANNOUNCE.name, {"address": answer.address})
+        return answer
 
     @serves(INVITE, bound=WAITING)
     async def invite(self, request: InviteRequest, caller: Caller) -> InviteAnswer:

@@ -75,6 +75,9 @@ class Removals:
         """The key of each reachable node."""
         self.problem = ""
         """For the status: why the list is not on disk."""
+        self.on_rows: Callable[[list[tuple[str, str, bytes | None]]], None] = lambda changes: None
+        """Gets the changed rows of other nodes, also those that are no removals."""
+        self._more_rows: dict[str, bytes] = {}
         self._count = len(stored.entries)
         self._names = stored.names()
         self._on_disk = stored.encode()
@@ -91,11 +94,18 @@ class Removals:
             self._list.add(removal)
         self._step()
 
+    def publish_also(self, rows: dict[str, bytes]) -> None:
+        """Set the rows that another part of this actor has in the table."""
+        self._more_rows = rows
+        self._publish()
+
     def table_changed(self, change: Changed) -> None:
         if change.table == _OTHERS:
             rows = {**dict.fromkeys(change.removed), **change.entries}
-            self._exchange.receive((*split_mesh_key(key), value) for key, value in rows.items())
+            changes = [(*split_mesh_key(key), value) for key, value in rows.items()]
+            self._exchange.receive(changes)
             self._step()
+            self.on_rows(changes)
         elif change.table == FORWARDING_LINKS:
             keys = {node: decode_hop(value).key for node, value in change.entries.items()}
             if not change.removed and keys.items() <= self.reachable.items():
@@ -178,7 +188,7 @@ class Removals:
         self._is_unconfirmed.set()
 
     def _publish(self) -> None:
-        rows, held = self._exchange.rows(), dict(self._table.items())
+        rows, held = self._exchange.rows() | self._more_rows, dict(self._table.items())
         changes = {row: rows.get(row) for row in held | rows if rows.get(row) != held.get(row)}
         self._table.apply(changes, self._actor.loop.time())
         self._on_published()

@@ -11,6 +11,7 @@ Modules in reading order. `files`, `load` and `revisions` alone access the file 
 - `files`: the file, secrets, the generated name; `rundir`: paths of sockets; `plain`: plain values without secrets.
 - `derive`: the settings of each role; `children`: actors and sockets that depend on the channels; `channels`: their names and
   addresses, and operations on them.
+- `moving`: a new address of the public node, in its own file and in those of its members.
 - `nats_schema`: the section `nats`; `nats`: its checks and settings.
 - `watched`: the files and folders that the main process checks.
 - `families`: listening on IPv4 and IPv6 at once.

@@ -12,10 +12,12 @@ import stat
 from collections.abc import Mapping
 from pathlib import Path
 
+import msgspec
+
 from majula.config.document import MAX_BYTES, quote
 from majula.datadir import load_file, store_new_file
 from majula.errors import ConfigError, Conflict, DiskFull
-from majula.identity.settings import NODE_CERTIFICATE
+from majula.identity.settings import AUTHORITY_REGISTER, NODE_CERTIFICATE
 from majula.storage import DISK_FAULTS, sync_directory
 
 MAX_SECRET_BYTES = 4_096
@@ -144,6 +146,20 @@ def host_name() -> str:
 def has_certificate(data_dir: str) -> bool:
     """Whether an authority has certified the node of this data directory."""
     return os.path.exists(Path(data_dir, NODE_CERTIFICATE))
+
+
+class _Register(msgspec.Struct):
+    members: dict[str, msgspec.Raw] = {}
+
+
+def has_members(data_dir: str) -> bool:
+    """Whether the node of this data directory is an authority that other nodes have joined."""
+    try:
+        return len(msgspec.json.decode(Path(data_dir, AUTHORITY_REGISTER).read_bytes(), type=_Register).members) > 1
+    except FileNotFoundError:
+        return False
+    except (OSError, ValueError):  # it is an authority, and may have some
+        return True
 
 
 def stored_name(path: Path, *, makes: bool) -> str:

@@ -36,9 +36,10 @@ from majula.config.derive import gateway_role, settings_of
 from majula.config.document import Problems, by_key
 from majula.config.editing import edited
 from majula.config.engines import Count, refused_engines
-from majula.config.files import file_signature, replace_file, shown, unusable
+from majula.config.files import file_signature, has_members, replace_file, shown, unusable
 from majula.config.learners import learner_change
 from majula.config.load import LoadedConfig, Surroundings, client_files, read_file, read_node_config
+from majula.config.moving import strands_members
 from majula.config.narrowing import only_withdraws
 from majula.config.operations import (
     AllowRequest,
@@ -420,6 +421,8 @@ class LiveConfiguration:
             *refused_peers(self.config.raft, active.raft, self._voters_of),
             *refused_engines(self.config, active, self._count),
         ]
+        if (stranding := strands_members(self.config, loaded.config)) and has_members(self.config.data_dir):
+            reasons.append(stranding)
         refusals = (*refusals, *(f"{loaded.source}:1:1: {reason}" for reason in reasons))
         if refusals:
             raise ConfigError(problems=refusals)

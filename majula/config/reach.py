@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ipaddress import ip_network
 
+from majula.config.moving import former_listeners
 from majula.config.schema import Channel, Gateway, NodeConfig
 from majula.config.signaling_server import ServerNode, server_of
 from majula.config.values import is_loopback, split_address
@@ -53,6 +54,9 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
         found.append(f"signaling udp {address} and port {network.udp_port}: {where}; tells each sender its address")
         if config.public is not None:
             found.append(f"joining port http://{address}: {where}; certificates for invites and for keys of members")
+        for host, port in former_listeners(config.public):
+            where = "this machine only" if _is_here(host) else _where(host)
+            found.append(f"former address {shown_address(host, port)} and port {port + 1}: {where}; as the present one")
     return tuple(found)
 
 

@@ -12,10 +12,12 @@ from majula.config.channels import AUTO, channel_name, has_links, listens_at
 from majula.config.decode import Check, Path, Places
 from majula.config.document import Mark, Problems, quote
 from majula.config.families import listening_hosts
+from majula.config.moving import former_listeners
 from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES
 from majula.config.schema import Channel, Gateway, NodeConfig
 from majula.config.signaling_server import ServerNode, warn_server
 from majula.config.values import is_loopback, split_address
+from majula.identity.settings import FORMER_ADDRESSES
 from majula.link.settings import SIGNALING
 
 DEFAULT_TOKENS = frozenset({"default_token", "changeme", "token", "secret", "password"})
@@ -220,9 +222,16 @@ def _check_tunnel(config: NodeConfig, listeners_of: _Listeners, places: Places, 
 
 
 def _check_public(config: NodeConfig, listeners_of: _Listeners, places: Places, problems: Problems) -> None:
-    """Nothing else listens on the three ports of a public node."""
+    """Nothing else listens on the three ports of a public node, and its former addresses fit beside them."""
     if (public := config.public) is None:
         return
+    if len(public.former) > FORMER_ADDRESSES:
+        problems.add(places.mark("public", "former"), f"a node serves at most {FORMER_ADDRESSES} former addresses")
+    for host, port in former_listeners(public):
+        if abs(port - public.port) == 1 or (port == public.port and _overlap(host, public.listen_host)):
+            text = f"public.former keeps the ports {port} and {port + 1} of {host} open: choose two other ports"
+            problems.add(places.mark("public", "address"), text)
+            break
     for protocol, port in (("tcp", public.port), ("udp", public.port), ("udp", public.port + 1)):
         for (host, other_port), other in listeners_of[protocol].items():
             if other_port == port and any(_overlap(host, one) for one in listening_hosts(public.listen_host)):
@@ -335,6 +344,8 @@ def _refuse_signaling(config: NodeConfig, places: Places, problems: Problems) ->
         host, key = config.signaling.network.host, ("network", "host")
     elif config.public is not None and not is_loopback(config.public.listen_host):
         host, key = config.public.listen_host, ("public", "address")
+    elif open_hosts := [host for host, _ in former_listeners(config.public) if not is_loopback(host)]:
+        host, key = open_hosts[0], ("public", "former")
     elif config.signaling_server.enabled:
         host, key = signaling_host(config), ("signaling_server", "url")
     else:

@@ -14,7 +14,9 @@ from msgspec.structs import replace
 from majula.config.decode import Places
 from majula.config.document import Problems
 from majula.config.families import listening_hosts
+from majula.config.moving import former_listeners
 from majula.config.schema import Gateway, Log, MeshOptions, MeshPeer, NodeConfig
+from majula.config.signaling_schema import Public
 from majula.config.values import MIB, meta
 from majula.identity.settings import IdentitySettings
 from majula.signaling.settings import SignalingSettings
@@ -194,12 +196,15 @@ def server_of(config: NodeConfig) -> SignalingServerConfig | None:
     return SignalingServerConfig(network=Network(host=public.listen_host, http_port=public.port, udp_port=public.port + 1))
 
 
-def server_settings(server: SignalingServerConfig, identity: IdentitySettings, *, is_public: bool = False) -> SignalingSettings:
-    """The settings of its actor."""
+def server_settings(
+    server: SignalingServerConfig, identity: IdentitySettings, *, public: Public | None = None
+) -> SignalingSettings:
+    """The settings of its actor. public: the section of a public node."""
     websocket, nodes = server.websocket, server.node_management
     return SignalingSettings(
         identity=identity,
-        has_joining_port=is_public,
+        has_joining_port=public is not None,
+        former=former_listeners(public),
         host=listening_hosts(server.network.host)[0],
         http_port=server.network.http_port,
         udp_port=server.network.udp_port,

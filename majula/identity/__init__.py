@@ -10,6 +10,7 @@ Read in this order:
 - `known`: the first key that was seen for each id.
 - `invites`, `renewal`, `register`: how a node gets a certificate and renews it, and what the authority stores.
 - `removals`: the keys that the authority has removed, and how nodes pass them on.
+- `addresses`, `address_operations`: the authority's notice that the public node has moved, which travels with the removals.
 - `operations`, `decisions`: what clients can ask, and the answers and changes that follow.
 - `files`: all of it on disk. `boot_epoch`: the number of a start, which the main process chooses without loading cryptography.
 """

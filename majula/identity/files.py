@@ -8,6 +8,7 @@
         authority.crt       the authority's own certificate
         known.json          the first key that was seen for each node id
         removed.json        the keys that the authority has removed (`majula.identity.removals`)
+        address.json        the newest notice of the public node's address (`majula.identity.addresses`)
     authority/              0700; only if this node is the authority
         authority.key       0600
         register.json       invites and certified nodes (`majula.identity.register`)
@@ -30,6 +31,7 @@ from msgspec.structs import replace
 
 from majula.datadir import Edited, load_file, replace_stored_file, store_file, store_new_file
 from majula.errors import ConfigError
+from majula.identity.addresses import AddressBook
 from majula.identity.certificate import (
     CertificateError,
     check,
@@ -45,7 +47,7 @@ from majula.identity.keys import SEED_BYTES, NodeKeys
 from majula.identity.known import KnownKeys
 from majula.identity.register import Authority, Register, decode_register, encode_register
 from majula.identity.removals import RemovalList
-from majula.identity.settings import NODE_CERTIFICATE, IdentitySettings, Mode
+from majula.identity.settings import AUTHORITY_REGISTER, NODE_CERTIFICATE, IdentitySettings, Mode
 from majula.identity.trust import Identity, Trust
 from majula.storage import read_file, sync_directory, write_file
 
@@ -56,8 +58,9 @@ KEY = "identity.key"
 AUTHORITY_CERTIFICATE = "identity/authority.crt"
 KNOWN = "identity/known.json"
 REMOVED = "identity/removed.json"
+ADDRESS = "identity/address.json"
 AUTHORITY_KEY = "authority/authority.key"
-REGISTER = "authority/register.json"
+REGISTER = AUTHORITY_REGISTER
 STAMP = "authority/stamp-"
 
 
@@ -115,6 +118,19 @@ def load_removals(data_dir: Path) -> RemovalList:
     root = _certificate(data_dir / AUTHORITY_CERTIFICATE)
     authority = key_of(root) if root else b""
     return _load(data_dir / REMOVED, partial(RemovalList, authority)) or RemovalList(authority)
+
+
+def load_address_book(data_dir: Path) -> AddressBook:
+    """Load what the node knows of the public node's address. A damaged file counts as none: other nodes have the notice too.
+
+    Raises:
+        ConfigError: the authority's certificate cannot be used.
+    """
+    root = _certificate(data_dir / AUTHORITY_CERTIFICATE)
+    authority = key_of(root) if root else b""
+    with suppress(ConfigError):
+        return _load(data_dir / ADDRESS, partial(AddressBook, authority)) or AddressBook(authority)
+    return AddressBook(authority)
 
 
 def load_keys(data_dir: Path, random_bytes: RandomBytes) -> NodeKeys:

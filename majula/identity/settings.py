@@ -11,8 +11,14 @@ Mode = Literal["token", "pinned", "authority"]
 NODE_CERTIFICATE = "identity/node.crt"
 """File of this node's certificate, below `data_dir`."""
 
+AUTHORITY_REGISTER = "authority/register.json"
+"""File of the authority's register, below `data_dir`."""
+
 NODE_S = 90 * 86_400.0
 """The default lifetime of a node's certificate."""
+
+FORMER_ADDRESSES = 32
+"""A public node serves and announces at most so many of its former addresses."""
 
 
 class IdentitySettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,11 +49,13 @@ class IdentityRoleSettings(IdentitySettings, frozen=True, kw_only=True):
 
     certificate_s: lifetime of the certificates that this node issues as the authority.
     public_address: HOST:PORT of this node's joining port, for invites; empty: it has none.
+    former_addresses: those that it has had before, and still serves.
     signaling_url: of this node's signaling server, whose port may be the authority's joining port; empty: there is none.
     unstored: the removals that the former identity actor could not store; from the supervisor.
     """
 
     certificate_s: float = NODE_S
     public_address: str = ""
+    former_addresses: tuple[str, ...] = ()
     signaling_url: str = ""
     unstored: bytes = b""

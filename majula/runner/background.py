@@ -10,7 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 from shlex import quote
 from typing import Any, BinaryIO
@@ -135,14 +135,24 @@ def findings_of(status: dict[str, Any]) -> list[Finding]:
 
 def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | None:
     """The link of a channel once it is up; after `patience_s`, the channel as it is. None: the node has no Unix socket to ask."""
-    addresses = (line["address"] for line in status_of(config).get("addresses", ()))
-    socket = next((address for address in addresses if address.startswith("unix:")), None)
+    socket = socket_of(config)
     return None if socket is None else asyncio.run(_await_link(socket, channel, patience_s))
+
+
+def socket_of(config: NodeConfig) -> str | None:
+    """The address of the node's Unix socket; None: it has none, or does not run."""
+    addresses = (line["address"] for line in status_of(config).get("addresses", ()))
+    return next((address for address in addresses if address.startswith("unix:")), None)
+
+
+def connect(socket: str) -> AbstractAsyncContextManager[majula.Client]:
+    """A client for a command. socket: of `socket_of`."""
+    return majula.connect(socket, token="", agent=f"{COMMAND_AGENT}{majula.__version__}")
 
 
 async def _await_link(address: str, channel: str, patience_s: float) -> LinkLine:
     deadline = time.monotonic() + patience_s
-    async with majula.connect(address, token="", agent=f"{COMMAND_AGENT}{majula.__version__}") as client:
+    async with connect(address) as client:
         while True:
             links = await client.links()
             line = next((one for one in links if one.channel == channel), LinkLine(channel, "", "waiting"))

@@ -31,7 +31,7 @@ from majula.identity.files import init_authority, store_certificates
 from majula.identity.invites import Invitation
 from majula.identity.keys import fingerprint
 from majula.operations import rfc3339
-from majula.runner import background, machine_file
+from majula.runner import background, machine_file, moving
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, NodeExit, unusable
 from majula.runner.joining import JoinFailed, fetch_certificates, read_invite
 from majula.runner.own_node import Options, OwnNode
@@ -77,8 +77,15 @@ def up(options: Options) -> None:
         text = _as_public(node, text, options.public)
     elif node.certificate and not node.authority and not has_links(node.config):
         raise NodeExit(USAGE, f"this machine has begun to join a mesh: finish with `majula join`. {node.how_to_leave()}")
+    else:
+        moving.refuse_edited_address(node)
     config = node.check(text)
     founds = options.public is not None and node.authority is None
+    awaited: tuple[str, ...] = ()
+    if options.public is not None and node.authority is not None and node.config.public is not None and not options.foreground:
+        awaited = moving.move_running(node, _as_public(node, node.stored, options.public))
+        node = OwnNode(options)  # its file may have the address now
+        text = _as_public(node, node.text_with(options.name), options.public)
     node.apply(text, partial(init_authority, node.data_dir, config.node_id, secrets.token_bytes, time.time()) if founds else None)
     if not options.foreground:
         _say_link(node)
@@ -88,6 +95,8 @@ def up(options: Options) -> None:
         print("only this machine has the mesh's authority, so keep a backup elsewhere:  majula backup FILE")
     if options.foreground:
         node.become()
+    if options.public is not None:
+        moving.announce(node, awaited)
 
 
 def restart(options: Options) -> None:
@@ -95,6 +104,7 @@ def restart(options: Options) -> None:
     node = OwnNode(options)
     if not node.stored:
         raise NodeExit(USAGE, "this machine has no node yet: `majula up` or `majula join` makes one")
+    moving.refuse_edited_address(node)
     node.apply(node.stored, restarts=True)
     _say_link(node)
 
@@ -112,12 +122,10 @@ def _as_public(node: OwnNode, text: bytes, given: str) -> bytes:
     former = node.config.public
     if node.authority is None and node.is_in_mesh:
         raise NodeExit(USAGE, f"this machine is in a mesh already: `majula up` starts its node. {node.how_to_leave()}")
+    if former is not None and node.authority is not None:
+        return moving.moved_text(node, text, address)
     if former is not None and former.address == address:
         return text
-    if former is not None and node.authority is not None and len(node.authority.register.members) > 1:
-        raise NodeExit(
-            USAGE, f"members dial this node at {former.address}: to move it, change the address in {node.file} and in their files"
-        )
     return machine_file.as_public(text, address)
 
 
@@ -126,6 +134,7 @@ def join(options: Options) -> None:
     node = OwnNode(options)
     invitation = read_invite(options.source)
     _check_invite(node, invitation, options.name)
+    invitation = moving.at_present_address(node, invitation)
     text = machine_file.as_member(node.text_with(invitation.node_id or options.name), invitation.address)
     name = node.check(text).node_id
     is_member = bool(node.certificate) and text == node.stored

@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from majula.config import moving
 from majula.config.editing import Change, edited, merged
+from majula.config.moving import link_address, signaling_keys
 from majula.config.plain import given_values
 from majula.config.reach import shown_address
 from majula.config.signaling_schema import Public
-from majula.config.values import split_address
 
-CHANNEL = "public"
-"""The channel on which the public node listens, and by which a member dials it."""
+CHANNEL = moving.CHANNEL
 
 _FIRST = """\
 # The node of `majula up`. `majula config template` shows every setting.
@@ -52,13 +52,19 @@ def as_public(text: bytes, address: str) -> bytes:
     return _changed(text, {"public": {"address": address}, "channels": _channels(text, channel), "mesh": {"auth": "authority"}})
 
 
+def as_moved(text: bytes, public: Public, channel: str) -> bytes:
+    """A public node with other addresses. channel: the name of the one that members dial."""
+    listening = {"type": "server", "listen_addr": shown_address(public.listen_host, public.port + 1)}
+    channels = _channels(text, listening) if channel == CHANNEL else {channel: {"name": CHANNEL, **listening}}
+    return _changed(text, {"public": {"address": public.address, "former": list(public.former) or None}, "channels": channels})
+
+
 def as_member(text: bytes, address: str) -> bytes:
     """A node that has joined at `address`, HOST:PORT."""
-    host, port = split_address(address)
     mesh = given_values(text).get("mesh") or {}
     change = {
-        "channels": _channels(text, {"type": "client", "remote_addr": shown_address(host, port + 1)}),
-        "signaling_server": {"enabled": True, "url": f"ws://{address}/ws", "udp_port": port + 1},
+        "channels": _channels(text, {"type": "client", "remote_addr": link_address(address)}),
+        "signaling_server": {"enabled": True, **signaling_keys(address)},
         "mesh": {"auth": "authority", "auto_connect": mesh.get("auto_connect", "traffic")},
     }
     return _changed(text, change)

@@ -11,11 +11,13 @@ from functools import partial
 import pytest
 
 from majula import findings
+from majula.config.moving import link_address
 from majula.identity.files import init_authority
 from majula.testing import free_ports
 from majula.transfer.operations import START, TransferStartRequest
 from tests import small_disk
 from tests.cluster.findings_rig import PATIENCE_S, Expected, cancel, eventually, run_named_command, scene, start_again
+from tests.cluster.homes import public_address
 from tests.cluster.test_removal import join
 from tests.cluster.test_wall_clock import Clock, library
 
@@ -83,6 +85,22 @@ async def authority_is_off_for_fifty_days(stage):
     clock.set(50 * DAY_S)
     yield
     await start_again(vps)
+
+
+@scene(Expected(findings.ADDRESS_NOT_FOLLOWED, "identity", "keeps the former address"))
+async def public_node_announces_an_address_that_leads_elsewhere(stage):
+    right = public_address()
+    wrong, link = right.replace("127.0.0.1", "127.0.0.2"), link_address(right)
+    channels, public = [{"name": "public", "type": "server", "listen_addr": link}], {"address": right, "bind": "127.0.0.1"}
+    home = stage.node("home", mesh={"auth": "authority"}, channels=[{"type": "client", "remote_addr": link}])
+    vps = stage.node("vps", mesh={"auth": "authority"}, channels=channels, public=public)
+    await Cluster(stage).found(vps, home)
+    await stage.start(home)
+    await home.until_said("node.joined")
+    yield
+    await vps.client.change_config({"public": {"address": wrong, "former": [right]}})
+    yield
+    await vps.client.change_config({"public": {"address": right, "former": [wrong]}})
 
 
 @scene(Expected(findings.MEMBERS_NOT_RENEWING, "identity", "no renewal from home"))

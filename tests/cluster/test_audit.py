@@ -30,7 +30,7 @@ TRAFFIC = ("topics.", "rpc.", "calls.", "messages.", "sessions.", "raft.put", "r
 """Operations that change nothing of the node: the data of programs, and a probe."""
 NEED_OTHER_NODES = {
     *("cluster.invite", "cluster.revoke_invite", "cluster.join", "cluster.renew", "cluster.confirm", "cluster.remove"),
-    "links.connect",
+    *("cluster.announce", "links.connect"),
 }
 """Their handlers write entries, but only at an authority, or with a signaling server."""
 
