@@ -79,10 +79,11 @@ def up(options: Options) -> None:
         raise NodeExit(USAGE, f"this machine has begun to join a mesh: finish with `majula join`. {node.how_to_leave()}")
     else:
         moving.refuse_edited_address(node)
-    config = node.check(text)
+    may_move = options.public is not None and node.authority is not None and node.config.public is not None
+    config = moving.checked(node, text) if may_move else node.check(text)
     founds = options.public is not None and node.authority is None
     awaited: tuple[str, ...] = ()
-    if options.public is not None and node.authority is not None and node.config.public is not None and not options.foreground:
+    if options.public is not None and may_move and not options.foreground:
         awaited = moving.move_running(node, _as_public(node, node.stored, options.public))
         node = OwnNode(options)  # its file may have the address now
         text = _as_public(node, node.text_with(options.name), options.public)

@@ -10,7 +10,8 @@ import asyncio
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
-from shlex import join, quote
+from copy import copy
+from shlex import join
 
 from msgspec.structs import replace
 
@@ -52,25 +53,47 @@ def _last_config(node: OwnNode) -> NodeConfig:
     return node.config
 
 
+def checked(node: OwnNode, text: bytes) -> NodeConfig:
+    """As `OwnNode.check`. The node may hold other ports than its file names, if it has refused an edit."""
+    running = copy(node)
+    running.config = _last_config(node)
+    return running.check(text)
+
+
 def moved_text(node: OwnNode, text: bytes, address: str) -> bytes:
     """The file of an authority with this address. It keeps the present one if a member or an invite may have that."""
     assert node.authority is not None and node.config.public is not None
     last, public = _last_config(node), node.config.public
     present = (last.public or public).address
-    if canonical(present) == canonical(public.address) == canonical(address):
+    dialed = _dialed_address(node, last, present)
+    if {canonical(one) for one in (present, public.address, dialed or present)} == {canonical(address)}:
         return text
     register = node.authority.register
-    former = [*public.former, present] if len(register.members) > 1 or register.invites else []
-    former = [one for one in dict.fromkeys(map(canonical, former)) if one != canonical(address)]
+    former = []
+    if len(register.members) > 1 or register.invites:
+        if not dialed:
+            advice = f"give it another name in {node.file}, so that it stays"
+            raise NodeExit(USAGE, f"members may dial the channel {CHANNEL}, which has a port of its own: {advice}")
+        former = list(dict.fromkeys(map(canonical, (*public.former, dialed, present))))
+        former = [one for one in former if one != canonical(address)]
     if len(former) > FORMER_ADDRESSES:
         raise NodeExit(USAGE, f"this node serves {FORMER_ADDRESSES} former addresses: delete some of `public.former` first")
-    dialed = public_channel(last)
-    if former and dialed is not None and split_address(dialed.listen_addr)[1] != split_address(present)[1] + 1:
-        advice = f"give that channel another name in {node.file}, so that it stays"
-        raise NodeExit(USAGE, f"members may dial the channel {CHANNEL} at {dialed.listen_addr}: {advice}")
     channel = public_channel(node.config)
     moved = replace(public, address=address, former=tuple(former))
     return machine_file.as_moved(text, moved, CHANNEL if channel is None else channel.name)
+
+
+def _dialed_address(node: OwnNode, last: NodeConfig, present: str) -> str:
+    """The address to which the port of the members' channel belongs; empty: none.
+
+    It is a former one if the node has started with an edit of `public.address`, as at a boot.
+    """
+    channel, notice = public_channel(last), load_address_book(node.data_dir).notice
+    if channel is None:
+        return present
+    port = split_address(channel.listen_addr)[1]
+    known = (present, *reversed(notice.former if notice else ()))
+    return next((one for one in known if split_address(one)[1] + 1 == port), "")
 
 
 def move_running(node: OwnNode, text: bytes) -> tuple[str, ...]:
@@ -125,7 +148,7 @@ def announce(node: OwnNode, awaited: tuple[str, ...]) -> None:
     if answer.address != canonical(public.address):
         raise NodeExit(NOT_READY, f"the node still runs with {answer.address}: run `majula restart`, and repeat the command")
     print("\n".join(_report(answer, public.former)), flush=True)
-    if any(member.state not in ("moved", "own", "offline") for member in answer.members):
+    if _has_failed(answer):
         raise NodeExit(NOT_READY, f"not all linked members have {answer.address}: the same command asks them again")
 
 
@@ -143,15 +166,19 @@ def _report(answer: AnnounceAnswer, former: tuple[str, ...]) -> Iterator[str]:
         yield f"  not {member.node}: {_advice(member, has_former=bool(former))}"
     if unlisted := answer.total - len(answer.members):
         yield f"  {unlisted} more members are not listed"
-    if others:
-        yield f"by hand, at a member:  {_by_hand(answer.address)}"
-    if not former:
-        return
-    if any(member.state == "unreachable" for member in others):
-        yield f"if the address is wrong, give the right one, or go back:  majula up --public {quote(former[-1])}"
-    yield f"still served, for members and open invites: {', '.join(former)}"
-    when = "once no member needs that" if others else "when the open invites are used"
-    yield f"{when}, end it:  majula config apply --set public.former=null"
+    # Nothing that could strand a member is advised while the address may be wrong.
+    if not moved and any(member.state == "unreachable" for member in others):
+        yield "if the address is wrong, repeat the command with the right one, or with a former one"
+    elif others:
+        yield f"by hand, at a member that reaches the address:  {_by_hand(answer.address)}"
+    if former:
+        yield f"still served, for members and open invites: {', '.join(former)}"
+    if former and not _has_failed(answer):
+        yield "once no member or invite needs that, end it:  majula config apply --set public.former=null"
+
+
+def _has_failed(answer: AnnounceAnswer) -> bool:
+    return any(member.state not in ("moved", "own", "offline") for member in answer.members)
 
 
 def _advice(member: MemberAddress, *, has_former: bool) -> str:

@@ -14,6 +14,7 @@ import pytest
 from benchmarks.before import unpack
 from majula.config.editing import edited
 from majula.config.plain import given_values
+from majula.errors import ConfigError
 from majula.identity.invites import read_invitation
 from majula.runner import background, machine
 from majula.runner.exits import BAD_CONFIG, NOT_READY, NodeExit
@@ -112,22 +113,22 @@ def test_member_stays_while_the_new_address_does_not_lead_to_the_server(mesh: Me
     command(mesh.vps, "restart")
     said = mesh.move(address.replace("127.0.0.1", "127.0.0.2"), capsys, NOT_READY)
     assert "not home: it does not reach the address" in said
-    assert f"go back:  majula up --public {before[0]}" in said
+    assert f"open invites: {mesh.first}, {before[0]}" in said and "config apply" not in said
     assert dialed(mesh.home) == before
     assert "have the address: home\n" in mesh.move(before[0].upper(), capsys)
 
 
-def test_other_ways_to_change_the_address_name_the_command(mesh: Mesh) -> None:
-    vps, change = mesh.vps, {"public": {"address": public_address()}}
-    with pytest.raises(Exception, match="majula up --public"):
+def test_other_ways_to_change_the_address_name_the_command_which_carries_an_edit_out(mesh: Mesh, capsys) -> None:
+    vps, new = mesh.vps, public_address()
+    change = {"public": {"address": new}}
+    with pytest.raises(ConfigError, match="majula up --public"):
         ask(vps, "change_config", change)
-    text = vps.file.read_bytes()
-    vps.file.write_bytes(edited(text, change))
+    vps.file.write_bytes(edited(vps.file.read_bytes(), change))
     for name in ("up", "restart"):
         with pytest.raises(NodeExit, match="majula up --public") as refused:
             command(vps, name)
         assert refused.value.code == BAD_CONFIG
-    vps.file.write_bytes(text)
+    assert "have the address: home\n" in mesh.move(new, capsys)
 
 
 def test_address_that_the_owner_has_written_stays_and_a_file_that_cannot_be_changed_is_named(mesh: Mesh, capsys) -> None:
@@ -190,3 +191,18 @@ def test_member_that_has_missed_the_former_address_returns_by_the_printed_line(t
         assert "is not linked" in mesh.home.run("majula up")
         assert "is linked to vps" in mesh.home.run(next(line for line in lines if line.startswith("by hand")).partition(":  ")[2])
         assert "have the address: home\n" in mesh.move(new, capsys)
+
+
+@pytest.mark.long
+def test_command_finishes_an_edit_with_which_the_server_has_booted(tmp_path_factory, capsys) -> None:
+    with ExitStack() as stack:
+        mesh, new = Mesh(tmp_path_factory, stack), public_address()
+        vps = mesh.vps
+        background.stop(vps.data_dir)
+        vps.file.write_bytes(edited(vps.file.read_bytes(), {"public": {"address": new}}))
+        with vps.start(f"exec majula node run {vps.file}") as process:
+            try:
+                mesh.home.await_status(f"vps has moved to {new}")
+                assert "have the address: home\n" in mesh.move(new, capsys)
+            finally:
+                process.terminate()
