@@ -203,6 +203,12 @@ MEMBERS_NOT_RENEWING: Final = _declare(
     "At the authority: the certificates of members end soon, and they have not asked for new ones.",
     "Start or upgrade those machines, or remove them by `majula nodes remove`.",
 )
+ADDRESS_NOT_FOLLOWED: Final = _declare(
+    "address_not_followed",
+    "warning",
+    "The public node has announced a new address, and this node still uses a former one.",
+    "Remove the cause in the text; `majula up --public` at the public node asks all members again.",
+)
 REMOVALS_NOT_STORED: Final = _declare(
     "removals_not_stored",
     "problem",

@@ -13,6 +13,7 @@ from majula.auth.remote_policy import RemoteRule
 from majula.config.channels import AUTO, has_links, listens_at
 from majula.config.families import listening_hosts, usable_address
 from majula.config.files import has_certificate
+from majula.config.moving import CHANNEL, former_listeners
 from majula.config.nats import bridge_settings
 from majula.config.reach import shown_address
 from majula.config.rules import is_loopback_host, signaling_host
@@ -155,13 +156,14 @@ def mesh_settings(
     if config.nats is not None:
         found[roles.NATS] = bridge_settings(config.nats, own_socket(config))
     if server := server_of(config):
-        found[roles.SIGNALING] = server_settings(server, _identity(config), is_public=config.public is not None)
+        found[roles.SIGNALING] = server_settings(server, _identity(config), public=config.public)
     if identity is None:
         return found
     found[roles.IDENTITY] = IdentityRoleSettings(
         **msgspec.structs.asdict(identity),
         certificate_s=config.mesh.certificate_s,
         public_address=config.public.address if config.public is not None else "",
+        former_addresses=config.public.former if config.public is not None else (),
         signaling_url=config.signaling_server.url if config.signaling_server.enabled else "",
     )
     if not has_links(config):
@@ -237,7 +239,7 @@ def listening_of(config: NodeConfig) -> tuple[Listening, ...]:
         for name, (host, port) in _sockets(channel, config).items():
             found.append(Listening(name, link_role(channel), host, port, has_tls=has_tls, protocol=channel.transport))
     if server := server_of(config):
-        for name, (protocol, host, port) in server_settings(server, _identity(config)).sockets.items():
+        for name, (protocol, host, port) in server_settings(server, _identity(config), public=config.public).sockets.items():
             found.append(Listening(name, roles.SIGNALING, host, port, has_tls=False, protocol=protocol))
     proxy = _proxy(config)
     for name, given in proxy.sockets.items():
@@ -464,8 +466,8 @@ def _sockets(channel: Channel, config: NodeConfig) -> dict[str, tuple[str, int]]
     host, port = address
     taken = (listens_at(other) for other in config.channels if other is not channel and other.transport == "tcp")
     has_both = config.public is not None and channel.transport == "tcp" and all(one is None or one[1] != port for one in taken)
+    found = [(one, port) for one in (listening_hosts(host) if has_both else (host,))]
+    if channel.name == CHANNEL and channel.transport == "tcp":
+        found += [(one, joining_port + 1) for one, joining_port in former_listeners(config.public)]
     # With the address: when it changes, the new socket is bound while the channel still uses the old one.
-    return {
-        f"link-{channel.name}@{shown_address(one, port)}" + ("/udp" if channel.protocol == "kcp" else ""): (one, port)
-        for one in (listening_hosts(host) if has_both else (host,))
-    }
+    return {f"link-{channel.name}@{shown_address(*one)}" + ("/udp" if channel.protocol == "kcp" else ""): one for one in found}

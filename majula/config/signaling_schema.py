@@ -21,8 +21,8 @@ class SignalingClient(
     """The signaling server, which helps nodes behind NATs to connect."""
 
     enabled: Annotated[bool, meta("Whether this node registers at the server.")] = False
-    url: Annotated[str, meta("WebSocket address of the server.", "websocket_url")] = "ws://localhost:8080/ws"
-    udp_port: Annotated[int, meta("UDP port of the server.", ge=1, le=65535)] = 8081
+    url: Annotated[str, meta("WebSocket address of the server.", "websocket_url", applies="at_once")] = "ws://localhost:8080/ws"
+    udp_port: Annotated[int, meta("UDP port of the server.", ge=1, le=65535, applies="at_once")] = 8081
     ca_file: Annotated[
         str, meta("Certificates in PEM that a `wss://` server is checked against.", "optional_path", shown="those of the system")
     ] = ""
@@ -58,10 +58,15 @@ class Public(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         str,
         meta(
             f"`HOST[:PORT]` at which other machines reach this node; the default port is {PUBLIC_PORT}. The node listens on"
-            " TCP PORT, and on UDP PORT and PORT+1.",
+            " TCP PORT, and on UDP PORT and PORT+1. Once there are members, `majula up --public` changes it.",
             "public_address",
+            applies="at_once",
         ),
     ]
+    former: Annotated[
+        tuple[Annotated[str, meta("", "public_address")], ...],
+        meta("Earlier addresses, whose ports stay open for members and invites that have them.", applies="at_once"),
+    ] = ()
     bind: Annotated[
         str, meta("IP address to listen on.", "ip", shown="`::`, both families; `0.0.0.0` if HOST is of IPv4; HOST if loopback")
     ] = ""
@@ -69,6 +74,11 @@ class Public(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     @property
     def port(self) -> int:
         return split_address(self.address)[1]
+
+    @property
+    def served(self) -> tuple[Public, ...]:
+        """A section for each address, the present one first."""
+        return tuple(Public(address=address, bind=self.bind) for address in (self.address, *self.former))
 
     @property
     def listen_host(self) -> str:

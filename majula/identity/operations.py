@@ -9,6 +9,7 @@ import msgspec
 
 from majula import roles
 from majula.errors import Conflict, DiskFull, LimitReached, NotFound, Unauthorized
+from majula.identity.address_operations import ANNOUNCE
 from majula.operations import END, ListLimit, ListOffset, Operation
 
 NodeId = Annotated[str, msgspec.Meta(min_length=1, max_length=128, pattern=rf"^[A-Za-z0-9._-]+{END}")]
@@ -358,4 +359,4 @@ CONFIRM = Operation(
     role=roles.IDENTITY,
 )
 
-OPERATIONS = (IDENTITY, FORGET, REMOVE, INVITE, INVITES, REVOKE_INVITE, JOIN, RENEW, CONFIRM)
+OPERATIONS = (IDENTITY, FORGET, REMOVE, INVITE, INVITES, REVOKE_INVITE, JOIN, RENEW, CONFIRM, ANNOUNCE)

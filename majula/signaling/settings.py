@@ -10,7 +10,8 @@ from majula.identity.settings import IdentitySettings
 
 
 class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The reference of the server's file explains them. attempts_per_minute: of one address; 0: any number."""
+    """The reference of the server's file explains them. attempts_per_minute: of one address; 0: any number.
+    former: host and joining port of further listeners, for the former addresses of a public node."""
 
     identity: IdentitySettings
     http_port: int
@@ -27,6 +28,7 @@ class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_nodes: int = 1_000
     attempts_per_minute: int = 100
     has_joining_port: bool = False
+    former: tuple[tuple[str, int], ...] = ()
 
     @property
     def hosts(self) -> tuple[str, ...]:
@@ -38,4 +40,7 @@ class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
     def sockets(self) -> dict[str, tuple[str, str, int]]:
         """Protocol, host and port of each socket that the main process holds, by its name."""
         ports = (("tcp", self.http_port), ("udp", self.udp_port), ("udp", self.http_port))
-        return {f"signaling@{host}:{port}/{protocol}": (protocol, host, port) for host in self.hosts for protocol, port in ports}
+        found = [(protocol, host, port) for host in self.hosts for protocol, port in ports]
+        for host, port in self.former:
+            found += [("tcp", host, port), ("udp", host, port + 1), ("udp", host, port)]
+        return {f"signaling@{host}:{port}/{protocol}": (protocol, host, port) for protocol, host, port in found}

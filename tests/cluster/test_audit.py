@@ -110,6 +110,7 @@ async def test_each_declared_change_gets_one_entry_that_names_it(nodes: dict[str
     await change("channels.remove", "east", name="east")
     await change("config.share", "shared folder", path=str(Path(__file__).parent))
     await change("config.allow", "policy for nodes n9", to="n9", scopes=["tunnel:n9"])
+    await change("config.deny", "policy for nodes n9", to="n9", scopes=["register:*"])
     await change("tunnels.expose", service, target=service)
     await change("tunnels.add", "lasting", listen=listen, target=f"n2:{service}", name="lasting")
     await change("tunnels.remove", "lasting", name="lasting")
