@@ -2,6 +2,9 @@
 `majula.nat` has found a direct way. KCP repairs what a change of the way loses, so the link does not notice it.
 
 To KCP, the address of a peer is `NODE:signaling` on both ways. The name is only the server's word: the handshake proves it.
+
+While the server is away, a connection begins at a remembered address of the peer (`remembered`). To KCP that stays its address,
+whichever way it takes later.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import groupby
 from math import inf
+from pathlib import Path
 
 from majula import findings, roles
 from majula.actors.io.dialing import DIAL_S, describe, joined
@@ -21,6 +25,7 @@ from majula.actors.link.actor import LinkActor
 from majula.actors.link.kcp import KcpEndpoint
 from majula.actors.link.sockets import LinkSocket
 from majula.actors.signaling.client import SignalingClient
+from majula.actors.signaling.remembered import AddressFile, RememberedPeers
 from majula.actorsystem.serving import Bound, serves
 from majula.findings import Finding
 from majula.identity.keys import is_node_id
@@ -30,6 +35,7 @@ from majula.link.settings import SIGNALING, LinkSettings
 from majula.messages import link
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller
+from majula.nat.locating import LOCATE, LOCATED, answer, with_hash, without_hash
 from majula.nat.netcheck import Endpoint
 from majula.nat.ways import KEY_BYTES, PROBE, PROBE_ANSWER, Ways
 from majula.signaling.operations import NETCHECK, NetcheckAnswer, NetcheckRequest
@@ -40,11 +46,16 @@ _LISTED = 10_000  # names that are taken from the server
 
 
 class _Path:
-    """An open connection with its ways. used: the way for which KCP has measured. reported: what the router was told."""
+    """An open connection with its ways.
+
+    address: of the peer, to KCP. used: the way for which KCP has measured. reported: what the router was told.
+    """
 
     def __init__(self, sock: LinkSocket, connection: Connection, ways: Ways) -> None:
-        assert sock.conversation is not None
-        self.peer, self.conversation, self.connection, self.ways = sock.expects, sock.conversation, connection, ways
+        assert sock.conversation is not None and connection.peer is not None
+        self.peer, self.key = connection.peer.node_id, connection.peer.key
+        self.conversation, self.connection, self.ways = sock.conversation, connection, ways
+        self.address = sock.address if _began_at(sock) else _address(self.peer)
         self.number = self.conversation.number.to_bytes(4, "little")
         self.used = ways.confirmed
         self.reported: link.WayChanged | None = None
@@ -62,6 +73,7 @@ class SignalingLinkActor(LinkActor):
         admission = await self._prepare_accepting(config, now)
         assert self._certificate is not None
         self._endpoint.accept(admission, self._certificate)
+        self._addresses = await asyncio.to_thread(AddressFile, Path(config.identity.data_dir))
         self._client = SignalingClient(
             self,
             config.signaling,
@@ -71,12 +83,22 @@ class SignalingLinkActor(LinkActor):
             on_change=self._client_changed,
         )
         self._endpoint.fit_to(self._client.udp)
+        self._remembered = RememberedPeers(
+            self,
+            self._addresses,
+            self._client,
+            self._trust,
+            allows_loopback=config.signaling.is_loopback,
+            links=lambda: {path.peer: (path.key, path.ways.confirmed) for path in self._paths.values()},
+            on_change=self._located,
+        )
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         super().on_role(role, address, incarnation)
         if role == roles.ROUTER and address is not None:
             self._flush()  # the router hears of the connections first
             self.send(address, link.Listed(tuple(self._listed), True))
+            self._remembered.router_started()
             for path in self._paths.values():
                 if path.reported is not None:
                     self.send(address, path.reported)
@@ -84,8 +106,12 @@ class SignalingLinkActor(LinkActor):
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, link.Unregister):
             self._client.leave()
-        else:
-            super().on_message(message, sender)
+            return
+        super().on_message(message, sender)
+        if isinstance(message, link.Dial):
+            self._remembered.hurry(message.peer)
+        elif isinstance(message, link.TrustChanged):
+            self._remembered.update()
 
     def on_deadline(self, deadline: float) -> None:
         super().on_deadline(deadline)
@@ -96,6 +122,7 @@ class SignalingLinkActor(LinkActor):
         await super().on_stop()
         self._endpoint.end_all()
         self._client.close()
+        await self._addresses.write()
 
     def statistics(self) -> dict[str, int | float | str]:
         relayed = sum(path.ways.confirmed is None for path in self._paths.values())
@@ -115,21 +142,28 @@ class SignalingLinkActor(LinkActor):
     async def _connect(self, sock: LinkSocket) -> str:
         assert self._context is not None
         peer = sock.expects
-        await self._client.has_tried.wait()
-        if self._client.problem:
-            return f"the signaling server {self._signaling.url} cannot be used: {self._client.problem}"
-        self._client.look_up(peer)
+        if located := await self._remembered.locate(peer):
+            key, endpoint = located
+            address = sock.address = joined(endpoint)
+            send, way = partial(self._send_direct, endpoint, key=key), f"at {address}"
+        else:
+            await self._client.has_tried.wait()
+            if problem := self._client.problem:
+                return f"the signaling server {self._signaling.url} cannot be used: {problem}{self._remembered.describe(peer)}"
+            self._client.look_up(peer)
+            address, send, way = _address(peer), partial(self._send_to, peer), "through the signaling server"
         try:
             async with asyncio.timeout(DIAL_S):
-                await self._endpoint.dial(sock, _address(peer), context=self._context, send=partial(self._send_to, peer))
+                await self._endpoint.dial(sock, address, context=self._context, send=send)
         except TimeoutError:
-            return f"no answer through the signaling server within {DIAL_S:g} s"
+            return f"no answer {way} within {DIAL_S:g} s"
         except OSError as error:
             return describe(error)
         return ""
 
     def socket_opened(self, sock: LinkSocket) -> None:
-        sock.expects = sock.expects or sock.address.rpartition(":")[0]
+        if not _began_at(sock):
+            sock.expects = sock.expects or sock.address.rpartition(":")[0]
         super().socket_opened(sock)
 
     def data_received(self, sock: LinkSocket, data: bytes) -> None:
@@ -139,7 +173,7 @@ class SignalingLinkActor(LinkActor):
         super().data_received(sock, data)
         ended, now = connection.protocol.ended, time.monotonic()
         if ended is not None:
-            is_wrong = not had_ended and ended.code in ("wrong_peer", "other_key")
+            is_wrong = not had_ended and ended.code in ("wrong_peer", "other_key") and not _began_at(sock)
             if is_wrong and self._connections.throttle.occurred((SIGNALING, ended.code), now):
                 self.event("signaling.wrong_node", url=self._signaling.url, reason=ended.message)
             return
@@ -154,6 +188,8 @@ class SignalingLinkActor(LinkActor):
                 allows_loopback=self._signaling.is_loopback,
                 now=now,
             )
+            if endpoint := _began_at(sock):
+                ways.begin_direct(endpoint, connection.protocol.handshake.rtt_s, now)
             self._paths[number] = _Path(sock, connection, ways)
         path = self._paths.get(number)
         if path is not None and path.connection is connection and (connection.protocol.addresses or is_new):
@@ -161,10 +197,11 @@ class SignalingLinkActor(LinkActor):
 
     def socket_closed(self, sock: LinkSocket, reason: str) -> None:
         self._paths = {number: path for number, path in self._paths.items() if path.connection is not sock.connection}
+        self._remembered.update()
         super().socket_closed(sock, reason)
 
     def _report_channel(self, now: float) -> None:
-        problem = self._client.problem
+        problem = self._client.problem and self._client.problem + self._remembered.describe()
         channel = link.Channel(SIGNALING, "waiting" if problem else "listening", self._signaling.url, problem, protocol="kcp")
         if channel != self._reported and self.send_role(roles.ROUTER, link.ChannelState(channel)):
             self._reported = channel
@@ -186,14 +223,27 @@ class SignalingLinkActor(LinkActor):
         if path.ways.needs_relay:
             self._client.relay(peer, datagrams)
 
+    def _send_direct(
+        self, endpoint: Endpoint, datagrams: list[bytes], *, key: bytes = b"", ancillary: Ancillary | None = None
+    ) -> None:
+        """For a connection that has begun at this address. key: of the peer, if this node dials."""
+        path = self._paths.get(datagrams[0][:4])
+        if path is not None and path.address == joined(endpoint):
+            self._send_to(path.peer, datagrams)
+        else:
+            self._client.send(endpoint, [with_hash(one, key) if one[4] == HELLO else one for one in datagrams], ancillary)
+
     def _from_server(self, message: Welcome | Packets | Nodes) -> None:
         if isinstance(message, Packets):
             path = self._paths.get(message.datagrams[0][:4]) if message.datagrams else None
-            if path is not None and path.peer == message.node and path.ways.confirmed:
-                path.ways.peer_used_relay(time.monotonic())
-                self._arm_at(path.ways.next_deadline())
+            address = _address(message.node)
+            if path is not None and path.peer == message.node:
+                address = path.address
+                if path.ways.confirmed:
+                    path.ways.peer_used_relay(time.monotonic())
+                    self._arm_at(path.ways.next_deadline())
             if is_node_id(message.node):
-                self._endpoint.receive(_address(message.node), message.datagrams, partial(self._send_to, message.node))
+                self._endpoint.receive(address, message.datagrams, partial(self._send_to, message.node))
             return
         if isinstance(message, Welcome):
             self._list(set(self._listed), are_online=False)
@@ -225,21 +275,35 @@ class SignalingLinkActor(LinkActor):
             if path := self._paths.get(number):
                 self._from_path(path, batch, sender, ancillary)
             else:
-                # KCP answers that it knows no such connection, so peers learn of a restart at once. None begins this way.
-                others = [datagram for datagram in batch if datagram[4:5] != bytes([HELLO])]
-                self._endpoint.receive(joined(sender), others, partial(self._client.send, sender, ancillary=ancillary))
+                self._from_unlinked(batch, sender, ancillary)
+
+    def _from_unlinked(self, datagrams: Iterable[bytes], sender: Endpoint, ancillary: Ancillary) -> None:
+        """Only a sender that knows this node's key can find it, or begin a connection."""
+        segments = []
+        for datagram in datagrams:
+            command = datagram[4] if len(datagram) > 4 else None
+            if command == LOCATED:
+                self._remembered.receive(datagram, sender)
+            elif command == LOCATE:
+                if not self._connections.is_draining and (located := answer(datagram, self._keys.public)):
+                    self._client.send(sender, [located], ancillary)
+            elif command != HELLO:
+                segments.append(datagram)  # KCP answers if it knows no such connection, so peers learn of a restart at once
+            elif hello := without_hash(datagram, self._keys.public):
+                segments.append(hello)
+        self._endpoint.receive(joined(sender), segments, partial(self._send_direct, sender, ancillary=ancillary))
 
     def _from_path(self, path: _Path, datagrams: Iterable[bytes], sender: Endpoint, ancillary: Ancillary) -> None:
         segments = []
         for datagram in datagrams:
             if len(datagram) > 4 and datagram[4] in (PROBE, PROBE_ANSWER):
-                if answer := path.ways.receive(datagram, sender, time.monotonic()):
-                    self._client.send(sender, [answer], ancillary)
+                if reply := path.ways.receive(datagram, sender, time.monotonic()):
+                    self._client.send(sender, [reply], ancillary)
                 self._step(path, time.monotonic())
             else:
                 segments.append(datagram)
         if path.ways.is_peer(sender):
-            self._endpoint.receive(_address(path.peer), segments, partial(self._send_to, path.peer))
+            self._endpoint.receive(path.address, segments, partial(self._send_to, path.peer))
 
     # --- ways
 
@@ -248,7 +312,12 @@ class SignalingLinkActor(LinkActor):
         for path in self._paths.values():
             path.ways.own_changed(self._client.reachability, now)
             self._step(path, now)
+        self._remembered.update()
         self._after_event(now)
+
+    def _located(self, peers: set[str]) -> None:
+        self._targets.hurry(peers)
+        self._after_event(self._time())
 
     def _step(self, path: _Path, now: float) -> None:
         """Send what the ways of a connection have to send, and follow their changes."""
@@ -295,7 +364,14 @@ class SignalingLinkActor(LinkActor):
             self.send_role(roles.ROUTER, path.reported)
         if before is None or before.address != address:
             self.event("link.way_changed", peer=path.peer, way=way, address=address)
+            self._remembered.update()
 
 
 def _address(node: str) -> str:
     return f"{node}:{SIGNALING}"
+
+
+def _began_at(sock: LinkSocket) -> Endpoint | None:
+    """The direct address at which a connection has begun; None: through the server."""
+    host, _, port = sock.address.rpartition(":")
+    return (host.strip("[]"), int(port)) if port.isdigit() else None

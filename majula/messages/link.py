@@ -1,7 +1,7 @@
 """Messages between links, the router, gateways and the identity actor, beside the tables `forwarding` and `known`.
 
     link -> router               Up, Down (a connection to a peer is open, has ended), Measured, Received (from the peer's router)
-    link:signaling -> router     WayChanged, Listed, DialFailed, Registered
+    link:signaling -> router     WayChanged, Listed, Located, DialFailed, Registered
     router -> link               Transmit (to the peer's router), Check, Close, Covered, Dial, Undial
     link <-> router              Claim, answered by Verdict (another start of a reachable node wants a link)
     link, signaling -> router    Duplicated (one of two machines with one key was refused)
@@ -241,6 +241,12 @@ class Listed(Message, frozen=True, array_like=True, tag="link.Listed"):
 
     nodes: tuple[str, ...]
     are_online: bool
+
+
+class Located(Message, frozen=True, array_like=True, tag="link.Located"):
+    """The signaling server is away, and these nodes are linked or answer at a remembered address. It replaces the last list."""
+
+    nodes: tuple[str, ...]
 
 
 class SentTo(Message, frozen=True, array_like=True, tag="link.SentTo"):

@@ -18,6 +18,8 @@ A direct way *rests* while its link is quiet and everything sent is acknowledged
 probe that waits for its answer, ends the rest, and silence counts from then. So a way that fails is left before the link is lost.
 
 While a link is relayed, a search begins after 5 s, then after twice as long each time, up to 5 minutes.
+
+A link that has begun without the server (`locating`) is direct from its start.
 """
 
 from __future__ import annotations
@@ -114,6 +116,11 @@ class Ways:
     def opener_ttl(self) -> int:
         return _OPENER_TTLS[self._forgotten_searches % len(_OPENER_TTLS)]
 
+    def begin_direct(self, endpoint: Endpoint, rtt_s: float, now: float) -> None:
+        """The handshake has taken this way. The peer needs the key for its probes, also if this node has no candidates."""
+        self._answered(endpoint, rtt_s, now)
+        self._search_at = now
+
     def follow(self, silence_s: float, now: float, *, is_quiet: bool) -> bool:
         """Take the state of the link. is_quiet: it has no traffic, and everything is acknowledged. Returns whether it is new."""
         if (silence_s, is_quiet) == (self.silence_s, self._is_quiet):
@@ -138,6 +145,8 @@ class Ways:
 
     def receive_frame(self, theirs: Addresses, now: float) -> None:
         """The peer has sent its candidates."""
+        if self._theirs is None and self.direct is not None:
+            self._answered_at = now  # no probe was possible until now
         self._theirs = theirs
         self._named = list(dict.fromkeys(filter(None, map(self._checked, theirs.candidates[:CANDIDATES]))))
         if self._own == _UNCHECKED:
@@ -276,13 +285,15 @@ class Ways:
 
     def _silent_at(self) -> float:
         """Only answers count: they show that both directions work."""
-        if self._is_resting:
+        if self._is_resting or self._theirs is None:
             return inf
         since = max(self._answered_at, self._rested_until + self._rtt_s / 2)
         return since + (self.silence_s / 3 + self._rtt_s / 2 if self.way == "direct" else 2 * self.silence_s)
 
     def _check_at(self) -> float:
         """When to probe the way in use: soon again if the answer is late, so that one lost datagram changes nothing."""
+        if self._theirs is None:
+            return inf
         if self._is_resting:
             return self._probed_at + _RESTING_S
         pause_s = min(self.silence_s / 6, _KEEP_OPEN_S)

@@ -64,6 +64,18 @@ def test_end_that_does_not_know_its_address_yet_sends_nothing():
     assert a.take_frame(10).candidates == (A,)
 
 
+def test_way_that_has_begun_without_the_server_is_watched_once_the_peer_has_sent_its_key():
+    a, b = (Ways(7, key * KEY_BYTES, Reachability(), silence_s=3, allows_loopback=False, now=0) for key in (b"a", b"b"))
+    a.begin_direct(B, 0.01, 0)
+    b.begin_direct(A, 0.01, 0)
+    b.receive_frame(a.take_frame(0), 0)
+    assert (run(a, 0, 2), a.confirmed) == (([], {}), B)
+    a.receive_frame(b.take_frame(2), 2)
+    assert (run(a, 2, 20, answering=b)[0], a.confirmed) == ([], B)
+    run(a, 20, 40)
+    assert a.way == "relayed"
+
+
 def test_openers_go_further_only_after_routers_have_forgotten_the_last_search():
     a, _ = ends()
     ttls = []
