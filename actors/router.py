@@ -40,6 +40,7 @@ from majula.messages.link import (
     Duplicated,
     Forgotten,
     Listed,
+    Located,
     TrustApplied,
     TrustChanged,
     Up,
@@ -256,7 +257,7 @@ class RouterActor(MajulaActor):
                 self._core.duplicated(message, now)
                 self._step([])
                 return
-            case Up() | Down() | ChannelState() | WayChanged() | Listed() | LinkClaim():
+            case Up() | Down() | ChannelState() | WayChanged() | Listed() | Located() | LinkClaim():
                 # From a link that the registry has not named yet: each actor gets the registry at a time of its own.
                 if sender not in self._early and len(self._early) >= EARLY:
                     del self._early[next(iter(self._early))]  # the oldest has most likely died before it was named

@@ -222,10 +222,16 @@ DUPLICATE_KEY: Final = _declare(
     "refused. It ends 20 s after the last refusal.",
     "Stop the copy, move its data directory away, and let it join under a name of its own.",
 )
+NO_LINK: Final = _declare(
+    "no_link",
+    "problem",
+    "The node dials others by a client channel or by `mesh.peers`, and has had no link at all for 5 s.",
+    "Start the other node and open its port; `majula links` says why each attempt fails.",
+)
 SIGNALING_UNREACHABLE: Final = _declare(
     "signaling_unreachable",
     "problem",
-    "The node is not registered at its signaling server, so it gets no new links through NATs.",
+    "The node is not registered at its signaling server, so it finds peers behind NATs only at their last direct addresses.",
     "Check that the server runs and its port is open; `majula netcheck` tests the way.",
 )
 MEMBER_DUPLICATED: Final = _declare(

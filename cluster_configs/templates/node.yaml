@@ -479,8 +479,10 @@ majula_servers:
 ## Makes this node a signaling server with a joining port.
 #public:
 ##   `HOST[:PORT]` at which other machines reach this node; the default port is 18443. The node listens on TCP
-##   PORT, and on UDP PORT and PORT+1. Text.
+##   PORT, and on UDP PORT and PORT+1. Once there are members, `majula up --public` changes it. Text.
 #  address: "node.example.org:18443"
+##   Earlier addresses, whose ports stay open for members and invites that have them. List of text.
+#  former: []
 ##   IP address to listen on. IP address. Default: `::`, both families; `0.0.0.0` if HOST is of IPv4; HOST if
 ##   loopback.
 #  bind: "127.0.0.1"

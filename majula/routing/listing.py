@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from majula import roles
 from majula.operations import rfc3339
 from majula.routing.health import health_of
 from majula.routing.last_seen import Sighting
@@ -124,7 +125,8 @@ def links(core: RouterCore, *, peer: str, when: When) -> LinksAnswer:
     linked = {connection.role for connection in core.neighbours.connections()}
     if not peer:
         for role, channel in core.neighbours.channels.items():
-            if role not in linked:
+            # Direct links outlast the signaling server, and must not hide that it is away.
+            if role not in linked or (role == roles.SIGNALING_LINK and core.settings.has_signaling and channel.reason):
                 line = LinkLine(
                     channel=channel.name,
                     peer="",

@@ -12,6 +12,9 @@ no other path to them.
 
 *Traffic.* With `auto_connect: traffic` the node dials those to which its programs send, until they have sent nothing for ten
 minutes. Such a link is a shortcut beside a path that works. So while it is relayed, it costs more than any other path.
+
+*Without the server.* With `all` and `traffic` the node at once dials those that answer at a remembered address, as no other path
+may be left. When the server is back, such a link ends like one for traffic.
 """
 
 from __future__ import annotations
@@ -118,6 +121,7 @@ class Neighbours:
         """False: `link:signaling`, if there is one, is an ordinary channel of that name."""
         self.at_server: set[str] = set()
         """Nodes that the signaling server lists."""
+        self._located: set[str] = set()
         self.requested: set[str] = set()
         """Nodes to which an operator has asked for a link."""
 
@@ -143,6 +147,15 @@ class Neighbours:
     def dialed_peers(self) -> list[str]:
         """The neighbours that this node has dialed."""
         return [peer for peer, connection in self._chosen.items() if connection.up.is_dialed]
+
+    def missed(self) -> list[str]:
+        """The links that the configuration asks for, in words, while there is none. A server channel asks for none."""
+        missed = []
+        for role, channel in sorted(self.channels.items()):
+            is_dialing = channel.state == "dialing" or channel.next_try_s >= 0
+            if is_dialing and role != roles.AUTO_LINK:
+                missed.append(f"channel {channel.name} does not reach {channel.address} ({channel.reason or 'no answer yet'})")
+        return missed + [f"{peer} of mesh.peers is not reached" for peer in sorted(self._listed.keys() & self._dialed.keys())]
 
     def check(self, nodes: Iterable[str], *, is_doubted: bool = False) -> list[SendToRole]:
         """The messages that make the links find out soon whether these nodes are alive, as far as they are neighbours."""
@@ -178,6 +191,7 @@ class Neighbours:
         self._dialed = {peer: addresses for peer, addresses in self._dialed.items() if _dialer(addresses) != role}
         if role == roles.SIGNALING_LINK:
             self.at_server.clear()
+            self._located.clear()
         if not is_here:
             self._roles.pop(role, None)
             self.channels.pop(role, None)
@@ -259,6 +273,13 @@ class Neighbours:
         if is_wanted:
             self._sent_at[node] = now
 
+    def located(self, nodes: Iterable[str], now: float) -> None:
+        """These nodes can be reached without the signaling server, which is away."""
+        before, self._located = self._located, set(nodes)
+        for node in before - self._located:
+            if node in self._chosen and self._dialed.get(node) == BY_SERVER:
+                self._sent_at[node] = now  # the channels may need longer than the server to come back
+
     def _update_cost(self, connection: Connection) -> bool:
         connection.cost = self._cost(connection.up, connection.measured)
         return self._chosen.get(connection.up.peer) is connection and is_significant(connection.announced_cost, connection.cost)
@@ -307,7 +328,7 @@ class Neighbours:
             at = self._dial_at.setdefault(
                 peer, now + (begin + DIAL_FIRST_S * self._draw()) / (10 if addresses == BY_SERVER else 1)
             )
-            if now >= at or peer in self.requested:
+            if now >= at or peer in self.requested or peer in self._located:
                 del self._dial_at[peer]
                 self._dialed[peer] = addresses
                 tells.append(SendToRole(_dialer(addresses), link.Dial(peer, addresses)))
@@ -330,6 +351,8 @@ class Neighbours:
             wanted |= dict.fromkeys(self.at_server - wanted.keys(), BY_SERVER)
         elif self._auto_connect == "traffic":
             wanted |= dict.fromkeys(self._sent_at.keys() - wanted.keys(), BY_SERVER)
+        if self._auto_connect in ("all", "traffic"):
+            wanted |= dict.fromkeys(self._located - {peer for peer in listed if listed[peer]}, BY_SERVER)
         wanted |= dict.fromkeys(self.requested | self._kept_by_server(listed), BY_SERVER)
         running = self._roles.keys() - (() if self.has_signaling else (roles.SIGNALING_LINK,))
         return {peer: found for peer, found in sorted(wanted.items()) if _dialer(found) in running and peer != self._node_id}

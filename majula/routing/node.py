@@ -17,7 +17,7 @@ from math import inf
 from random import Random
 from typing import Final
 
-from majula import roles
+from majula import findings, roles
 from majula.findings import Finding
 from majula.identity.verdicts import Rejected
 from majula.messages import link
@@ -60,6 +60,8 @@ SILENT_S, SILENT_AT_LAST_S = 0.05, 2.0
 COMPLETE_AT_LAST_S: Final = 5.0
 # A restored node overtakes the announcements of its former start within a few round trips.
 OTHER_START_S: Final = 3.0
+# A peer that restarts is back sooner.
+ALONE_S: Final = 5.0
 
 
 class RouterCore:
@@ -136,7 +138,7 @@ class RouterCore:
         self._forward_headers: dict[str, bytes] = {}
         self._is_restarted = is_restarted
         self._is_open = False
-        self.began_at = now
+        self.began_at = self._links_changed_at = now
         self._check_at = now + CHECK_YOUNG_S
         self.frames_refused = 0
 
@@ -186,6 +188,9 @@ class RouterCore:
                     self.neighbours.sent_to(node, now, its_links=len(self.reach.topology.edges(node)))
             case link.Listed(nodes=nodes, are_online=are_online):
                 (self.neighbours.at_server.update if are_online else self.neighbours.at_server.difference_update)(nodes)
+                self._dial(now)
+            case link.Located(nodes=nodes):
+                self.neighbours.located(nodes, now)
                 self._dial(now)
             case link.Received(peer=peer, body=body):
                 self._received(peer, body, now)
@@ -393,12 +398,15 @@ class RouterCore:
         }
 
     def findings(self, now: float) -> Iterator[Finding]:
-        return self.duplicates.findings(now, overtaken_at=self.announcer.overtaken_at)
+        yield from self.duplicates.findings(now, overtaken_at=self.announcer.overtaken_at)
+        if not self.neighbours and now >= self._links_changed_at + ALONE_S and (missed := self.neighbours.missed()):
+            yield findings.NO_LINK(f"the node has no link to any other node: {'; '.join(missed)}")
 
     # --- inside: messages of neighbours
 
     def _connection_changed(self, peer: str, now: float) -> None:
         """The connection to a neighbour has changed or ended."""
+        self._links_changed_at = now
         self._other_start_since.pop(peer, None)
         self.flooding.disconnected(peer)
         if self.neighbours.get(peer) is not None:

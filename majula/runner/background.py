@@ -134,7 +134,10 @@ def findings_of(status: dict[str, Any]) -> list[Finding]:
 
 
 def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | None:
-    """The link of a channel once it is up; after `patience_s`, the channel as it is. None: the node has no Unix socket to ask."""
+    """The link of a channel once it is up; after `patience_s`, the channel as it is. None: the node has no Unix socket to ask.
+
+    channel: empty: any.
+    """
     socket = socket_of(config)
     return None if socket is None else asyncio.run(_await_link(socket, channel, patience_s))
 
@@ -156,7 +159,7 @@ async def _await_link(address: str, channel: str, patience_s: float) -> LinkLine
         while True:
             links = await client.links()
             line = next((one for one in links if one.channel == channel), LinkLine(channel, "", "waiting"))
-            if line.state == "covered":
+            if line.state == "covered" or not channel:
                 line = next((one for one in links if one.state == "up"), line)
             if line.state == "up" or time.monotonic() > deadline:
                 return line

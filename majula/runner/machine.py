@@ -209,7 +209,12 @@ def _link(node: OwnNode, patience_s: float) -> tuple[bool, str]:
     if code == verdicts.DUPLICATE_KEY:
         return False, f"is not linked: {refusal}. If this machine is a copy, `majula status` says how it joins under its own name"
     advice = "" if link.state == "refused" else f" Is the public node up, and {link.address or 'its channel'} open for TCP?"
-    return False, f"is not linked ({link.reason or link.state}).{advice} It keeps trying: see `majula links`"
+    state = f"is not linked ({link.reason or link.state})"
+    if (other := background.link_of(node.config, "", 0)) is not None and other.state == "up":
+        state = (
+            f"is linked to {other.peer} ({other.way}), but not by its channel to the public node ({link.reason or link.state})"
+        )
+    return False, f"{state}.{advice} It keeps trying: see `majula links`"
 
 
 def down(options: Options) -> None:

@@ -173,7 +173,10 @@ class Restart:
 
     def _replace(self, store: Callable[[], None] | None) -> None:
         former, new = self._former, self._new
-        must_link = new != former and _is_linked(former.config, 0)
+        # While the public node is away, a link to another member may be the owner's only way to this machine.
+        is_member = any(one.name == machine_file.CHANNEL and one.type == "client" for one in former.config.channels)
+        channel = "" if is_member and not _is_linked(former.config, machine_file.CHANNEL, 0) else machine_file.CHANNEL
+        must_link = new != former and _is_linked(former.config, channel, 0)
         self._stop()
         if store is not None:
             store()
@@ -181,7 +184,7 @@ class Restart:
         port = new.config.majula_servers[0].port
         if port != former.config.majula_servers[0].port and f":{port}/" not in background.gateway_of(status):
             raise NodeExit(CANNOT_BIND, f"the gateway has not got the port {port}")
-        if must_link and not _is_linked(new.config, RELINK_S):
+        if must_link and not _is_linked(new.config, channel, RELINK_S):
             raise NodeExit(NOT_READY, "the node has not linked again")
 
     def _go_back(self) -> list[str]:
@@ -217,9 +220,9 @@ class Restart:
         stop(self._service, self._data_dir, kill_after_s=self._former.config.drain_s + _HUNG_S)
 
 
-def _is_linked(config: NodeConfig, patience_s: float) -> bool:
+def _is_linked(config: NodeConfig, channel: str, patience_s: float) -> bool:
     with suppress(MajulaError):  # a node that does not answer
-        link = background.link_of(config, machine_file.CHANNEL, patience_s)
+        link = background.link_of(config, channel, patience_s)
         return link is not None and link.state == "up"
     return False
 

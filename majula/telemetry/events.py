@@ -446,6 +446,9 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "Frames for a Raft group of a node were dropped: it is no member, and `mesh.remote_policy` allows it no copy.",
         {"group": "name of the group", "id": "the other node", "repeated": "further ones since the last report"},
     ),
+    "signaling.addresses_not_kept": EventType(
+        "warning", "`peer_addresses.json` cannot be read or written.", {"reason": "the reason"}
+    ),
     "signaling.offline": EventType(
         "info", "A node has lost its connection to this signaling server.", {"id": "the node", "reason": "the reason, as text"}
     ),

@@ -71,6 +71,7 @@ def fake_clock(stage):
 
 @scene(
     Expected(findings.CERTIFICATE_NOT_RENEWED, "identity", "its renewal fails"),
+    Expected(findings.NO_LINK, "router", "the node has no link to any other node: channel"),
     Expected(findings.SIGNALING_UNREACHABLE, "link:signaling", "not registered at the signaling server"),
 )
 async def authority_is_off_for_fifty_days(stage):

@@ -215,6 +215,34 @@ def test_link_for_traffic_lasts_while_programs_send() -> None:
     assert orders(mine, IDLE_S + 100) == [link.Undial("x")]
 
 
+@pytest.mark.parametrize(("auto", "is_dialed"), [("traffic", True), ("all", True), ("listed", False), ("none", False)])
+def test_located_node_is_dialed_at_once_if_the_node_chooses_its_links(auto: AutoConnect, is_dialed: bool) -> None:
+    mine = member(auto)
+    mine.located(["a"], 0)
+    assert [tell.message for tell in mine.dial({}, 0)] == ([link.Dial("a", BY_SERVER)] if is_dialed else [])
+
+
+def test_link_to_a_located_node_lasts_while_the_server_is_away_and_ten_minutes_more() -> None:
+    mine = member()
+    mine.located(["x"], 0)
+    assert orders(mine, 0) == [link.Dial("x", BY_SERVER)]
+    mine.up(roles.SIGNALING_LINK, up("x"), 1)
+    assert orders(mine, 5 * IDLE_S) == []
+    mine.located([], 6 * IDLE_S)
+    assert orders(mine, 6.5 * IDLE_S) == []
+    assert orders(mine, 7 * IDLE_S) == [link.Undial("x")]
+
+
+def test_only_a_channel_that_dials_misses_a_link() -> None:
+    mine = neighbours()
+    mine.channel("link:in", link.Channel("in", "listening", "127.0.0.1:1"))
+    mine.channel("link:taken", link.Channel("taken", "waiting", "127.0.0.1:2", "address in use"))
+    mine.channel(roles.AUTO_LINK, link.Channel("auto", "waiting", "127.0.0.1:3", "of a node that has left", 1.0))
+    assert mine.missed() == []
+    mine.channel(EAST, link.Channel("east", "waiting", "127.0.0.1:4", "Connection refused", 1.0))
+    assert mine.missed() == ["channel east does not reach 127.0.0.1:4 (Connection refused)"]
+
+
 def test_traffic_dials_neither_the_peer_of_a_channel_nor_a_node_with_many_links() -> None:
     mine = member()
     mine.sent_to("vps", 0, its_links=1)
