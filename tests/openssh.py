@@ -3,11 +3,21 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
+SSH = shutil.which("ssh") or ""
+SSHD = shutil.which("sshd") or shutil.which("sshd", path="/usr/sbin") or ""
+
 _HOST = "host"
+
+
+def make_key(path: Path) -> str:
+    """Make a pair of keys. Returns the public one, as `TYPE BASE64`."""
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "", "-f", str(path)], check=True)
+    return Path(f"{path}.pub").read_text().strip()
 
 
 def configure(folder: Path, port: int, more: Mapping[str, str] | None = None) -> tuple[Path, Path]:
@@ -20,7 +30,7 @@ def configure(folder: Path, port: int, more: Mapping[str, str] | None = None) ->
     if os.geteuid() == 0:
         Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)  # root's server wants it; only the service of the system makes it
     for name in (_HOST, "user"):
-        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(folder / name)], check=True)
+        make_key(folder / name)
     (folder / "known").write_text(f"{_HOST} {(folder / 'host.pub').read_text()}")
     server = {
         "AuthorizedKeysFile": folder / "user.pub",

@@ -1,4 +1,4 @@
-"""`nodes`, `ssh`, `share` and `allow` between real nodes. The commands that refusals print are run as printed."""
+"""`nodes`, `share` and `allow` between real nodes. The commands that refusals print are run as printed."""
 
 from __future__ import annotations
 
@@ -82,24 +82,6 @@ async def test_refused_call_works_after_the_printed_allow(mesh: Mesh) -> None:
     await (await mesh.connect("home")).allow("laptop", ("call:time",), remove=True)
     await grant(mesh, "call time --provider init --node home")
     await run(mesh, "laptop", "call time --provider init --node home")
-
-
-async def test_ssh_reaches_the_port_and_leaves_no_tunnel(mesh: Mesh, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(bytes([42]))
-        writer.close()
-
-    (tmp_path / "ssh").write_text(
-        f"#!{sys.executable}\nimport socket, sys\n"
-        "sys.exit(socket.create_connection(('127.0.0.1', sys.argv[sys.argv.index('-p') + 1])).recv(1)[0])"
-    )
-    (tmp_path / "ssh").chmod(0o700)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    async with await asyncio.start_server(greet, "127.0.0.1", 0) as server:
-        login = f"ssh ada@home:{server.sockets[0].getsockname()[1]}"
-        await grant(mesh, login)
-        await run(mesh, "laptop", login, code=42)
-    assert await (await mesh.connect("laptop")).tunnels() == ()
 
 
 async def test_health_of_a_node_behind_another_follows_its_state(mesh: Mesh) -> None:

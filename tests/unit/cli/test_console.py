@@ -50,7 +50,7 @@ def test_advice_for_the_mesh_is_a_command_of_majula_ssh():
     words = shlex.split(how_to_forward("http://[::1]:18080/majula/console", "home")[-1], comments=True)
     login = read_login(words[2:])
     assert (words[:2], login.node) == (["majula", "ssh"], "home")
-    assert "28080:[::1]:18080" in login.options
+    assert ("-L", "28080:[::1]:18080") in login.options
 
 
 def test_console_that_other_machines_reach_needs_no_forwarded_port():
