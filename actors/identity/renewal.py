@@ -10,25 +10,28 @@ import secrets
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
 
 from majula.actors.identity.requests import NodeRequests
+from majula.actors.io.proxy_file import read_variables
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import MajulaError, Unauthorized, Unavailable, from_code
 from majula.identity.certificate import CertificateError, issuer_node_of, key_of
 from majula.identity.keys import NodeKeys
 from majula.identity.operations import RENEW, RenewAnswer, RenewRequest
 from majula.identity.renewal import RenewalSchedule, accept_renewal, renew_request
-from majula.messages.base import DECODE_ERRORS
 from majula.operations import rfc3339
 from majula.routing.operations import NODES, NodesAnswer, NodesRequest
+from majula.signaling.approaches import PREFIX
+from majula.signaling.forward_proxy import ProxyVariables
 
 _CLOCK_S: Final = 5.0  # timers stand still while a laptop sleeps, and do not notice that the clock is set
 _ANSWER_S: Final = 10.0
-_ANSWER_BYTES: Final = 65_536
 _SEARCHED: Final = 32  # nodes in one attempt
 
 
@@ -54,13 +57,14 @@ async def renew_if_due(actor: MajulaActor, schedule: RenewalSchedule, renew: Cal
 
 
 class AuthorityClient:
-    """Gets new certificates for a member. signaling_url: as in `IdentityRoleSettings`."""
+    """Gets new certificates for a member. signaling_url, data_dir: as in `IdentityRoleSettings`."""
 
-    def __init__(self, node_id: str, keys: NodeKeys, requests: NodeRequests, signaling_url: str) -> None:
+    def __init__(self, node_id: str, keys: NodeKeys, requests: NodeRequests, signaling_url: str, data_dir: str) -> None:
         self._node_id = node_id
         self._keys = keys
         self._requests = requests
         self._signaling_url = signaling_url
+        self._data_dir = Path(data_dir)
         self._candidates: deque[str] = deque()
 
     async def renew(self, certificate: bytes, authority: bytes) -> tuple[bytes, bytes]:
@@ -96,8 +100,11 @@ class AuthorityClient:
     async def _ask_joining_port(self, request: RenewRequest, mesh_failure: str) -> RenewAnswer:
         if not self._signaling_url:
             raise Unavailable(f"{mesh_failure}; after the expiry, only `majula node join` with a new invite helps")
+        variables = ProxyVariables()
+        with suppress(ValueError):  # `link:signaling` reports it
+            variables = await asyncio.to_thread(read_variables, self._data_dir)
         try:
-            return await _post(self._signaling_url, request)
+            return await _post(self._signaling_url, variables, request)
         except Unauthorized:
             raise
         except MajulaError as error:
@@ -109,28 +116,23 @@ class _Refusal(msgspec.Struct, frozen=True):
     error: str
 
 
-async def _post(signaling_url: str, request: RenewRequest) -> RenewAnswer:
-    import aiohttp  # noqa: PLC0415 - megabytes that most nodes never need in this process
+async def _post(signaling_url: str, variables: ProxyVariables, request: RenewRequest) -> RenewAnswer:
+    """The request has no secret and the answer is signed, so the server's TLS certificate adds nothing."""
+    from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp: megabytes that most nodes never need in this process
 
     parts = urlsplit(signaling_url)
     address = parts.netloc.rpartition("@")[2]
-    url = f"{'https' if parts.scheme == 'wss' else 'http'}://{address}/majula/v1{RENEW.path}"
-    body = b""
+    prefix = PREFIX if parts.path.startswith(f"{PREFIX}/") else ""
+    url = f"{'https' if parts.scheme == 'wss' else 'http'}://{address}{prefix}/majula/v1{RENEW.path}"
     try:
-        async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=_ANSWER_S), auto_decompress=False) as session,
-            # The request has no secret and the answer is signed, so the server's TLS certificate adds nothing.
-            session.post(
-                url, json=msgspec.to_builtins(request), headers={"Accept-Encoding": "identity"}, allow_redirects=False, ssl=False
-            ) as response,
-        ):
-            while len(body) < _ANSWER_BYTES and (piece := await response.content.read(_ANSWER_BYTES)):
-                body += piece
-        if response.status == 200:
-            return msgspec.json.decode(body, type=RenewAnswer)
+        answer, body, _ = await approaching.request(
+            url, variables, msgspec.json.encode(request), RenewAnswer, tries_443=True, timeout_s=_ANSWER_S
+        )
+    except approaching.NotReached as error:
+        if error.is_other_service:
+            raise Unavailable(f"{address} is not a joining port ({error}): the authority needs the section `public`") from error
+        raise Unavailable(f"{address} does not answer ({error}): see `majula status` there") from error
+    if answer is None:
         refusal = msgspec.json.decode(body, type=_Refusal)
-    except (aiohttp.ClientError, OSError) as error:
-        raise Unavailable(f"{address} does not answer ({type(error).__name__}): see `majula status` there") from error
-    except DECODE_ERRORS as error:
-        raise Unavailable(f"{address} is not a joining port: the authority needs the section `public`") from error
-    raise from_code(refusal.code, refusal.error)
+        raise from_code(refusal.code, refusal.error)
+    return answer

@@ -233,6 +233,8 @@ class LinkActor(MajulaActor):
                 self.send(sender, link.TrustApplied(message.number))
             case link.Covered(peer=peer, is_covered=is_covered):
                 self._targets.cover(peer, is_covered)
+            case link.Registered():  # the network is back
+                self._targets.hurry()
             case link.Dial(peer=peer, addresses=addresses) if self.settings.type in ("auto", "signaling") and addresses:
                 self._targets.dial(peer, addresses)
             case link.Undial(peer=peer) if self.settings.type in ("auto", "signaling"):

@@ -21,6 +21,7 @@ from majula.actorsystem.process import signal_at_end_of_parent
 from majula.errors import Unavailable
 from majula.proxy.installation import NO_NGINX, find_nginx
 from majula.proxy.nginx import ERROR_LOG, PID_FILE, REVISION_SOCKET
+from majula.proxy.signaling_route import ENVELOPE, envelope_pem
 from majula.storage import read_file, write_file
 
 _FILE, _TRIED = "nginx.conf", "tried.conf"
@@ -156,6 +157,8 @@ class Nginx:
         try:
             _check_version(command[0])
             self.folder.mkdir(mode=0o700, exist_ok=True)
+            if ENVELOPE.copy in text and not (self.folder / ENVELOPE.copy).exists():
+                write_file(self.folder / ENVELOPE.copy, envelope_pem())
             (self.folder / _TRIED).write_text(text)
             began_at = time.monotonic()
             done = _run(*command, "-t", "-q")

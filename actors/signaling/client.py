@@ -10,6 +10,7 @@ import ssl
 import time
 from collections.abc import Callable
 from itertools import count
+from pathlib import Path
 from random import Random
 from typing import Any
 from urllib.parse import urlsplit
@@ -19,12 +20,14 @@ import aiohttp
 import psutil
 
 from majula import __version__, roles
+from majula.actors.io.approaching import NotReached, reach
 from majula.actors.io.dialing import DIAL_S, describe, joined
+from majula.actors.io.proxy_file import read_variables
 from majula.actors.io.udp import Ancillary, BatchSocket, tell_destinations
 from majula.actors.signaling.websocket import HandshakeRefused, SignalingSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.api.tls import verifying_context
-from majula.errors import ProtocolError, Unavailable
+from majula.errors import NotFound, ProtocolError, Unavailable
 from majula.identity.trust import Trust
 from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED
 from majula.link.dialing import Backoff
@@ -33,6 +36,8 @@ from majula.link.settings import SignalingClientSettings
 from majula.messages.link import Duplicated, Expelled, Registered
 from majula.nat.netcheck import IPV4_HOSTS, NONCE_BYTES, Endpoint, Netcheck, Reachability, ServerAddresses, is_ipv6
 from majula.nat.ways import usable
+from majula.signaling.approaches import OWN_PATH, WEB_SOCKET, Approach
+from majula.signaling.forward_proxy import ProxyVariables
 from majula.signaling.operations import NetcheckAnswer
 from majula.signaling.protocol import CopyRefused, Lookup, Nodes, Packets, Refusal, Report, Welcome, decode, encode, packets
 
@@ -44,6 +49,7 @@ _ROUTINE_CHECKS = 15  # in a row; they ask only those addresses of the server th
 _PING_S, _PONG_S = 5.0, 4.0
 _WRITE_S = 10.0
 _RESOLVE_S = 2.0
+_OWN_SERVER_S = 5.0  # for which the node's own server may be away, as at a start, before that is a problem
 _MAPPED = "::ffff:"
 
 
@@ -57,6 +63,7 @@ class SignalingClient:
 
     Attributes:
         problem: why the node is not registered; empty: it is.
+        address: of the server, with the approach by which it was reached last.
         has_tried: set when the first attempt has ended.
     """
 
@@ -73,10 +80,13 @@ class SignalingClient:
         self._actor, self._settings, self._trust = actor, settings, trust
         self._on_message, self._on_datagrams, self._on_change = on_message, on_datagrams, on_change
         self.problem = "connecting"
+        self.address = settings.url
         self.has_tried = asyncio.Event()
         self.reachability = Reachability()
         self._sock: SignalingSocket | None = None
         self._server_id = ""
+        self._variables = ProxyVariables()  # with which it has connected
+        self._proxied: Welcome | None = None  # of a server that was reached through a proxy, which hides its address
         self._must_leave = asyncio.Event()
         self._message_bytes = 0
         self._server = ServerAddresses()
@@ -87,7 +97,7 @@ class SignalingClient:
         bound = self._bind()
         self._port, self._has_ipv6 = bound.getsockname()[1], bound.family == socket.AF_INET6
         self.udp = BatchSocket(actor.loop, bound, self._receive)
-        actor.spawn(self._stay_registered(), name="link.signaling")
+        actor.spawn(self._stay_at_own_server() if settings.is_own else self._stay_registered(), name="link.signaling")
 
     def close(self) -> None:
         self.udp.close()
@@ -108,10 +118,18 @@ class SignalingClient:
 
     def send(self, to: Endpoint, datagrams: list[bytes], ancillary: Ancillary | None = None) -> None:
         """Send datagrams by UDP."""
+        if self._settings.is_own:  # the direct way to a public node is its channel
+            return
         if self._has_ipv6:
             self.udp.send_all(datagrams, to if ":" in to[0] else (_MAPPED + to[0], to[1]), ancillary)
         elif ":" not in to[0]:
             self.udp.send_all(datagrams, to, ancillary)
+
+    def why_relayed(self, peer: str) -> str:
+        """Of a link between a member and its public node; empty: this is another link."""
+        if self._settings.is_own:
+            return f"{peer} does not reach the channel of this node"
+        return f"the channel does not reach {peer}, and keeps trying" if peer == self._server_id else ""
 
     def leave(self) -> None:
         """Give the registration up for a while, if there is one: another machine with this key needs it."""
@@ -126,10 +144,15 @@ class SignalingClient:
 
         Raises:
             Unavailable: the node is not registered.
+            NotFound: it is the server.
         """
+        if self._settings.is_own:
+            raise NotFound("this node is the signaling server: run the check at a node that has `signaling_server`")
         await self.has_tried.wait()
         async with self._checking:
             local = await asyncio.to_thread(self._local_addresses)
+            if self._proxied is not None and not (is_routine and self._check.answering):
+                await self._find_proxied_server(self._proxied)
             servers = self._check.answering if is_routine and local == self.reachability.local else []
             check = self._check = Netcheck(servers or self._server.endpoints, must_answer=self._server.must_answer)
             self._is_answered.clear()
@@ -151,7 +174,7 @@ class SignalingClient:
             self.reachability = found
             self._on_change()
         shown = tuple(map(joined, local))
-        return NetcheckAnswer(self._settings.url, bool(public), public, shown, found.nat, found.direct_with, rtt_ms, loss)
+        return NetcheckAnswer(self.address, bool(public), public, shown, found.nat, found.direct_with, rtt_ms, loss)
 
     # --- UDP
 
@@ -195,18 +218,9 @@ class SignalingClient:
         while True:
             began_at, is_copy = loop.time(), False
             try:
-                async with aiohttp.ClientSession() as session:
-                    await self._register(session)
-                problem = "the address of this machine has changed"
-            except aiohttp.WSServerHandshakeError as error:
-                problem = f"HTTP status {error.status}" + ("; the path is /ws" if error.status == 404 else "")
-            except aiohttp.ClientConnectorCertificateError as error:
-                cause = getattr(error.certificate_error, "verify_message", "invalid")
-                problem = (
-                    f"its certificate is not trusted ({cause}): correct it, or name its authority in signaling_server.ca_file"
-                )
-            except aiohttp.ClientSSLError:
-                problem = "the TLS handshake has failed: use ws:// unless a proxy ends TLS for the server"
+                problem = await self._connect()
+            except NotReached as error:
+                problem = str(error)
             except HandshakeRefused as error:
                 problem, is_copy = describe(error), error.code == DUPLICATE_KEY
                 if error.code == KEY_REMOVED:  # the relay may have closed before a peer could say so
@@ -222,26 +236,76 @@ class SignalingClient:
                 self._set_problem(problem)
             await asyncio.sleep(backoff.slow() if is_copy else backoff.failed(open_s=open_s))
 
-    async def _register(self, session: aiohttp.ClientSession) -> None:
+    async def _stay_at_own_server(self) -> None:
+        """The server believes its Unix socket, so there is no handshake."""
+        loop, backoff = self._actor.loop, Backoff(Random(), most_s=1.0)  # noqa: S311 - jitter, no secret
+        lost_at = loop.time()
+        while True:
+            try:
+                async with aiohttp.ClientSession(
+                    connector=aiohttp.UnixConnector(f"{self._actor.run_dir}/{WEB_SOCKET}")
+                ) as session:
+                    async with asyncio.timeout(HANDSHAKE_S):
+                        sock = SignalingSocket(await session.ws_connect(f"ws://localhost{OWN_PATH}", autoping=False))
+                        welcome = await self._welcome(sock)
+                    self._sock, self._message_bytes = sock, welcome.message_bytes
+                    self._set_problem("")
+                    await sock.run(self._read(sock), ping_s=_PING_S, pong_s=_PONG_S, write_s=_WRITE_S)
+            except (OSError, aiohttp.ClientError, ProtocolError) as error:
+                if self._sock is not None:
+                    self._sock, lost_at = None, loop.time()
+                elif loop.time() > lost_at + _OWN_SERVER_S:
+                    self._set_problem(f"this node's own one does not answer at its Unix socket ({describe(error)})")
+            await asyncio.sleep(backoff.failed())
+
+    async def _connect(self) -> str:
+        """Register, and stay registered. Returns why the node should connect anew."""
         settings = self._settings
-        # Read at each attempt, so that a corrected file needs no restart.
+        # Both are read at each attempt, so that a corrected file needs no restart.
         is_tls = settings.ca_file or not settings.url.lower().startswith(("ws:", "http:"))
         context = await asyncio.to_thread(_trusting, settings.ca_file) if is_tls else True
+        self._variables, unreadable = await asyncio.to_thread(self._read_variables)
+
+        async def upgrade(session: aiohttp.ClientSession, approach: Approach) -> aiohttp.ClientWebSocketResponse:
+            return await session.ws_connect(approach.url, autoping=False, ssl=False if approach.is_envelope else context)
+
+        # Only a public node offers port 443. Another service there must not see a proof that is made from a token.
+        tries_443 = self._trust.mode == "authority"
+        try:
+            websocket, session, reached = await reach(
+                settings.url, self._variables, upgrade, tries_443=tries_443, timeout_s=DIAL_S + HANDSHAKE_S
+            )
+        except NotReached as error:
+            raise NotReached(f"{unreadable}; without the proxy: {error}" if unreadable else str(error)) from None
+        async with session:
+            await self._register(websocket, reached.approach)
+        return "the address or the proxy of this machine has changed"
+
+    def _read_variables(self) -> tuple[ProxyVariables, str]:
+        """Those of the proxy, and why there are none. It blocks."""
+        try:
+            return read_variables(Path(self._settings.data_dir)), ""
+        except ValueError as error:
+            return ProxyVariables(), str(error)
+
+    async def _register(self, websocket: aiohttp.ClientWebSocketResponse, approach: Approach) -> None:
+        settings = self._settings
+        server, own = (websocket.get_extra_info(name, ("",))[0] for name in ("peername", "sockname"))
+        sock = SignalingSocket(websocket)
         async with asyncio.timeout(DIAL_S + HANDSHAKE_S):
-            websocket = await session.ws_connect(settings.url, autoping=False, ssl=context)
-            server, own = (websocket.get_extra_info(name, ("",))[0] for name in ("peername", "sockname"))
-            sock = SignalingSocket(websocket)
             self._server_id = (await sock.handshake(self._trust, is_node=True, server=settings.server)).node_id
-            welcome = await self._next(sock)
-        if not isinstance(welcome, Welcome):
-            raise ProtocolError("the server has sent no welcome")
-        ipv4_hosts = await self._ipv4_hosts(welcome) if is_ipv6(server) else ()
-        self._server = ServerAddresses(server, (settings.udp_port, welcome.second_port), ipv4_hosts, welcome.has_ipv6)
-        self._servers = set(self._server.endpoints)
+            welcome = await self._welcome(sock)
+        self.address, self._proxied = str(approach), None if approach.proxy is None else welcome
+        if approach.proxy is None:
+            ipv4_hosts = await self._ipv4_hosts(welcome) if is_ipv6(server) else ()
+            self._ask_at(ServerAddresses(server, (settings.udp_port, welcome.second_port), ipv4_hosts, welcome.has_ipv6))
         self._sock, self._message_bytes, self._report = sock, welcome.message_bytes, None
         sock.send(encode(Report(__version__, CAPABILITIES, wants_all=settings.wants_all)))
-        self._actor.event("signaling.registered", url=settings.url)
+        self._actor.event("signaling.registered", url=self.address)
         self._actor.send_role(roles.ROUTER, Registered(self._server_id))
+        for role in self._actor.roles():
+            if role.startswith(roles.LINKS) and role != self._actor.role:
+                self._actor.send_role(role, Registered(self._server_id))
         self._must_leave.clear()
         self._set_problem("")
         self._on_message(welcome)
@@ -249,8 +313,23 @@ class SignalingClient:
         works = (self._read(sock), self._keep_checking(own), self._leave_when_told())
         await sock.run(*works, ping_s=ping_s, pong_s=_PONG_S, write_s=_WRITE_S)
 
+    async def _welcome(self, sock: SignalingSocket) -> Welcome:
+        if not isinstance(welcome := await self._next(sock), Welcome):
+            raise ProtocolError("the server has sent no welcome")
+        return welcome
+
+    def _ask_at(self, server: ServerAddresses) -> None:
+        self._server, self._servers = server, set(server.endpoints)
+
+    async def _find_proxied_server(self, welcome: Welcome) -> None:
+        """At each check, as names are resolved and UDP passes once the network opens."""
+        name = urlsplit(self._settings.url).hostname or ""
+        hosts = (*([name] if is_ipv6(name) else []), *await self._ipv4_hosts(welcome))
+        ports = (self._settings.udp_port, welcome.second_port)
+        self._ask_at(ServerAddresses(hosts[0], ports, hosts[1:], welcome.has_ipv6) if hosts else ServerAddresses())
+
     async def _ipv4_hosts(self, welcome: Welcome) -> tuple[str, ...]:
-        """Of a server that was reached by IPv6. Its name counts first: behind a NAT, it does not know its public address."""
+        """Of a server that was reached by IPv6 or a proxy. Its name counts first: behind a NAT, its own address is private."""
         if self._settings.is_loopback:
             return ("127.0.0.1",)
         name = urlsplit(self._settings.url).hostname or ""
@@ -287,12 +366,15 @@ class SignalingClient:
         raise HandshakeRefused(DUPLICATE_KEY, "another machine with the same key has the place in the mesh")
 
     async def _keep_checking(self, own: str) -> None:
-        """Returns when the machine has lost the address from which the WebSocket was opened."""
+        """Returns when the machine has lost the address from which the WebSocket was opened, or has another proxy."""
         for number in count():
             is_routine = number % _ROUTINE_CHECKS != 0 and not self._is_check_due.is_set()
             self._is_check_due.clear()
             await self.check(is_routine=is_routine)
             if (address := usable((own, self._port))) and address not in self.reachability.local:
+                return
+            variables, unreadable = await asyncio.to_thread(self._read_variables)
+            if variables != self._variables and not unreadable:
                 return
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_CHECK_S):

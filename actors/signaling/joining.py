@@ -52,10 +52,8 @@ class JoiningPort:
         self._numbers = count(1)
         self._waiting: dict[int, asyncio.Future[OperationResponse]] = {}
 
-    async def handle(self, request: web.BaseRequest) -> web.Response:
-        """Answer a request for one of `PATHS`, and end its connection."""
-        operation = PATHS[request.path]
-        ip = request.remote or ""
+    async def handle(self, request: web.BaseRequest, operation: Operation, ip: str) -> web.Response:
+        """Answer a request for an operation of `PATHS`, and end its connection."""
         try:
             if not self._may_attempt(ip):
                 raise LimitReached(f"{ip} makes too many requests: try again in a minute", retry_after_s=60)

@@ -1,5 +1,5 @@
 """The signaling server: WebSockets of nodes at `/ws`, `/api/health`, two UDP ports, and the joining port of a public node.
-The rules are in `majula.signaling`."""
+A public node serves the same to its nginx, at a Unix socket. The rules are in `majula.signaling`."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from majula.actors.signaling.joining import PATHS, JoiningPort
 from majula.actors.signaling.websocket import SignalingSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import serves
-from majula.actorsystem.sockets import late_sockets, take_sockets
+from majula.actorsystem.sockets import RETRY_S, late_sockets, take_sockets
 from majula.errors import Conflict, MajulaError, PermissionDenied
 from majula.identity.files import load_identity
 from majula.identity.verdicts import DUPLICATE_KEY
 from majula.inbound.meter import Meter, Turns, meter_of
-from majula.link.admission import ConnectionAdmission
+from majula.link.admission import ConnectionAdmission, counted_as
 from majula.link.handshake import HANDSHAKE_S, PROOF_BYTES
 from majula.messages.base import Address, Message
 from majula.messages.link import Duplicated, TrustApplied, TrustChanged
@@ -38,8 +38,9 @@ from majula.nat import netcheck
 from majula.nat.ways import usable
 from majula.operations import rfc3339
 from majula.routing.duplicates import host_of, refusal_text
+from majula.signaling.approaches import OWN_PATH, PREFIX, VISITOR_HEADER, WEB_SOCKET
 from majula.signaling.operations import NODES, RegisteredAnswer, RegisteredLine, RegisteredRequest
-from majula.signaling.protocol import COPIES, CopyRefused, Refusal, Welcome, encode
+from majula.signaling.protocol import COPIES, FALLBACK, CopyRefused, Refusal, Welcome, encode
 from majula.signaling.registry import Registration, Registry
 from majula.signaling.settings import SignalingSettings
 from majula.wire.mesh import HelloLink
@@ -63,23 +64,30 @@ class _CopyError(Conflict):
 
 
 class _Connection(web.RequestHandler):
-    """One TCP connection. It has 5 s to become the WebSocket of a registered node."""
+    """One connection. It has 5 s to become the WebSocket of a registered node. is_local: it has come by the Unix socket."""
 
     def __init__(self, server: web.Server, admission: ConnectionAdmission) -> None:
         super().__init__(server, loop=asyncio.get_running_loop(), access_log=None, auto_decompress=False)  # type: ignore[arg-type]  # as documented
         self._admission = admission
         self._deadline: asyncio.TimerHandle | None = None
+        self._is_admitted = False
         self.peer: netcheck.Endpoint = ("", 0)
+        self.is_local = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self.meter = meter_of(transport)
-        loop = asyncio.get_running_loop()
-        self.peer = (transport.get_extra_info("peername") or self.peer)[:2]
-        if self._admission.admit(self.peer[0], loop.time()):
+        self._deadline = asyncio.get_running_loop().call_later(HANDSHAKE_S, self.abort)
+        self.is_local = isinstance(transport.get_extra_info("sockname"), str)
+        if not self.is_local and not self.admit((transport.get_extra_info("peername") or self.peer)[:2]):
             self.abort()
-        else:
-            self._deadline = loop.call_later(HANDSHAKE_S, self.abort)
+
+    def admit(self, peer: netcheck.Endpoint) -> bool:
+        """Count it as a connection of this address, once. False: that makes too many."""
+        if not self._is_admitted:
+            self.peer, self.meter.network = peer, counted_as(peer[0])
+            self._is_admitted = not self._admission.admit(peer[0], asyncio.get_running_loop().time())
+        return self._is_admitted
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self.handshake_ended()
@@ -93,7 +101,8 @@ class _Connection(web.RequestHandler):
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None
-            self._admission.handshake_ended(self.peer[0])
+            if self._is_admitted:
+                self._admission.handshake_ended(self.peer[0])
 
     def abort(self) -> None:
         if self.transport is not None:
@@ -126,6 +135,8 @@ class SignalingActor(MajulaActor):
         taken = await take_sockets(self.run_dir, config.sockets)
         await self._accept_on(taken.values())
         self.spawn(self._wait_for_sockets(taken.closed), name="signaling.wait_for_sockets")
+        if config.has_joining_port:
+            self.spawn(self._accept_locally(), name="signaling.unix_socket")
         self._forget_at = 0.0
         self.arm(self.loop.time())
 
@@ -133,15 +144,24 @@ class SignalingActor(MajulaActor):
         async for taken in late_sockets(self.run_dir, closed):
             await self._accept_on(taken.values())
 
-    async def _accept_on(self, sockets: Iterable[socket.socket]) -> None:
-        def make() -> Meter:
-            return Meter(self._turns, _Connection(self._http, self._admission))
+    def _new_connection(self) -> Meter:
+        return Meter(self._turns, _Connection(self._http, self._admission))
 
+    async def _accept_locally(self) -> None:
+        """Only the node's user can enter the run directory, so what comes from there is believed."""
+        path = f"{self.run_dir}/{WEB_SOCKET}"
+        while True:
+            with contextlib.suppress(OSError):  # a full disk; the node's own link reports it
+                self._servers.append(await self.loop.create_unix_server(self._new_connection, path, backlog=_BACKLOG))
+                return
+            await asyncio.sleep(RETRY_S)
+
+    async def _accept_on(self, sockets: Iterable[socket.socket]) -> None:
         for bound in sockets:
             if bound.type == socket.SOCK_DGRAM:
                 self._udp.append(self._tell_addresses(bound))
             else:
-                self._servers.append(await self.loop.create_server(make, sock=bound, backlog=_BACKLOG))
+                self._servers.append(await self.loop.create_server(self._new_connection, sock=bound, backlog=_BACKLOG))
 
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, TrustChanged):
@@ -223,28 +243,27 @@ class SignalingActor(MajulaActor):
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         registry, connection = self._registry, cast(_Connection, request.protocol)
-        if request.path == "/api/health":
+        visitor = request.headers.get(VISITOR_HEADER, "") if connection.is_local else ""
+        if visitor and not connection.admit((visitor, 0)):
+            return web.Response(status=429, text="too many connections\n")
+        if connection.is_local and not visitor and request.path == OWN_PATH:
+            return await self._serve_own(request, connection)
+        path = request.path.removeprefix(PREFIX)
+        if path == "/api/health":
             online, total = len(registry.online), len(registry.online) + len(registry.offline)
             return web.json_response(
                 {"status": "ok", "total_nodes": total, "online_nodes": online, "timestamp": int(time.time())}
             )
-        if request.path in PATHS and self._settings.has_joining_port:
-            return await self._joining.handle(request)
-        if request.path != "/ws":
+        if path in PATHS and self._settings.has_joining_port:
+            return await self._joining.handle(request, PATHS[path], connection.peer[0])
+        if path != "/ws":
             return web.Response(status=404, text="this is a signaling server of Majula: /ws, /api/health\n")
         if "Origin" in request.headers:
             return web.Response(status=403, text="only nodes connect here, no web pages\n")
         if not registry.may_attempt(connection.peer[0], self.loop.time()):
             self._refused(connection, "its address makes more attempts than max_requests_per_minute")
             return web.Response(status=429, text="too many attempts\n")
-        websocket = web.WebSocketResponse(
-            timeout=_FAREWELL_S,
-            receive_timeout=self._settings.ping_interval_s + self._settings.read_timeout_s,
-            autoping=False,
-            compress=False,
-            max_msg_size=PROOF_BYTES + 2 * registry.message_bytes,
-        )
-        await websocket.prepare(request)
+        websocket = await self._upgrade(request)
         try:
             await self._serve(SignalingSocket(websocket), connection)
         except OSError as error:
@@ -259,8 +278,39 @@ class SignalingActor(MajulaActor):
         self.loop.call_later(_FAREWELL_S, connection.abort)
         return websocket
 
+    async def _upgrade(self, request: web.BaseRequest) -> web.WebSocketResponse:
+        websocket = web.WebSocketResponse(
+            timeout=_FAREWELL_S,
+            receive_timeout=self._settings.ping_interval_s + self._settings.read_timeout_s,
+            autoping=False,
+            compress=False,
+            max_msg_size=PROOF_BYTES + 2 * self._registry.message_bytes,
+        )
+        await websocket.prepare(request)
+        return websocket
+
+    async def _serve_own(self, request: web.BaseRequest, connection: _Connection) -> web.StreamResponse:
+        """Relay for this node's `link:signaling`, which takes the links of members that do not reach its channel."""
+        websocket = await self._upgrade(request)
+        sock = SignalingSocket(websocket)
+        connection.meter.trust()
+        connection.handshake_ended()
+        own = Registration(self.node_id, self._trust.keys.public, "", sock.send, self.loop.time())
+        sock.send(encode(await self._welcome()))
+        self._registry.register_own(own)
+        self._connections[own] = connection
+        try:
+            with contextlib.suppress(OSError):  # the link has ended, and connects again
+                await self._relay(sock, own)
+        finally:
+            del self._connections[own]
+            if self._registry.own is own:
+                self._registry.own = None
+        connection.abort()
+        return websocket
+
     async def _serve(self, sock: SignalingSocket, connection: _Connection) -> None:
-        settings, registry = self._settings, self._registry
+        registry = self._registry
         hello = await sock.handshake(self._trust, is_node=False)
         connection.meter.trust()
         welcome = await self._welcome()
@@ -270,6 +320,7 @@ class SignalingActor(MajulaActor):
         node = Registration(
             hello.node_id, hello.key, joined(connection.peer), sock.send, self.loop.time(), issued_at=sock.peer_issued_at
         )
+        node.may_reach_own = FALLBACK in hello.capabilities
         if replaced := registry.register(node):
             self._connections[replaced].abort()
         self._connections[node], self._sockets[node] = connection, sock
@@ -278,10 +329,7 @@ class SignalingActor(MajulaActor):
         self.event("signaling.online", id=node.node, address=node.address)
         reason = "it has sent something invalid"
         try:
-            reading = self._read(sock, node)
-            await sock.run(
-                reading, ping_s=settings.ping_interval_s, pong_s=settings.pong_wait_s, write_s=settings.write_timeout_s
-            )
+            await self._relay(sock, node)
         except OSError as error:
             reason = str(error) or "it was silent, or did not read"
         finally:
@@ -311,6 +359,10 @@ class SignalingActor(MajulaActor):
                 self._ipv4_hosts = await asyncio.to_thread(_ipv4_hosts, settings.hosts[-1])
                 self._hosts_read_at = self.loop.time()
         return Welcome(self._registry.message_bytes, settings.http_port, self._ipv4_hosts, netcheck.is_ipv6(settings.host))
+
+    async def _relay(self, sock: SignalingSocket, node: Registration) -> None:
+        settings, reading = self._settings, self._read(sock, node)
+        await sock.run(reading, ping_s=settings.ping_interval_s, pong_s=settings.pong_wait_s, write_s=settings.write_timeout_s)
 
     async def _read(self, sock: SignalingSocket, node: Registration) -> None:
         while True:

@@ -86,7 +86,7 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
         for line in filter(None, (not_served, no_orders)):
             click.echo(printable(f"  {line}"), err=True)
         sys.exit(FAILED)
-    print_answer(options, answer, lambda _: _print_enabled(present | change))
+    print_answer(options, answer, lambda _: _print_enabled(present | change, is_public=bool(shown.document.get("public"))))
 
 
 async def _why_not_served(client: majula.Client, options: NodeOptions) -> str:
@@ -104,9 +104,11 @@ async def _why_not_served(client: majula.Client, options: NodeOptions) -> str:
         await asyncio.sleep(_POLL_S)
 
 
-def _print_enabled(settings: Mapping[str, Any]) -> None:
+def _print_enabled(settings: Mapping[str, Any], *, is_public: bool) -> None:
     click.echo(f"the proxy listens on {settings['http']} for HTTP and on {settings['https']} for HTTPS")
     click.echo("certificates are automatic" if settings.get("acme") else "HTTPS needs --acme EMAIL, or proxy.certificates")
+    if is_public and (settings.get("public_https_port") == 443 or settings["https"].endswith(":443")):
+        click.echo("machines also join and link by port 443")
     click.echo("let a node publish a host:  majula allow NODE serve:HOST")
 
 

@@ -149,7 +149,10 @@ def _mesh(listed: Iterable[Mapping[str, Any]]) -> list[str]:
     reached, away = router.get("nodes_reached", 0), router.get("nodes_away", 0) + router.get("nodes_absent", 0)
     names = f": {router['unreachable_names']}" if router.get("unreachable_names") else ""
     lines = [f"  mesh {reached} other nodes reachable, {away} unreachable{names} (see `majula nodes` and `majula links`)"]
-    return lines + [f"  {role}: {figures[role].get('peer_names') or 'no peer'}" for role in links]
+    for role in links:
+        relayed = f" (relayed: {names})" if (names := figures[role].get("relayed_peer_names")) else ""
+        lines.append(f"  {role}: {figures[role].get('peer_names') or 'no peer'}{relayed}")
+    return lines
 
 
 def _roles(roles: Iterable[Mapping[str, Any]]) -> list[str]:

@@ -28,7 +28,7 @@ from majula.messages.config import Listening
 from majula.messages.supervision import SHUTDOWN_S, Children, ChildSpec
 from majula.proxy.settings import AcmeSettings, ProxySettings
 from majula.raft.settings import RaftGroupSettings
-from majula.routing.settings import KnownPeer, RouterSettings
+from majula.routing.settings import PUBLIC_CHANNEL, KnownPeer, RouterSettings
 from majula.transfer.settings import Share, TransferSettings
 from majula.tunnel.settings import Exposed, OwnPort, Rule, TunnelSettings
 
@@ -179,7 +179,7 @@ def mesh_settings(
     )
     for channel in config.channels:
         found[link_role(channel)] = _link(channel, config, identity, boot_epoch)
-    if config.signaling_server.enabled:
+    if config.signaling_server.enabled or _takes_relayed_links(config):
         found[roles.SIGNALING_LINK] = _signaling_link(config, identity, boot_epoch)
     if config.mesh.auto_connect in ("listed", "all") or (config.mesh.auto_connect == "traffic" and config.mesh.peers):
         found[roles.AUTO_LINK] = _auto(config, identity, boot_epoch)
@@ -302,6 +302,7 @@ def _router(config: NodeConfig, identity: IdentitySettings | None, boot_epoch: i
         auto_connect=mesh.auto_connect,
         peers=tuple(KnownPeer(peer.id, peer.addresses) for peer in mesh.peers),
         has_signaling=config.signaling_server.enabled,
+        public_node=config.signaling_server.peer_id if _public_channel(config, "client") else "",
         max_links=mesh.max_links,
         advertise=mesh.advertise,
         max_nodes=mesh.max_nodes,
@@ -368,6 +369,17 @@ def _auto(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> Li
     )
 
 
+def _public_channel(config: NodeConfig, kind: str) -> Channel | None:
+    return next((one for one in config.channels if (one.name, one.type) == (PUBLIC_CHANNEL, kind)), None)
+
+
+def _takes_relayed_links(config: NodeConfig) -> bool:
+    """Whether it is a public node whose members may come by its relay. That would pass a whitelist of the channel by."""
+    channel = _public_channel(config, "server")
+    is_name_free = all(one.name != SIGNALING for one in config.channels)
+    return config.public is not None and channel is not None and not channel.options.ip_whitelist and is_name_free
+
+
 def _signaling_link(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> LinkSettings:
     given = config.signaling_server
     client = SignalingClientSettings(
@@ -380,7 +392,10 @@ def _signaling_link(config: NodeConfig, identity: IdentitySettings, boot_epoch: 
         wants_all=config.mesh.auto_connect == "all",
         ca_file=given.ca_file,
         server=KnownServer(given.peer_id, bytes.fromhex(given.key), tuple(identity.pins.items())),
+        data_dir=config.data_dir,
     )
+    if not given.enabled:
+        client = SignalingClientSettings(url="the relay of this node", udp_port=0, is_loopback=True, is_own=True)
     # 50 a second: when the server is back, all relayed peers dial at once.
     own = {"name": SIGNALING, "type": "signaling", "protocol": "kcp", "tls": "on", "max_connections_per_sec": 50}
     return msgspec.structs.replace(_auto(config, identity, boot_epoch), signaling=client, **own)
@@ -420,7 +435,14 @@ def _proxy(config: NodeConfig) -> ProxySettings:
         public_http_port=proxy.public_http_port,
         public_https_port=proxy.public_https_port,
         trusted_networks=proxy.trusted_networks,
+        public_hosts=_public_hosts(config),
     )
+
+
+def _public_hosts(config: NodeConfig) -> tuple[str, ...]:
+    """As nginx compares them."""
+    addresses = () if config.public is None else (config.public.address,)
+    return tuple(dict.fromkeys(split_address(address)[0].lower().removesuffix(".") for address in addresses))
 
 
 def _raft_group(group: RaftGroup, config: NodeConfig, boot_epoch: int) -> RaftGroupSettings:

@@ -10,6 +10,7 @@ Read in this order:
 - `sites`: what the scope `serve:HOST` may do to them.
 - `prefixes`, `headers`, `passwords`: what happens to a request on its way.
 - `nginx`, `locations`, `upstreams`, `directives`: its configuration, as data. `certificates`: which one a host gets.
+- `signaling_route`: how members reach a public node by its HTTPS port.
 - `acme`: when a certificate is ordered.
 - `health`: when a target is up.
 - `traffic`: what the access log says.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from majula.proxy.operations import Proxy
 
@@ -23,6 +23,11 @@ def proxies_by_host(proxies: Iterable[Proxy]) -> dict[str, list[Proxy]]:
             taken = tuple(one.path.removesuffix("/") + "/" for one in found)
             found += [one for one in own.get(wildcard, ()) if not f"{one.path}/".startswith(taken)]
     return served
+
+
+def serving_name(host: str, names: Container[str]) -> str:
+    """The name or wildcard among these that nginx chooses for a host; empty: none."""
+    return next((name for name in (host, *_wildcards_above(host)) if name in names), "")
 
 
 def _wildcards_above(host: str) -> Iterator[str]:

@@ -6,12 +6,13 @@ from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
 from majula.proxy.acme import CHALLENGE_PATH, CHALLENGE_ROOT, why_unobtainable
-from majula.proxy.certificates import Certificate, covering, without_name
+from majula.proxy.certificates import Certificate, covering, is_address, without_name
 from majula.proxy.directives import Directive, Machine, block, everything, line
-from majula.proxy.hosts import proxies_by_host
+from majula.proxy.hosts import proxies_by_host, serving_name
 from majula.proxy.locations import closed_locations, host_rules, locations_of, request_rules
 from majula.proxy.operations import Proxy
 from majula.proxy.settings import ProxySettings
+from majula.proxy.signaling_route import ENVELOPE, signaling_route, signaling_upstream
 from majula.proxy.traffic import LOG_FORMAT
 from majula.proxy.upstreams import permit_check, upstream
 
@@ -22,11 +23,12 @@ REVISION_SOCKET: Final = "nginx.sock"
 
 
 class _Served(NamedTuple):
-    """What a host gets. closed: the names of the proxies that wait for its certificate."""
+    """What a host gets. closed: the names of the proxies that wait for its certificate. is_public: members come by this host."""
 
     proxies: tuple[Proxy, ...]
     certificate: Certificate | None
     closed: frozenset[str]
+    is_public: bool
 
 
 def configuration(
@@ -36,23 +38,29 @@ def configuration(
     by_host = proxies_by_host(proxies)
     rules = request_rules(proxies, settings.trusted_networks, machine.nginx_version)
     http = [*_defaults(), *rules, *_authorities(proxies, machine)]
-    http += [
-        *(upstream(proxy, machine) for proxy in proxies),
-        *_other_hosts(settings, machine, without_name(by_host, certificates)),
-    ]
+    public_hosts = settings.public_hosts if settings.https else ()
+    for_addresses = without_name(by_host, certificates) or (ENVELOPE if any(map(is_address, public_hosts)) else None)
+    http += [*(upstream(proxy, machine) for proxy in proxies), *_other_hosts(settings, machine, for_addresses)]
+    if public_hosts:
+        http.append(signaling_upstream(machine))
+    public_sites = {host: serving_name(host, by_host) for host in public_hosts}
+    for host, site in public_sites.items():
+        if not site or covering(site, certificates) is None:
+            http += _public_server(host, covering(host, certificates) or ENVELOPE, settings, machine)
     alike: dict[_Served, list[str]] = {}  # one server for them: nginx loads much faster
     for host, found in sorted(by_host.items()):
         certificate = covering(host, certificates) if settings.https else None
         closed = frozenset(one.name for one in found if certificate is None and needs_https(one, host, settings))
-        alike.setdefault(_Served(tuple(found), certificate, closed), []).append(host)
-    for (own, certificate, closed), hosts in alike.items():
+        alike.setdefault(_Served(tuple(found), certificate, closed, host in public_sites.values()), []).append(host)
+    for served, hosts in alike.items():
+        own, closed = served.proxies, served.closed
         locations: list[Directive] = []
         for proxy in own:
             locations += closed_locations(proxy) if proxy.name in closed else locations_of(proxy, machine.ca_file)
         locations += host_rules(own)
         if all(proxy.path != "/" for proxy in own):
             locations.append(everything(404))  # without it, nginx would serve files
-        http += _servers(hosts, [*permit_check(machine), *locations], certificate, settings, machine)
+        http += _servers(hosts, [*permit_check(machine), *locations], served, settings, machine)
     revision_server = [
         line("listen", f"unix:{machine.run_dir}/{REVISION_SOCKET}"),
         *(line("set", name, "") for name in ("$proxy", "$stripped")),  # declares them while there is no proxy
@@ -97,14 +105,20 @@ def _defaults() -> Iterator[Directive]:
 
 
 def _servers(
-    hosts: list[str], locations: list[Directive], certificate: Certificate | None, settings: ProxySettings, machine: Machine
+    hosts: list[str], locations: list[Directive], served: _Served, settings: ProxySettings, machine: Machine
 ) -> Iterator[Directive]:
     named = [line("server_name", *hosts), block("if", "$is_climbing", of=[line("return", 400)])]
-    if certificate is not None:
-        files = _certificate_files(certificate)
-        yield from _server(_listen(settings, machine, "https", "ssl"), *files, *named, *locations)
+    if served.certificate is not None:
+        files, route = _certificate_files(served.certificate), signaling_route() if served.is_public else ()
+        yield from _server(_listen(settings, machine, "https", "ssl"), *files, *named, *route, *locations)
         locations = [everything(308, origin("https", "$host", settings) + "$request_uri")]
     yield from _server(_listen(settings, machine, "http"), *named, *_challenges(settings), *locations)
+
+
+def _public_server(host: str, certificate: Certificate, settings: ProxySettings, machine: Machine) -> Iterator[Directive]:
+    """For the host of a public node, if no site serves it by HTTPS."""
+    named = [line("server_name", f"[{host}]" if ":" in host else host), *_certificate_files(certificate)]
+    yield from _server(_listen(settings, machine, "https", "ssl"), *named, *signaling_route(), everything(444))
 
 
 def _other_hosts(settings: ProxySettings, machine: Machine, for_addresses: Certificate | None) -> Iterator[Directive]:

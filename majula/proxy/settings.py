@@ -17,7 +17,8 @@ class AcmeSettings(Struct, frozen=True):
 
 class ProxySettings(Struct, frozen=True, kw_only=True):
     """`proxy` of the node's file. certificates: each with its key file. has_open_gateway: one has `auth: none`.
-    tunnel: those of its settings that say what may be dialled."""
+    tunnel: those of its settings that say what may be dialled.
+    public_hosts: by which members reach this node; empty: it is not public."""
 
     data_dir: str
     http: str = ""
@@ -31,6 +32,7 @@ class ProxySettings(Struct, frozen=True, kw_only=True):
     public_http_port: int = 0
     public_https_port: int = 0
     trusted_networks: tuple[str, ...] = ()
+    public_hosts: tuple[str, ...] = ()
 
     def addresses(self, scheme: str) -> tuple[str, ...]:
         """Where nginx listens for `http` or `https`. `[::]` stands for both families, which have a socket each."""

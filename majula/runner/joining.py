@@ -6,13 +6,12 @@ prompt, standard input, a file or an environment variable, but never from an arg
 
 from __future__ import annotations
 
-import http.client
+import asyncio
 import os
 import re
 import secrets
 import select
 import shlex
-import ssl
 import sys
 import termios
 import time
@@ -27,18 +26,19 @@ import msgspec
 
 from majula.config.files import read_secret
 from majula.config.load import load_node_config
+from majula.config.reach import shown_address
 from majula.errors import ConfigError
 from majula.identity.certificate import CertificateError, read_certificate
 from majula.identity.files import init_authority, load_keys, store_certificates
 from majula.identity.invites import LONG_PREFIX, Invitation, accept, join_request, read_invitation
 from majula.identity.keys import fingerprint
-from majula.identity.operations import JOIN, JoinAnswer, JoinRequest
+from majula.identity.operations import JOIN, JoinAnswer
 from majula.operations import rfc3339
+from majula.runner import uplink
 from majula.runner.exits import BAD_CONFIG, OK, USAGE, NodeExit
 from majula.runner.lock import DirectoryLock
 
 ANSWER_S = 15.0
-ANSWER_BYTES = 65_536
 DEFAULT_PORT = 18_080
 _PATH = f"/majula/v1{JOIN.path}"
 _INVITE_LINES = 1_024
@@ -49,7 +49,8 @@ _PASTE_S = 0.2
 
 
 class JoinFailed(NodeExit):
-    """There is no certificate. cause: `no_answer`, `not_a_node`, or the code of the refusal."""
+    """There is no certificate. cause: `no_answer`, `not_reached` (the reason has the next step), `not_a_node`,
+    or the code of the refusal."""
 
     def __init__(self, cause: str, reason: str) -> None:
         super().__init__(BAD_CONFIG, reason)
@@ -199,39 +200,42 @@ def fetch_certificates(address: str, invitation: Invitation, node_id: str, data_
     Raises:
         JoinFailed: the authority does not answer or refuses, or the answer is not from it.
     """
+    from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp takes long to load
+
+    url, variables = _url(address), uplink.variables_for(data_dir)
     request = join_request(invitation.secret, node_id, load_keys(data_dir, secrets.token_bytes), secrets.token_bytes(32))
-    status, body = _post(address, request)
+    is_public_node = address == f"http://{invitation.address}"
+    # The request contains no secret, and the invite authenticates the answer. So a certificate of TLS adds nothing.
+    posting = approaching.request(
+        url, variables, msgspec.json.encode(request), JoinAnswer, tries_443=is_public_node, timeout_s=ANSWER_S
+    )
     try:
-        if status == 200:
-            return accept(invitation.secret, request, msgspec.json.decode(body, type=JoinAnswer), time.time())
+        answer, body, reached = asyncio.run(posting)
+    except approaching.NotReached as error:
+        if error.is_reset and "://" not in address:  # so a gateway with TLS answers plain HTTP
+            return fetch_certificates(f"https://{address}", invitation, node_id, data_dir)
+        if error.is_other_service:
+            reason = f"{address} is not a gateway or joining port of a node ({error}): check what listens there"
+            raise JoinFailed("not_a_node", reason) from error
+        raise JoinFailed("not_reached" if error.has_next_step else "no_answer", f"{address} does not answer ({error})") from error
+    uplink.warn_of_proxy(reached.proxy_problem)
+    try:
+        if answer is not None:
+            return accept(invitation.secret, request, answer, time.time())
         refusal = msgspec.json.decode(body, type=_Refusal)
     except CertificateError as error:
         raise JoinFailed(error.code, error.message) from error
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        reason = f"{address} is not a gateway or joining port of a node (status {status}): check what listens there"
-        raise JoinFailed("not_a_node", reason) from error
+    except msgspec.DecodeError as error:
+        raise JoinFailed(
+            "not_a_node", f"{address} is not a gateway or joining port of a node: check what listens there"
+        ) from error
     if invitation.authority and refusal.detail.get("authority", invitation.authority) != invitation.authority:
         reason = f"this invite is for another cluster than the one at {address}: get a new one there (`majula invite`)"
         raise JoinFailed("other_cluster", reason)
     raise JoinFailed(str(refusal.detail.get("reason")), f"the authority refuses: {refusal.error[:500]}")
 
 
-def _post(address: str, request: JoinRequest) -> tuple[int, bytes]:
-    """Status and body of the answer."""
-    connection = _connection(address)
-    try:
-        connection.request("POST", _PATH, msgspec.json.encode(request), {"Content-Type": "application/json"})
-        answer = connection.getresponse()
-        return answer.status, answer.read(ANSWER_BYTES)
-    except (OSError, http.client.HTTPException) as error:
-        if "://" not in address and isinstance(error, ConnectionResetError | BrokenPipeError | http.client.BadStatusLine):
-            return _post(f"https://{address}", request)  # so a gateway with TLS answers plain HTTP
-        raise JoinFailed("no_answer", f"{address} does not answer ({getattr(error, 'strerror', None) or error})") from error
-    finally:
-        connection.close()
-
-
-def _connection(address: str) -> http.client.HTTPConnection:
+def _url(address: str) -> str:
     parts = urlsplit(address if "://" in address else f"http://{address}")
     try:
         host, port = parts.hostname, parts.port or DEFAULT_PORT
@@ -239,11 +243,4 @@ def _connection(address: str) -> http.client.HTTPConnection:
         host, port = None, 0
     if not host or parts.scheme not in ("http", "https"):
         raise NodeExit(USAGE, f"invalid address {address}: expected HOST:PORT, http://HOST:PORT or https://HOST:PORT")
-    if parts.scheme == "http":
-        return http.client.HTTPConnection(host, port, timeout=ANSWER_S)
-    # The request contains no secret, and the invite authenticates the answer. So a certificate adds nothing, and that of the
-    # gateway may be unknown to this machine.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return http.client.HTTPSConnection(host, port, timeout=ANSWER_S, context=context)
+    return f"{parts.scheme}://{shown_address(host, port)}{_PATH}"

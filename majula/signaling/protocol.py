@@ -25,6 +25,8 @@ from majula.wire.mesh import LINK_VERSION, HelloLink, Proof, decode_link_header
 CAPABILITY: Final = "signaling.1"
 COPIES: Final = "copies.1"
 """Capability of nodes that understand `CopyRefused`."""
+FALLBACK: Final = "fallback.1"
+"""Capability of nodes that leave a relayed link to the server's own node as soon as their channel works."""
 NAMES: Final = 1_024
 """Nodes in one message."""
 
@@ -152,7 +154,7 @@ def begin_handshake(trust: Trust, nonce: bytes, now: float, *, is_node: bool, se
     """The handshake of a node, or of the server."""
     keys = trust.keys
     hello = HelloLink(
-        LINK_VERSION, (CAPABILITY, COPIES), trust.node_id, keys.public, keys.sealing, 0, nonce, link=bytes(LINK_BYTES)
+        LINK_VERSION, (CAPABILITY, COPIES, FALLBACK), trust.node_id, keys.public, keys.sealing, 0, nonce, link=bytes(LINK_BYTES)
     )
     verifier = _TrustInServer(trust, server or KnownServer()) if is_node else trust
     return Handshake(LocalSide(hello, is_node, certificate=_BINDING), verifier, dict, now=now)

@@ -40,16 +40,20 @@ class Registration:
         self.rtt_s = 0.0
         self.relayed_bytes = 0
         self.awaited: dict[str, None] = {}
+        self.may_reach_own = False
+        """Whether it has the capability `FALLBACK`."""
 
 
 class Registry:
-    """All nodes. online, offline: by their ids."""
+    """All nodes. online, offline: by their ids. own: the public node that runs this server. It is in no list, as a relayed
+    link to it is only for members whose channel fails."""
 
     def __init__(self, settings: SignalingSettings) -> None:
         self._settings = settings
         self.message_bytes = max(settings.message_bytes, DATAGRAM_BYTES)
         self.online: dict[str, Registration] = {}
         self.offline: OrderedDict[str, Registration] = OrderedDict()  # the oldest first
+        self.own: Registration | None = None
         self.counts = Counter(relayed_bytes_total=0, dropped_total=0, no_receiver_total=0, refused_total=0)
         self._changed: set[str] = set()
         self._unlisted: set[str] = set()  # they want all nodes, and lack some
@@ -97,6 +101,14 @@ class Registry:
         self._changed.add(new.node)
         return replaced
 
+    def register_own(self, own: Registration) -> None:
+        """The public node itself has connected."""
+        self.own = own
+        for node in self.online.values():
+            if node.may_reach_own and own.node in node.awaited:
+                del node.awaited[own.node]
+                self._send(node, encode(Nodes((own.node,), True)))
+
     def disconnected(self, gone: Registration, now: float) -> bool:
         """A connection has ended. False: it had been replaced."""
         if gone.send is None:
@@ -121,7 +133,7 @@ class Registry:
             case Packets():
                 self._relay(sender, message)
             case Lookup(node=node):
-                if node not in self.online:
+                if self._receiver(sender, node) is None:
                     self._tell_offline(sender, node)
             case Report():
                 if message.wants_all and not sender.report.wants_all:
@@ -161,7 +173,7 @@ class Registry:
         size = sum(map(len, message.datagrams))
         if size > self.message_bytes:
             raise ProtocolError(f"a message has {size} bytes of packets, more than max_message_size")
-        receiver = self.online.get(message.node)
+        receiver = self._receiver(sender, message.node)
         if receiver is None:
             self.counts["no_receiver_total"] += 1
             if message.node not in sender.awaited:
@@ -169,6 +181,11 @@ class Registry:
         elif self._send(receiver, encode(Packets(sender.node, message.datagrams))):
             sender.relayed_bytes += size
             self.counts["relayed_bytes_total"] += size
+
+    def _receiver(self, sender: Registration, node: str) -> Registration | None:
+        if self.own is not None and node == self.own.node and sender.may_reach_own:
+            return self.own
+        return self.online.get(node)
 
     def _tell_offline(self, asker: Registration, node: str) -> None:
         asker.awaited[node] = None

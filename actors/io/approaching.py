@@ -1,0 +1,355 @@
+"""Reach a signaling server or joining port by the first of `majula.signaling.approaches` that works, or say why none does."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import ssl
+from base64 import b64encode
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final, TypeVar, cast
+
+import aiohttp
+import msgspec
+from aiohttp.client_proto import ResponseHandler
+
+from majula.actors.io.dialing import DIAL_S, describe, joined
+from majula.api.tls import verifying_context
+from majula.signaling.approaches import Approach, approaches
+from majula.signaling.forward_proxy import ForwardProxy, ProxyVariables
+
+if TYPE_CHECKING:
+    from aiohttp.tracing import Trace
+
+HEAD_START_S: Final = 1.0
+"""An approach has this long before the next one begins beside it. A firewall that drops packets costs no more than that."""
+
+_HEAD_BYTES: Final = 16_384
+_ANSWER_BYTES: Final = 65_536
+_SILENT: Final = "it does not answer"
+_LOGIN: Final = "if this network has a login page, open it in a browser"
+_OFFER: Final = "a network that lets only that port out needs `majula proxies enable` at the server, in this version of Majula"
+
+T = TypeVar("T")
+
+
+class NotReached(Exception):
+    """No approach works. The text has the causes and next steps.
+
+    Attributes:
+        is_other_service: something else has answered at the server's own port.
+        has_next_step: the obstacle is a proxy or a login page, and so not the server's own port.
+        is_reset: that port has ended the connection, as a listener with TLS does.
+    """
+
+    def __init__(self, text: str, own_port: BaseException | None = None, *, has_next_step: bool = False) -> None:
+        super().__init__(text)
+        self.has_next_step = has_next_step
+        self.is_other_service = isinstance(own_port, _OtherAnswer)
+        is_closed = isinstance(own_port, aiohttp.ServerDisconnectedError | aiohttp.ClientOSError | aiohttp.ClientResponseError)
+        self.is_reset = is_closed and not isinstance(own_port, aiohttp.ClientConnectorError)
+
+
+class _ProxyFailed(aiohttp.ClientError):
+    """The proxy itself is the obstacle, whatever the destination."""
+
+
+class _NotPassed(aiohttp.ClientError):
+    """The proxy does not connect to this destination."""
+
+
+class _OtherAnswer(aiohttp.ClientError):
+    """An HTTP answer that is not of Majula."""
+
+    def __init__(self, status: int) -> None:
+        super().__init__(status)
+        self.status = status
+
+
+class Reached(msgspec.Struct, frozen=True):
+    """approach: that has worked. proxy_problem: why that is not through the proxy; empty: it is, or there is none."""
+
+    approach: Approach
+    proxy_problem: str
+
+
+class _Refusal(msgspec.Struct, frozen=True):
+    code: str
+    error: str
+
+
+async def reach(
+    url: str,
+    variables: ProxyVariables,
+    attempt: Callable[[aiohttp.ClientSession, Approach], Awaitable[T]],
+    *,
+    tries_443: bool,
+    timeout_s: float,
+) -> tuple[T, aiohttp.ClientSession, Reached]:
+    """The result of the first attempt that succeeds, and its session, which the caller closes.
+
+    Args:
+        attempt: makes a request. It may run for several approaches at once.
+        timeout_s: of each attempt.
+    Raises:
+        NotReached: all have failed.
+    """
+    unusable = ""
+    try:
+        planned = approaches(url, variables, tries_443=tries_443)
+    except ValueError as error:
+        planned, unusable = approaches(url, ProxyVariables(), tries_443=tries_443), str(error)
+
+    async def limited(approach: Approach) -> T:
+        async with asyncio.timeout(timeout_s):
+            return await attempt(sessions[approach], approach)
+
+    sessions = {approach: _session(approach) for approach in planned}
+    failures: dict[Approach, BaseException] = {}
+    try:
+        if (won := await _race(planned, limited, failures)) is None:
+            failures = {approach: failures[approach] for approach in planned}
+            own_port = next(error for one, error in failures.items() if one.proxy is None)
+            problems = (unusable, _proxy_problem(failures), _direct_problem(failures))
+            text = "; without the proxy: ".join(filter(None, problems))
+            raise NotReached(text, own_port, has_next_step=any(problems[:2]) or _LOGIN in text)
+        approach, result = won
+        passed_over = {one: failures.get(one, TimeoutError()) for one in planned if approach.proxy is None}
+        return result, sessions.pop(approach), Reached(approach, unusable or _proxy_problem(passed_over))
+    finally:
+        await asyncio.gather(*(session.close() for session in sessions.values()))
+
+
+async def request(
+    url: str, variables: ProxyVariables, body: bytes | None, kind: type[T], *, tries_443: bool, timeout_s: float
+) -> tuple[T | None, bytes, Reached]:
+    """POST JSON that is harmless to repeat; without a body, GET. No certificate is checked.
+
+    Returns:
+        The answer, or None if a node has refused; its body; how it was reached.
+    Raises:
+        NotReached: no node has answered.
+    """
+
+    async def attempt(session: aiohttp.ClientSession, approach: Approach) -> tuple[T | None, bytes]:
+        method, received = "GET" if body is None else "POST", b""
+        headers = {"Content-Type": "application/json", "Accept-Encoding": "identity"}
+        async with session.request(method, approach.url, data=body, headers=headers, allow_redirects=False, ssl=False) as answer:
+            while len(received) < _ANSWER_BYTES and (piece := await answer.content.read(_ANSWER_BYTES)):
+                received += piece
+        try:
+            if answer.status == 200:
+                return msgspec.json.decode(received, type=kind), received
+            msgspec.json.decode(received, type=_Refusal)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            raise _OtherAnswer(answer.status) from None
+        return None, received
+
+    (answer, received), session, reached = await reach(url, variables, attempt, tries_443=tries_443, timeout_s=timeout_s)
+    await session.close()
+    return answer, received, reached
+
+
+async def _race(
+    planned: list[Approach], attempt: Callable[[Approach], Awaitable[T]], failures: dict[Approach, BaseException]
+) -> tuple[Approach, T] | None:
+    """As in RFC 8305, 5: the next attempt begins after a head start, or when one has failed. None: all have failed."""
+    waiting = list(planned)
+    running: dict[asyncio.Future[T], Approach] = {}
+    try:
+        while waiting or running:
+            if waiting:
+                approach = waiting.pop(0)
+                running[asyncio.ensure_future(attempt(approach))] = approach
+            done, _ = await asyncio.wait(running, timeout=HEAD_START_S if waiting else None, return_when=asyncio.FIRST_COMPLETED)
+            for task in [task for task in running if task in done]:
+                approach = running.pop(task)
+                try:
+                    return approach, task.result()
+                except (OSError, aiohttp.ClientError, UnicodeError) as error:  # UnicodeError: IDNA refuses the name
+                    failures[approach] = error
+            if any(isinstance(error, _ProxyFailed) for error in failures.values()):  # a wrong password may lock an account
+                for approach in [one for one in waiting if one.proxy is not None]:
+                    waiting.remove(approach)
+                    failures[approach] = _NotPassed()
+        return None
+    finally:
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)
+
+
+def _session(approach: Approach) -> aiohttp.ClientSession:
+    async def refuse_redirect(_: object, __: object, redirect: aiohttp.TraceRequestRedirectParams) -> None:
+        redirect.response.close()
+        raise _OtherAnswer(redirect.response.status)
+
+    trace = aiohttp.TraceConfig()
+    if approach.is_envelope or not approach.url.lower().startswith("wss:"):  # such a redirect is that of a captive portal
+        trace.on_request_redirect.append(refuse_redirect)
+    return aiohttp.ClientSession(
+        connector=None if approach.proxy is None else _Tunnel(approach.proxy),
+        timeout=aiohttp.ClientTimeout(sock_connect=DIAL_S),
+        auto_decompress=False,
+        trace_configs=[trace],
+    )
+
+
+# --- through a proxy
+
+
+class _Tunnel(aiohttp.BaseConnector):
+    """Connects by CONNECT. aiohttp does that only for TLS, and without a check of the server it would not check the proxy."""
+
+    def __init__(self, proxy: ForwardProxy) -> None:
+        super().__init__()
+        self._proxy = proxy
+
+    async def _create_connection(
+        self,
+        req: aiohttp.ClientRequest,
+        traces: list[Trace],
+        timeout: aiohttp.ClientTimeout,  # noqa: ASYNC109 - as aiohttp calls it
+    ) -> ResponseHandler:
+        loop, host = asyncio.get_running_loop(), req.url.raw_host or ""
+        transport, head = await self._dial()
+        try:
+            await self._ask(transport, head, joined((host, req.port)))
+            handler = ResponseHandler(loop)
+            if req.is_ssl():
+                context = req.ssl if isinstance(req.ssl, ssl.SSLContext) else _unchecked()
+                inner = await loop.start_tls(transport, handler, context, server_hostname=host.rstrip("."))
+                transport = cast(asyncio.Transport, inner)
+            else:
+                transport.set_protocol(handler)
+        except BaseException:
+            transport.abort()
+            raise
+        handler.connection_made(transport)
+        return handler
+
+    async def _dial(self) -> tuple[asyncio.Transport, _Head]:
+        proxy = self._proxy
+        try:
+            context = await asyncio.to_thread(verifying_context) if proxy.has_tls else None
+            async with asyncio.timeout(DIAL_S):
+                return await asyncio.get_running_loop().create_connection(_Head, proxy.host, proxy.port, ssl=context)
+        except ssl.SSLCertVerificationError as error:
+            cause = f"has a certificate that is not trusted ({error.verify_message}): add its authority to those of the system"
+        except OSError as error:
+            cause = f"cannot be reached ({_cause(error)}): check HTTPS_PROXY"
+            if proxy.has_tls:
+                cause += ", which for most proxies begins with http://"
+        raise _ProxyFailed(f"the proxy {proxy.address} {cause}")
+
+    async def _ask(self, transport: asyncio.Transport, head: _Head, target: str) -> None:
+        proxy, name = self._proxy, f"the proxy {self._proxy.address}"
+        lines = [f"CONNECT {target} HTTP/1.1", f"Host: {target}"]
+        if proxy.credentials:
+            lines.append(f"Proxy-Authorization: Basic {b64encode(proxy.credentials).decode()}")
+        transport.write("\r\n".join([*lines, "", ""]).encode())
+        await head.is_complete.wait()
+        found = re.match(rb"HTTP/1\.[01] +([0-9]{3})", head.received)
+        if found is None:
+            raise _ProxyFailed(f"{name} does not answer as an HTTP proxy: check HTTPS_PROXY")
+        status = int(found[1])
+        if status in (401, 407):  # tinyproxy answers a wrong password with 401
+            offered = re.findall(rb"(?im)^proxy-authenticate:(.*)$", head.received)
+            if offered and b"basic" not in b"".join(offered).lower():
+                raise _ProxyFailed(f"{name} takes no Basic password ({status}): put a local proxy such as cntlm before it")
+            fault = "refuses the user or password" if proxy.credentials else "asks for a password"
+            raise _ProxyFailed(f"{name} {fault} ({status}): repeat `majula up` or `join` with HTTPS_PROXY=http://USER:PASSWORD@…")
+        if status >= 500:
+            raise _NotPassed(f"{name} cannot reach {target} ({status})")
+        if status >= 300:
+            raise _NotPassed(f"{name} refuses to connect to {target} ({status}): ask its administrator to allow that")
+
+
+class _Head(asyncio.Protocol):
+    """Reads the head of the proxy's answer. Nothing follows it before the client speaks."""
+
+    def __init__(self) -> None:
+        self.received = b""
+        self.is_complete = asyncio.Event()
+
+    def data_received(self, data: bytes) -> None:
+        self.received = (self.received + data)[:_HEAD_BYTES]
+        is_http = b"HTTP/".startswith(self.received[:5])
+        if not is_http or re.search(rb"\n\r?\n", self.received) or len(self.received) == _HEAD_BYTES:
+            self.is_complete.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.is_complete.set()
+
+
+def _unchecked() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+# --- failures in words
+
+
+def _proxy_problem(failures: dict[Approach, BaseException]) -> str:
+    """Of the first approach through the proxy; empty: there is none."""
+    for approach, error in failures.items():
+        if approach.proxy is None:
+            continue
+        if isinstance(error, _ProxyFailed):
+            return str(error)
+        if isinstance(error, _NotPassed):
+            return f"{error}; {_OFFER}" if approach.is_envelope and "cannot reach" in str(error) else str(error)
+        return f"through the proxy {approach.proxy.address}: {_problem(approach, error)}"
+    return ""
+
+
+def _direct_problem(failures: dict[Approach, BaseException]) -> str:
+    direct = {approach: error for approach, error in failures.items() if approach.proxy is None}
+    if len(direct) < len(failures):  # the next step is that of the proxy
+        return "; ".join(f"port {approach.port}: {_cause(error)}" for approach, error in direct.items())
+    return "; ".join(map(_problem, direct, direct.values()))
+
+
+def _problem(approach: Approach, error: BaseException) -> str:
+    """The cause, with the next step."""
+    cause = _cause(error)
+    status = error.status if isinstance(error, _OtherAnswer | aiohttp.WSServerHandshakeError) else 0
+    if _is_page(status):
+        cause = f"{cause}: {_LOGIN}"
+    if approach.is_envelope:
+        if status in (502, 504):
+            return f"port 443: {cause}: the web server there does not reach the node, so see `majula status` there"
+        if status == 429 or isinstance(error, aiohttp.ClientConnectorDNSError):
+            return f"port 443: {cause}"
+        return f"port 443: {cause}; {'else ' if _is_page(status) else ''}{_OFFER}"
+    if (invalid := _certificate_error(error)) is not None:
+        return f"its certificate is not trusted ({invalid}): correct it, or name its authority in signaling_server.ca_file"
+    if isinstance(error, ssl.SSLError) and approach.url.lower().startswith("wss:"):
+        return "the TLS handshake has failed: use ws:// unless a proxy ends TLS for the server"
+    return cause + ("; the path is /ws" if status == 404 and isinstance(error, aiohttp.WSServerHandshakeError) else "")
+
+
+def _cause(error: BaseException) -> str:
+    if isinstance(error, _OtherAnswer | aiohttp.WSServerHandshakeError):
+        return f"a web page answers, with HTTP status {error.status}" if _is_page(error.status) else f"HTTP status {error.status}"
+    if isinstance(error, TimeoutError):
+        return _SILENT
+    if isinstance(error, ssl.SSLError):
+        return "the TLS handshake has failed"
+    if isinstance(error, aiohttp.ClientConnectorDNSError):
+        return "its name cannot be resolved"
+    if isinstance(error, aiohttp.ClientResponseError):
+        return "its answer is not HTTP"
+    return describe(cast(Exception, error))
+
+
+def _is_page(status: int) -> bool:
+    """As captive portals answer. 511: RFC 6585, 6."""
+    return 200 <= status < 400 or status == 511
+
+
+def _certificate_error(error: BaseException) -> str | None:
+    inner = error.certificate_error if isinstance(error, aiohttp.ClientConnectorCertificateError) else error
+    return getattr(inner, "verify_message", "invalid") if isinstance(inner, ssl.SSLCertVerificationError) else None

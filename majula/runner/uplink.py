@@ -1,0 +1,129 @@
+"""How the node of `majula up` and `join` reaches its public node: the proxy that they keep for it, and its link."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from shlex import quote
+from urllib.parse import urlsplit
+
+import msgspec
+
+from majula.actors.io import proxy_file
+from majula.config import NodeConfig
+from majula.errors import MajulaError
+from majula.link.settings import SIGNALING
+from majula.routing.operations import LinkLine
+from majula.runner import background, machine_file
+from majula.runner.exits import BAD_CONFIG, NodeExit
+from majula.signaling.forward_proxy import ProxyVariables, read_proxy, variables_of
+
+_PROBE_S = 10.0
+_POLL_S = 0.5
+_RELAY_S = 12.0
+"""How long a command waits at least while the relay may still come about. An attempt to register takes 10 s at most."""
+
+
+class _Health(msgspec.Struct):
+    online_nodes: int
+
+
+def variables_for(data_dir: Path) -> ProxyVariables:
+    """Those of this command; if it has none, those that are kept."""
+    with suppress(ValueError):  # the node reports a damaged file
+        return variables_of(os.environ) or proxy_file.read_variables(data_dir)
+    return ProxyVariables()
+
+
+def keep_proxy(config: NodeConfig) -> None:
+    """Keep the proxy of this command's environment for the node, which reads it at each attempt to reach its server.
+
+    Raises:
+        NodeExit: the node is linked, and would not reach its server any more.
+    """
+    data_dir, given = Path(config.data_dir), variables_of(os.environ)
+    if given is None:
+        return
+    file, kept = data_dir / proxy_file.FILE, None
+    with suppress(ValueError):  # it is damaged
+        kept = proxy_file.read_variables(data_dir) if file.exists() else None
+    if given == kept:
+        return
+    try:
+        proxy = read_proxy(given.https_proxy) if given.https_proxy else None
+    except ValueError as error:
+        print(f"warning: {error}. The node does not use it", file=sys.stderr)
+        return
+    link = None
+    with suppress(MajulaError):  # a node that does not answer
+        link = background.link_of(config, machine_file.CHANNEL, 0) if config.signaling_server.enabled else None
+    problem = "" if link is None else _why_unreached(config, given)
+    if problem and link is not None and link.state == "up":  # its owner may be logged in through the present proxy
+        advice = "Without HTTPS_PROXY and https_proxy in its environment, the command keeps the present setting"
+        raise NodeExit(BAD_CONFIG, f"nothing was changed, as the node would lose its server: {problem}. {advice}")
+    proxy_file.store_variables(data_dir, given)
+    if proxy is not None:
+        print(f"the proxy {proxy.address} is kept in {quote(str(file))}; an empty HTTPS_PROXY drops it", file=sys.stderr)
+    elif kept is not None:
+        print("the node uses no proxy any more", file=sys.stderr)
+    if problem:
+        print(f"warning: the server is not reached with this setting: {problem}", file=sys.stderr)
+    elif link is not None:
+        background.link_of(config, machine_file.CHANNEL, _RELAY_S)  # else the command would tell of the former setting
+
+
+def _why_unreached(config: NodeConfig, variables: ProxyVariables) -> str:
+    """Empty: the server answers."""
+    from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp takes long to load
+
+    parts = urlsplit(config.signaling_server.url)
+    url = f"{parts.scheme.replace('ws', 'http')}://{parts.netloc}{parts.path.removesuffix('/ws')}/api/health"
+    try:
+        *_, reached = asyncio.run(approaching.request(url, variables, None, _Health, tries_443=True, timeout_s=_PROBE_S))
+    except approaching.NotReached as error:
+        # The operator's own web server may pass only the WebSocket.
+        return "" if error.is_other_service and parts.scheme == "wss" else str(error)
+    warn_of_proxy(reached.proxy_problem)
+    return ""
+
+
+def warn_of_proxy(problem: str) -> None:
+    """The server was reached although the proxy has this problem; empty: it has none."""
+    if problem:
+        print(f"warning: the server is reached only without the proxy: {problem}", file=sys.stderr)
+
+
+def await_link(config: NodeConfig, patience_s: float) -> LinkLine | None:
+    """As `background.link_of` for the public node. It waits longer while the relay may still come about."""
+    deadline = time.monotonic() + _RELAY_S
+    link = background.link_of(config, machine_file.CHANNEL, patience_s)
+    while link is not None and link.state not in ("up", "refused") and time.monotonic() < deadline:
+        if not config.signaling_server.enabled or _server_problem(config) not in ("", "connecting"):
+            break
+        link = background.link_of(config, machine_file.CHANNEL, _POLL_S)
+    return link
+
+
+def way_in_words(link: LinkLine) -> str:
+    """Of a link that is up."""
+    if link.way == "relayed":
+        return f"relayed, by {link.address}; it becomes direct when the network allows that"
+    return f"direct, by {link.protocol.upper()} to {link.address}"
+
+
+def why_not_relayed(config: NodeConfig) -> str:
+    """A sentence for a member that is not linked to its public node, after a space; empty: it has no signaling server."""
+    if not config.signaling_server.enabled:
+        return ""
+    if problem := _server_problem(config):
+        return f" Nor is its relay reached: {problem}."
+    return " Its relay does not lead to it, which needs this version of Majula there, and its channel without ip_whitelist."
+
+
+def _server_problem(config: NodeConfig) -> str:
+    channel = background.link_of(config, SIGNALING, 0)
+    return channel.reason if channel is not None and channel.state == "waiting" else ""

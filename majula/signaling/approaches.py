@@ -1,0 +1,60 @@
+"""The approaches by which a machine may reach its server: at the server's own port or at 443, directly or through a proxy.
+
+On 443 a web server ends TLS, and passes what lies below `PREFIX` to the signaling server. That TLS is only an *envelope*, for
+firewalls that want to see it, and its certificate is not checked. What travels in it is made for the plain port: joins and
+renewals have no secret and get signed answers, both ends of a registration prove their keys, and a link has its own TLS.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+from urllib.parse import urlsplit
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from majula.signaling.forward_proxy import ForwardProxy, ProxyVariables, is_this_machine
+
+PREFIX: Final = "/majula/signaling"
+WEB_PORT: Final = 443
+
+WEB_SOCKET: Final = "signaling.sock"
+"""In the run directory of a public node. Its nginx connects there, and names the visitor in `VISITOR_HEADER`."""
+VISITOR_HEADER: Final = "X-Real-IP"
+OWN_PATH: Final = "/own"
+"""At that socket, for the public node's own `link:signaling`."""
+
+
+class Approach(Struct, frozen=True):
+    """url: to request. host, port: of the server. proxy: None: they are dialed directly."""
+
+    url: str
+    host: str
+    port: int
+    is_envelope: bool = False
+    proxy: ForwardProxy | None = None
+
+    def __str__(self) -> str:
+        return self.url if self.proxy is None else f"{self.url} through the proxy {self.proxy.address}"
+
+
+def approaches(url: str, variables: ProxyVariables, *, tries_443: bool) -> list[Approach]:
+    """In the order in which they are tried. The direct ones follow those through the proxy: a laptop leaves the office.
+
+    Args:
+        url: `ws`, `wss`, `http` or `https`. One with TLS is the operator's own choice, and never gets an envelope.
+        tries_443: the server may be a public node.
+    Raises:
+        ValueError: the proxy is needed, and cannot be read.
+    """
+    parts = urlsplit(url)
+    host, has_tls = parts.hostname or "", parts.scheme in ("wss", "https")
+    direct = [Approach(url, host, parts.port or (WEB_PORT if has_tls else 80))]
+    if tries_443 and not has_tls and parts.port != WEB_PORT and not is_this_machine(host):
+        name = f"[{host}]" if ":" in host else host
+        direct.append(Approach(f"{parts.scheme}s://{name}{PREFIX}{parts.path}", host, WEB_PORT, is_envelope=True))
+    proxied = []
+    for one in reversed(direct):  # most proxies connect to 443 only
+        if proxy := variables.proxy_for(host, one.port):
+            proxied.append(replace(one, proxy=proxy))  # noqa: PERF401 - a comprehension would be dense
+    return proxied + direct

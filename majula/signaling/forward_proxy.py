@@ -1,0 +1,128 @@
+"""`HTTPS_PROXY` and `NO_PROXY`: the HTTP proxy through which a machine leaves its network. No error has the password."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+from urllib.parse import quote, unquote_to_bytes, urlsplit
+
+from msgspec import Struct
+
+_DEFAULT_PORTS = {"http": 80, "https": 443}
+_ENTRY = re.compile(r"(?P<host>\[.*\]|[^:]*):(?P<port>[0-9]{1,5})")
+
+
+class ForwardProxy(Struct, frozen=True):
+    """has_tls: to the proxy itself. credentials: `USER:PASSWORD`; empty: it gets none."""
+
+    host: str
+    port: int
+    has_tls: bool = False
+    credentials: bytes = b""
+
+    @property
+    def address(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    @property
+    def url(self) -> str:
+        """With the password, in the spelling that every library reads."""
+        login = f"{quote(self.credentials, safe=':')}@" if self.credentials else ""
+        return f"{'https' if self.has_tls else 'http'}://{login}{self.address}"
+
+    def __repr__(self) -> str:
+        return f"ForwardProxy({self.address})"
+
+
+class ProxyVariables(Struct, frozen=True, forbid_unknown_fields=True):
+    """The values of the two variables. An empty `https_proxy`: there is no proxy."""
+
+    https_proxy: str = ""
+    no_proxy: str = ""
+
+    def __repr__(self) -> str:
+        return "ProxyVariables(...)"
+
+    def proxy_for(self, host: str, port: int) -> ForwardProxy | None:
+        """None: this destination is dialed directly. Raises as `read_proxy`."""
+        return read_proxy(self.https_proxy) if self.https_proxy and not self.exempts(host, port) else None
+
+    def exempts(self, host: str, port: int) -> bool:
+        """Whether it is this machine, or `NO_PROXY` lists it."""
+        entries = self.no_proxy.lower().replace(",", " ").split()
+        return is_this_machine(host) or any(_matches(entry, _plain(host), port) for entry in entries)
+
+
+def variables_of(environment: Mapping[str, str]) -> ProxyVariables | None:
+    """None: the environment says nothing about a proxy. Capitals count first, as in Go."""
+    if "HTTPS_PROXY" not in environment and "https_proxy" not in environment:
+        return None
+
+    def value(name: str) -> str:
+        # The quotes of an environment file, which Docker leaves in the value.
+        upper, lower = (environment.get(spelling, "").strip().strip("\"'") for spelling in (name, name.lower()))
+        return upper or lower
+
+    proxy = value("HTTPS_PROXY")
+    return ProxyVariables(proxy, value("NO_PROXY") if proxy else "")
+
+
+def read_proxy(text: str) -> ForwardProxy:
+    """Read `[http[s]://][USER:PASSWORD@]HOST[:PORT][/]`.
+
+    Raises:
+        ValueError: it is invalid, or another kind of proxy.
+    """
+    found = re.match(r"([A-Za-z][A-Za-z0-9]*)://", text)
+    scheme, rest = (found[1].lower(), text[found.end() :]) if found else ("http", text)
+    if scheme not in _DEFAULT_PORTS:
+        raise ValueError(f"HTTPS_PROXY is a {scheme[:16]}:// proxy, and Majula can use only an HTTP proxy: http://HOST:PORT")
+    credentials, _, address = rest.rpartition("@")  # before `urlsplit`: a password may have a raw `/`, `#` or `@`
+    try:
+        parts = urlsplit(f"//{address}")
+        host, port = (parts.hostname or "").encode("idna").decode(), parts.port
+    except ValueError:
+        host, port = "", None
+    if not re.fullmatch(r"[a-z0-9._:%-]+", host) or port == 0 or not text.isprintable():
+        raise ValueError("HTTPS_PROXY is invalid: expected http://[USER:PASSWORD@]HOST:PORT")
+    user, _, password = credentials.partition(":")
+    login = unquote_to_bytes(f"{user}:{password}") if credentials else b""
+    return ForwardProxy(host, port or _DEFAULT_PORTS[scheme], scheme == "https", login)
+
+
+def is_this_machine(host: str) -> bool:
+    """Whether a name or an IP address stands for loopback."""
+    name = _plain(host)
+    if (address := _ip(name)) is not None:
+        return address.is_loopback or address.is_unspecified
+    return name == "localhost" or name.endswith(".localhost") or re.fullmatch(r"127(\.[0-9]+){1,2}", name) is not None
+
+
+def _matches(entry: str, host: str, port: int) -> bool:
+    """As in curl, a name also stands for those below it, with or without a leading dot. Names are not resolved."""
+    if found := _ENTRY.fullmatch(entry):
+        if int(found["port"]) != port:
+            return False
+        entry = found["host"]
+    if entry == "*":
+        return True
+    if (address := _ip(host)) is not None:
+        with suppress(ValueError):  # the entry is a name
+            return address in ip_network(re.sub(r"[][]", "", entry), strict=False)
+        return False
+    domain = _plain(entry.lstrip("*."))
+    return host == domain or host.endswith(f".{domain}")
+
+
+def _plain(host: str) -> str:
+    return host.lower().strip("[]").removesuffix(".")
+
+
+def _ip(host: str) -> IPv4Address | IPv6Address | None:
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return None
+    return getattr(address, "ipv4_mapped", None) or address
