@@ -28,7 +28,14 @@ _HEAD_BYTES: Final = 16_384
 _ANSWER_BYTES: Final = 65_536
 _SILENT: Final = "it does not answer"
 _LOGIN: Final = "if this network has a login page, open it in a browser"
-_OFFER: Final = "a network that lets only that port out needs `majula proxies enable` at the server, in this version of Majula"
+_OFFER: Final = "a network that lets only port 443 out needs `majula proxies enable` at the server, in this version of Majula"
+_PROXY: Final = "a network with a proxy needs HTTPS_PROXY"
+_STEPS_AT_443: Final = {
+    400: "a filter or web server on the way does not pass WebSockets",
+    403: "a filter on the way refuses it: ask its administrator to allow this host",
+    429: "this address makes too many attempts: wait a minute",
+    502: "the web server there does not reach the node: see `majula status` there",
+}
 
 T = TypeVar("T")
 
@@ -55,7 +62,11 @@ class _ProxyFailed(aiohttp.ClientError):
 
 
 class _NotPassed(aiohttp.ClientError):
-    """The proxy does not connect to this destination."""
+    """The proxy cannot reach this destination."""
+
+
+class _Forbidden(aiohttp.ClientError):
+    """The proxy refuses to connect to this destination."""
 
 
 class _OtherAnswer(aiohttp.ClientError):
@@ -108,7 +119,7 @@ async def reach(
     failures: dict[Approach, BaseException] = {}
     try:
         if (won := await _race(planned, limited, failures)) is None:
-            failures = {approach: failures[approach] for approach in planned}
+            failures = {approach: failures[approach] for approach in planned if approach in failures}
             own_port = next(error for one, error in failures.items() if one.proxy is None)
             problems = (unusable, _proxy_problem(failures), _direct_problem(failures))
             text = "; without the proxy: ".join(filter(None, problems))
@@ -169,9 +180,7 @@ async def _race(
                 except (OSError, aiohttp.ClientError, UnicodeError) as error:  # UnicodeError: IDNA refuses the name
                     failures[approach] = error
             if any(isinstance(error, _ProxyFailed) for error in failures.values()):  # a wrong password may lock an account
-                for approach in [one for one in waiting if one.proxy is not None]:
-                    waiting.remove(approach)
-                    failures[approach] = _NotPassed()
+                waiting = [one for one in waiting if one.proxy is None]
         return None
     finally:
         for task in running:
@@ -262,7 +271,7 @@ class _Tunnel(aiohttp.BaseConnector):
         if status >= 500:
             raise _NotPassed(f"{name} cannot reach {target} ({status})")
         if status >= 300:
-            raise _NotPassed(f"{name} refuses to connect to {target} ({status}): ask its administrator to allow that")
+            raise _Forbidden(f"{name} refuses to connect to {target} ({status}): ask its administrator to allow that")
 
 
 class _Head(asyncio.Protocol):
@@ -297,19 +306,23 @@ def _proxy_problem(failures: dict[Approach, BaseException]) -> str:
     for approach, error in failures.items():
         if approach.proxy is None:
             continue
-        if isinstance(error, _ProxyFailed):
+        if isinstance(error, _ProxyFailed | _Forbidden):
             return str(error)
         if isinstance(error, _NotPassed):
-            return f"{error}; {_OFFER}" if approach.is_envelope and "cannot reach" in str(error) else str(error)
-        return f"through the proxy {approach.proxy.address}: {_problem(approach, error)}"
+            return f"{error}; {_OFFER}" if approach.is_envelope else str(error)
+        return f"port {approach.port} through the proxy {approach.proxy.address}: {_problem(approach, error)}"
     return ""
 
 
 def _direct_problem(failures: dict[Approach, BaseException]) -> str:
-    direct = {approach: error for approach, error in failures.items() if approach.proxy is None}
-    if len(direct) < len(failures):  # the next step is that of the proxy
-        return "; ".join(f"port {approach.port}: {_cause(error)}" for approach, error in direct.items())
-    return "; ".join(map(_problem, direct, direct.values()))
+    if len(failures) == 1:
+        return _problem(*next(iter(failures.items())))
+    has_proxy = any(approach.proxy is not None for approach in failures)
+    parts = []
+    for approach, error in failures.items():
+        if approach.proxy is None:  # beside a proxy, the next step is that of the proxy
+            parts.append(f"port {approach.port}: {_cause(error) if has_proxy else _problem(approach, error)}")
+    return "; ".join(parts)
 
 
 def _problem(approach: Approach, error: BaseException) -> str:
@@ -317,13 +330,12 @@ def _problem(approach: Approach, error: BaseException) -> str:
     cause = _cause(error)
     status = error.status if isinstance(error, _OtherAnswer | aiohttp.WSServerHandshakeError) else 0
     if _is_page(status):
-        cause = f"{cause}: {_LOGIN}"
+        return f"{cause}: {_LOGIN}" + (f"; else {_OFFER}" if approach.is_envelope else "")
     if approach.is_envelope:
-        if status in (502, 504):
-            return f"port 443: {cause}: the web server there does not reach the node, so see `majula status` there"
-        if status == 429 or isinstance(error, aiohttp.ClientConnectorDNSError):
-            return f"port 443: {cause}"
-        return f"port 443: {cause}; {'else ' if _is_page(status) else ''}{_OFFER}"
+        if isinstance(error, aiohttp.ClientConnectorDNSError):
+            return f"{cause}; {_PROXY}"
+        may_need_proxy = approach.proxy is None and isinstance(error, TimeoutError)
+        return f"{cause}; {_STEPS_AT_443.get(status, _OFFER)}" + (f", and {_PROXY}" if may_need_proxy else "")
     if (invalid := _certificate_error(error)) is not None:
         return f"its certificate is not trusted ({invalid}): correct it, or name its authority in signaling_server.ca_file"
     if isinstance(error, ssl.SSLError) and approach.url.lower().startswith("wss:"):

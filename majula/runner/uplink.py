@@ -65,7 +65,11 @@ def keep_proxy(config: NodeConfig) -> None:
     if problem and link is not None and link.state == "up":  # its owner may be logged in through the present proxy
         advice = "Without HTTPS_PROXY and https_proxy in its environment, the command keeps the present setting"
         raise NodeExit(BAD_CONFIG, f"nothing was changed, as the node would lose its server: {problem}. {advice}")
-    proxy_file.store_variables(data_dir, given)
+    try:
+        proxy_file.store_variables(data_dir, given)
+    except OSError as error:  # a node starts with a full disk too
+        print(f"warning: the proxy cannot be kept in {quote(str(file))} ({error.strerror}): repeat this later", file=sys.stderr)
+        return
     if proxy is not None:
         print(f"the proxy {proxy.address} is kept in {quote(str(file))}; an empty HTTPS_PROXY drops it", file=sys.stderr)
     elif kept is not None:

@@ -52,7 +52,7 @@ def approaches(url: str, variables: ProxyVariables, *, tries_443: bool) -> list[
     direct = [Approach(url, host, parts.port or (WEB_PORT if has_tls else 80))]
     if tries_443 and not has_tls and parts.port != WEB_PORT and not is_this_machine(host):
         name = f"[{host}]" if ":" in host else host
-        direct.append(Approach(f"{parts.scheme}s://{name}{PREFIX}{parts.path}", host, WEB_PORT, is_envelope=True))
+        direct.append(Approach(f"{parts.scheme}s://{name}:{WEB_PORT}{PREFIX}{parts.path}", host, WEB_PORT, is_envelope=True))
     proxied = []
     for one in reversed(direct):  # most proxies connect to 443 only
         if proxy := variables.proxy_for(host, one.port):

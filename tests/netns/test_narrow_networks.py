@@ -20,7 +20,7 @@ from tests.netns.machines import HOME, NETS, Machine, open_machines
 from tests.netns.needs import missing
 from tests.netns.test_machines import SSHD, echoes, until_listed
 
-ENVELOPE = "wss://vps.example.org/majula/signaling/ws"
+ENVELOPE = "wss://vps.example.org:443/majula/signaling/ws"
 PROXY = "192.168.1.1:3128"
 PASSWORD = "s3cret.word"
 WITH_PROXY = f"https_proxy=ada:s3cret%2Eword@{PROXY}"
@@ -126,12 +126,14 @@ def test_laptop_joins_by_port_443_and_its_session_outlasts_the_opening_and_closi
 
 def test_laptop_without_dns_joins_and_renews_through_a_proxy_and_links_without_it_elsewhere(machines) -> None:
     vps, _, laptop = machines.values()
-    vps.run("majula proxies enable")
     hosts, token = laptop.run("cat /etc/hosts"), invite(vps)
     set_hosts(laptop, "127.0.0.1 localhost")
     let_out(laptop, "drop")
     with tinyproxy(laptop, vps):
-        refusal = laptop.run(f"HTTPS_PROXY=http://ada:wrong@{PROXY}/ {JOIN}", typed=token, succeeds=False)
+        refused = laptop.start(f"HTTPS_PROXY=http://ada:wrong@{PROXY}/ {JOIN}")
+        print(token, file=refused.stdin, flush=True)
+        vps.run("majula proxies enable")
+        refusal = refused.communicate()[0]
         assert f"the proxy {PROXY} refuses the user or password" in refusal and "wrong" not in refusal
         said = laptop.run(f"{WITH_PROXY} {JOIN}", typed=token)
         assert f"laptop is linked to vps: relayed, by {ENVELOPE} through the proxy {PROXY};" in said

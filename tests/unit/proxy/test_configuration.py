@@ -85,3 +85,21 @@ def test_closed_address_is_in_no_server_and_a_host_with_a_certificate_never_fall
     assert all(listens)
     assert {args[0] for its in listens for args in its} == set(settings.sockets.values()) - set(closed)
     assert all("ssl" in its[0] for server, its in zip(servers, listens, strict=True) if "proxy_pass" in str(server))
+
+
+@pytest.mark.parametrize(
+    ("hosts", "certified", "expected"),
+    [
+        (("shop.test",), "shop.test", [(["vps.a.test"], "envelope.crt")]),
+        (("vps.a.test",), "shop.test", [(["vps.a.test"], "envelope.crt")]),
+        (("vps.a.test", "b.a.test"), "*.a.test", [(["vps.a.test"], "own.pem")]),
+        (("*.a.test",), "*.a.test", [(["*.a.test"], "own.pem")]),
+        (("shop.test",), "vps.a.test", [(["vps.a.test"], "own.pem")]),
+    ],
+)
+def test_route_to_the_signaling_server_is_in_the_one_server_that_gets_the_public_host(hosts, certified, expected):
+    settings = ProxySettings(data_dir="", http="[::]:80", https="[::]:443", public_hosts=("vps.a.test",))
+    proxy, certificate = checked_proxy(replace(SHOP, hosts=hosts), "a"), Certificate("own.pem", (certified,), 0.0)
+    http = configuration([proxy], [certificate], settings, Machine("/run", False, "ca"), "")[-1]["block"]
+    servers = [{line["directive"]: line["args"] for line in one["block"]} for one in http if one["directive"] == "server"]
+    assert [(one["server_name"], *one["ssl_certificate"]) for one in servers if "rewrite" in one] == expected

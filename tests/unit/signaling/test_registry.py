@@ -131,3 +131,14 @@ def test_a53_attempts_are_limited_by_address_and_ipv6_network():
     assert sum(registry.may_attempt(f"2001:db8::{number:x}", 0.0) for number in range(1_000)) == 60
     assert registry.may_attempt("192.0.2.1", 0.0)
     assert sum(registry.may_attempt("2001:db8::1", 5.0) for _ in range(10)) == 5
+
+
+def test_only_nodes_that_return_to_their_channel_reach_the_public_node_by_its_relay(registry):
+    new, old, got = Node(registry, "new"), Node(registry, "old"), []
+    new.may_reach_own = True
+    new.says(Lookup("vps"))
+    registry.register_own(Registration("vps", b"own", "", lambda data: not got.append(decode(data)), 0.0))
+    for node in (new, old):
+        node.says(Packets("vps", [b"x"]))
+    assert got == [Packets("new", [b"x"])] and "vps" not in registry.online
+    assert (new.got, old.got) == ([Nodes(("vps",), False), Nodes(("vps",), True)], [Nodes(("vps",), False)])
