@@ -179,7 +179,7 @@ def mesh_settings(
     )
     for channel in config.channels:
         found[link_role(channel)] = _link(channel, config, identity, boot_epoch)
-    if config.signaling_server.enabled or _takes_relayed_links(config):
+    if config.signaling_server.enabled or takes_relayed_links(config):
         found[roles.SIGNALING_LINK] = _signaling_link(config, identity, boot_epoch)
     if config.mesh.auto_connect in ("listed", "all") or (config.mesh.auto_connect == "traffic" and config.mesh.peers):
         found[roles.AUTO_LINK] = _auto(config, identity, boot_epoch)
@@ -373,7 +373,7 @@ def _public_channel(config: NodeConfig, kind: str) -> Channel | None:
     return next((one for one in config.channels if (one.name, one.type) == (PUBLIC_CHANNEL, kind)), None)
 
 
-def _takes_relayed_links(config: NodeConfig) -> bool:
+def takes_relayed_links(config: NodeConfig) -> bool:
     """Whether it is a public node whose members may come by its relay. That would pass a whitelist of the channel by."""
     channel = _public_channel(config, "server")
     is_name_free = all(one.name != SIGNALING for one in config.channels)

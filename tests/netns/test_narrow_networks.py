@@ -117,6 +117,7 @@ def test_laptop_joins_by_port_443_and_its_session_outlasts_the_opening_and_closi
 
     let_out(laptop, "accept")
     until_way(laptop, "vps", "direct")
+    until_way(laptop, "home", "direct")
     assert echoes(session)
 
     let_out(laptop, "tcp dport 443 accept")
