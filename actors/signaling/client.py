@@ -88,6 +88,7 @@ class SignalingClient:
         self._server_id = ""
         self._variables = ProxyVariables()  # with which it has connected
         self._proxied: Welcome | None = None  # of a server that was reached through a proxy, which hides its address
+        self._resolving: asyncio.Task[tuple[str, ...]] | None = None
         self._must_leave = asyncio.Event()
         self._message_bytes = 0
         self._server = ServerAddresses()
@@ -353,10 +354,12 @@ class SignalingClient:
         name = urlsplit(self._settings.url).hostname or ""
         hosts = welcome.ipv4_hosts
         if not is_ipv6(name):
-            with contextlib.suppress(OSError):  # the name has no IPv4 address, or the time is up
-                resolving = self._actor.loop.getaddrinfo(name, None, family=socket.AF_INET, type=socket.SOCK_DGRAM)
-                async with asyncio.timeout(_RESOLVE_S):
-                    hosts = tuple(sorted(str(found[4][0]) for found in await resolving))
+            if self._resolving is None or self._resolving.done():  # a silent resolver holds a thread for each request
+                self._resolving = self._actor.spawn(_resolve_ipv4(name), name="link.resolve")
+            resolving = self._resolving
+            await asyncio.wait([resolving], timeout=_RESOLVE_S)
+            if resolving.done():
+                hosts = resolving.result() or hosts
         checked = filter(None, (usable((host, welcome.second_port)) for host in hosts))
         return tuple(host for host, _ in checked if not is_ipv6(host))[:IPV4_HOSTS]
 
@@ -402,6 +405,14 @@ class SignalingClient:
         self.problem = problem
         self.has_tried.set()
         self._on_change()
+
+
+async def _resolve_ipv4(name: str) -> tuple[str, ...]:
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(name, None, family=socket.AF_INET, type=socket.SOCK_DGRAM)
+    except (OSError, UnicodeError):  # it has no such address
+        return ()
+    return tuple(sorted(str(one[4][0]) for one in found))
 
 
 def _trusting(ca_file: str) -> ssl.SSLContext:

@@ -145,3 +145,11 @@ async def test_other_answer_on_443_has_its_next_step_for_a_request_and_for_a_web
         await network.get()
     with pytest.raises(NotReached, match=words):
         await approaching.reach(url, ProxyVariables(), upgrade, tries_443=True, timeout_s=60)
+
+
+async def test_plain_request_to_a_listener_with_tls_counts_as_reset_and_a_closed_port_does_not(network):
+    for port, is_reset in ((network.own_port, False), (await network.listen(NODE, network.tls), True)):
+        network.own_port = port
+        with pytest.raises(NotReached) as failed:
+            await network.get()
+        assert failed.value.is_reset == is_reset
