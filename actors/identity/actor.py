@@ -324,7 +324,7 @@ class IdentityActor(MajulaActor):
             renew = partial(self._renew_as_authority, schedule)
             await renew_if_due(self, schedule, renew)  # before the node is ready
         else:
-            client = AuthorityClient(config.node_id, self._identity.keys, self._requests, config.signaling_url)
+            client = AuthorityClient(config.node_id, self._identity.keys, self._requests, config.signaling_url, config.data_dir)
             renew = partial(self._renew_as_member, schedule, client)
         self.spawn(keep_renewing(self, schedule, renew), name="renewal")
 

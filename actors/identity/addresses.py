@@ -65,7 +65,7 @@ class Addresses:
         self._requests = requests
         self._address = settings.public_address and canonical(settings.public_address)
         self._served = tuple(dict.fromkeys(map(canonical, settings.former_addresses)))
-        self._path = Path(settings.data_dir) / ADDRESS
+        self._data_dir = Path(settings.data_dir)
         self._exchange = AddressExchange(book)
         self._on_disk = book.encode()
         self._disk = LateWrite(actor, self._store, name="identity.address")
@@ -112,7 +112,7 @@ class Addresses:
         if content == self._on_disk:
             return
         try:
-            await asyncio.to_thread(store_file, self._path, content)
+            await asyncio.to_thread(store_file, self._data_dir / ADDRESS, content)
         except OSError as error:
             raise not_stored(error) from error
         self._on_disk = content
@@ -207,7 +207,7 @@ class Addresses:
         shown: config.ConfigDocument = await self._requests.ask("", config.SHOW, config.ConfigShowRequest(defaults=True))
         needed = following(shown.document, notice.address, replaced)
         if needed.change:
-            if reason := await why_unreachable(notice, self._trust, needed.left_link):
+            if reason := await why_unreachable(notice, self._trust, needed.left_link, self._data_dir):
                 return Progress(state="unreachable", reason=reason)
             if self._book.notice == notice:
                 await self._requests.ask("", config.CHANGE, config.ConfigChangeRequest(needed.change, revision=shown.revision))

@@ -5,18 +5,27 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 from majula.actors.io.dialing import DIAL_S, describe
+from majula.actors.io.proxy_file import read_variables
 from majula.config.moving import link_address, signaling_keys
 from majula.config.values import split_address
 from majula.identity.addresses import Notice
 from majula.identity.trust import Trust
 from majula.link.handshake import HANDSHAKE_S, NONCE_BYTES, PROOF_BYTES
 from majula.link.settings import KnownServer
+from majula.signaling.approaches import Approach
+from majula.signaling.forward_proxy import ProxyVariables
 from majula.signaling.protocol import begin_handshake, continue_handshake
 
+if TYPE_CHECKING:
+    import aiohttp
 
-async def why_unreachable(notice: Notice, trust: Trust, left_link: str) -> str:
+
+async def why_unreachable(notice: Notice, trust: Trust, left_link: str, data_dir: Path) -> str:
     """Why this node would be worse off at the announced address; empty: it would not.
 
     Args:
@@ -26,7 +35,7 @@ async def why_unreachable(notice: Notice, trust: Trust, left_link: str) -> str:
     # A network that lets no link pass loses none.
     if left_link and (problem := await _why_closed(link)) and not await _why_closed(left_link):
         return f"{link}: {problem}"
-    problem = await _why_unproven(notice, trust)
+    problem = await _why_unproven(notice, trust, data_dir)
     return problem and f"{notice.address}: {problem}"
 
 
@@ -42,29 +51,29 @@ async def _why_closed(address: str) -> str:
     return ""
 
 
-async def _why_unproven(notice: Notice, trust: Trust) -> str:
+async def _why_unproven(notice: Notice, trust: Trust, data_dir: Path) -> str:
     """Let the signaling server there prove its name. This node sends no proof, so its registration stays as it is."""
-    import aiohttp  # noqa: PLC0415 - megabytes that most nodes never need in this process
+    from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp: megabytes that most nodes never need in this process
 
-    nonce = secrets.token_bytes(NONCE_BYTES)
-    handshake = begin_handshake(trust, nonce, time.monotonic(), is_node=True, server=KnownServer(notice.node))
-    url = signaling_keys(notice.address)["url"]
-    try:
-        async with (
-            asyncio.timeout(DIAL_S + HANDSHAKE_S),
-            aiohttp.ClientSession() as session,
-            session.ws_connect(url, max_msg_size=2 * PROOF_BYTES) as websocket,
-        ):
+    async def attempt(session: aiohttp.ClientSession, approach: Approach) -> str:
+        nonce = secrets.token_bytes(NONCE_BYTES)
+        handshake = begin_handshake(trust, nonce, time.monotonic(), is_node=True, server=KnownServer(notice.node))
+        async with session.ws_connect(approach.url, max_msg_size=2 * PROOF_BYTES, ssl=False) as websocket:
             await websocket.send_bytes(handshake.to_send[0])
             while handshake.accepted is None and handshake.refusal is None:
                 message = await websocket.receive()
-                if message.type != aiohttp.WSMsgType.BINARY:
-                    return "the connection was closed"
+                if not isinstance(message.data, bytes):
+                    raise ConnectionResetError("the connection was closed")
                 continue_handshake(handshake, message.data, time.monotonic(), time.time())
-    except TimeoutError:
-        return "no answer"
-    except aiohttp.WSServerHandshakeError as error:
-        return f"it answers with HTTP status {error.status}"
-    except (OSError, aiohttp.ClientError) as error:
-        return describe(error)
-    return "" if handshake.refusal is None else f"what answers there is not {notice.node} ({handshake.refusal.code})"
+        return "" if handshake.refusal is None else f"what answers there is not {notice.node} ({handshake.refusal.code})"
+
+    variables = ProxyVariables()
+    with suppress(ValueError):  # `link:signaling` reports it
+        variables = await asyncio.to_thread(read_variables, data_dir)
+    url = signaling_keys(notice.address)["url"]
+    try:
+        problem, session, _ = await approaching.reach(url, variables, attempt, tries_443=True, timeout_s=DIAL_S + HANDSHAKE_S)
+    except approaching.NotReached as error:
+        return str(error)
+    await session.close()
+    return problem

@@ -18,6 +18,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from majula.actors.io.proxy_file import environment_for
 from majula.actorsystem.actor import MajulaActor
 from majula.datadir import decode_stored, load_file, store_file
 from majula.errors import ConfigError
@@ -216,7 +217,9 @@ def write_if_accepted(file: Path, content: bytes) -> None:
 async def _run(order: Order) -> OrderResult:
     command = (sys.executable, "-P", "-m", "majula.actors.proxy.acme_order")
     pipe = subprocess.PIPE
-    process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe)  # noqa: S603, ASYNC220 - as in `Nginx._start`
+    data_dir = Path(order.account_file).parents[2]  # DATA_DIR/acme/AUTHORITY/account.key
+    env = await asyncio.to_thread(environment_for, order.directory, data_dir)
+    process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, env=env)  # noqa: S603, ASYNC220 - as for nginx
     try:
         output, errors = await asyncio.to_thread(_communicate, process, msgspec.json.encode(order))
     finally:

@@ -125,8 +125,8 @@ class SignalingLinkActor(LinkActor):
         await self._addresses.write()
 
     def statistics(self) -> dict[str, int | float | str]:
-        relayed = sum(path.ways.confirmed is None for path in self._paths.values())
-        return super().statistics() | {"relayed_peers": relayed}
+        relayed = sorted(path.peer for path in self._paths.values() if path.ways.confirmed is None)
+        return super().statistics() | {"relayed_peers": len(relayed), "relayed_peer_names": " ".join(relayed[:16])}
 
     def findings(self) -> Iterator[Finding]:
         yield from super().findings()
@@ -334,7 +334,10 @@ class SignalingLinkActor(LinkActor):
             self._to_flush.add(path.connection)
             self._schedule_flush()
         for target, probe in ways.take_probes(now):
-            self._client.send(target, [probe])
+            if ways.direct is None:
+                self._client.search(target, probe)
+            else:
+                self._client.send(target, [probe])
         if path.used != ways.confirmed:
             path.used = ways.confirmed
             path.conversation.sender.path_changed(has_failed=path.used is None)
@@ -358,7 +361,8 @@ class SignalingLinkActor(LinkActor):
 
     def _report_way(self, path: _Path) -> None:
         direct, reason = path.ways.confirmed, path.ways.why_relayed(self.node_id, path.peer)
-        way, address = ("direct", joined(direct)) if direct else ("relayed", self._signaling.url)
+        reason = self._client.why_relayed(path.peer) or reason
+        way, address = ("direct", joined(direct)) if direct else ("relayed", self._client.address)
         before, path.reported = path.reported, link.WayChanged(path.peer, path.connection.number, way, address, reason)
         if path.reported != before:
             self.send_role(roles.ROUTER, path.reported)

@@ -441,7 +441,7 @@ def _proxy(config: NodeConfig) -> ProxySettings:
 
 def _public_hosts(config: NodeConfig) -> tuple[str, ...]:
     """As nginx compares them."""
-    addresses = () if config.public is None else (config.public.address,)
+    addresses = () if config.public is None else (config.public.address, *config.public.former)
     return tuple(dict.fromkeys(split_address(address)[0].lower().removesuffix(".") for address in addresses))
 
 

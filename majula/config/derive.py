@@ -8,7 +8,7 @@ import msgspec
 
 from majula import roles
 from majula.config.channels import has_links
-from majula.config.children import children_of, has_tunnels, mesh_settings, remote_policy
+from majula.config.children import children_of, has_tunnels, mesh_settings, remote_policy, takes_relayed_links
 from majula.config.schema import Gateway, NodeConfig
 from majula.config.signaling_server import ServerNode, server_of
 from majula.config.stores import store_names
@@ -91,7 +91,7 @@ def _unused_roles(config: NodeConfig) -> tuple[Role, ...]:
         roles.TRANSFER: has_links(config),
         roles.IDENTITY: has_links(config) or config.mesh.auth == "authority",
         roles.NATS: config.nats is not None,
-        roles.SIGNALING_LINK: config.signaling_server.enabled,
+        roles.SIGNALING_LINK: config.signaling_server.enabled or takes_relayed_links(config),
         roles.SIGNALING: server_of(config) is not None,
     }
     return tuple(role for role, is_used in used.items() if not is_used)

@@ -24,7 +24,8 @@ class KnownServer(msgspec.Struct, frozen=True):
 
 
 class SignalingClientSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """`signaling_server` of the node's file. is_loopback: the server is on this machine. wants_all: `auto_connect` is `all`."""
+    """`signaling_server` of the node's file. is_loopback: the server is on this machine. wants_all: `auto_connect` is `all`.
+    is_own: this public node is the server, and only accepts links. data_dir: has the file of the proxy."""
 
     url: str
     udp_port: int
@@ -35,6 +36,8 @@ class SignalingClientSettings(msgspec.Struct, frozen=True, kw_only=True):
     wants_all: bool = False
     ca_file: str = ""
     server: KnownServer = KnownServer()
+    is_own: bool = False
+    data_dir: str = ""
 
 
 class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):

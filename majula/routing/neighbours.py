@@ -15,6 +15,9 @@ minutes. Such a link is a shortcut beside a path that works. So while it is rela
 
 *Without the server.* With `all` and `traffic` the node at once dials those that answer at a remembered address, as no other path
 may be left. When the server is back, such a link ends like one for traffic.
+
+*Fallback.* A member whose channel does not reach its public node dials that node through the relay. Such a link does not cover
+the channel, and gives way to it.
 """
 
 from __future__ import annotations
@@ -30,12 +33,13 @@ from majula.messages import link
 from majula.messages.base import Role
 from majula.routing.effects import SendToRole
 from majula.routing.link_state import Adjacency, is_significant, link_cost
-from majula.routing.settings import AutoConnect
+from majula.routing.settings import PUBLIC_CHANNEL, AutoConnect
 
 BY_SERVER = ("the signaling server",)
 """Stands for the addresses of a node that has none."""
 # The node with the smaller id dials within the first time, the other one after the second.
 DIAL_FIRST_S, DIAL_THEN_S = 5.0, 20.0
+FALLBACK_S = 1.0  # the head start of the channel
 CHANNELS = 1_024
 # The handshake with a node that has just started can take long, so its round trip says little. The first heartbeats give the
 # cost.
@@ -119,6 +123,8 @@ class Neighbours:
         self._sent_at: dict[str, float] = {}
         self.has_signaling = False
         """False: `link:signaling`, if there is one, is an ordinary channel of that name."""
+        self.public_node = ""
+        """See `RouterSettings`."""
         self.at_server: set[str] = set()
         """Nodes that the signaling server lists."""
         self._located: set[str] = set()
@@ -197,7 +203,7 @@ class Neighbours:
             self.channels.pop(role, None)
         else:
             self._roles[role] = incarnation
-            tells += [SendToRole(role, link.Covered(peer, True)) for peer in self._chosen]
+            tells += [SendToRole(role, link.Covered(peer, self._covers(role, used))) for peer, used in self._chosen.items()]
         return tells, moved
 
     def up(self, role: Role, up: link.Up, now: float) -> tuple[list[SendToRole], bool]:
@@ -214,7 +220,10 @@ class Neighbours:
         tells: list[SendToRole] = []
         newest = up.boot_epoch  # the link has made sure that an earlier start no longer answers; its epoch may be higher
         smaller_dials = self._node_id < up.peer
-        best = min(connections.values(), key=lambda at: (at.up.boot_epoch != newest, at.up.is_dialed != smaller_dials, at.number))
+        best = min(
+            connections.values(),
+            key=lambda at: (at.up.boot_epoch != newest, self._is_fallback(at), at.up.is_dialed != smaller_dials, at.number),
+        )
         for connection in connections.values():
             is_other_way = connection.up.is_dialed != best.up.is_dialed
             if connection is not best and (connection.up.boot_epoch != newest or is_other_way or connection.up.is_dialed):
@@ -292,7 +301,20 @@ class Neighbours:
 
     def _covers(self, role: Role, used: Connection) -> bool:
         """`link:signaling` accepts and dials, so a connection that it has accepted covers its own dialer."""
+        if self._is_fallback(used):
+            return False
         return role != used.role or (role == roles.SIGNALING_LINK and self.has_signaling and not used.up.is_dialed)
+
+    def _is_fallback(self, connection: Connection) -> bool:
+        is_by_server = connection.role == roles.SIGNALING_LINK and self.has_signaling and connection.up.is_dialed
+        return is_by_server and connection.up.peer == self.public_node
+
+    def _needs_fallback(self) -> bool:
+        if (used := self._chosen.get(self.public_node)) is not None:
+            return self._is_fallback(used)
+        server, channel = self.channels.get(roles.SIGNALING_LINK), self.channels.get(roles.LINKS + PUBLIC_CHANNEL)
+        is_registered = server is not None and server.state == "listening"
+        return bool(self.public_node) and is_registered and channel is not None and channel.state != "connected"
 
     def channel(self, role: Role, channel: link.Channel) -> None:
         """The state of a channel."""
@@ -321,9 +343,11 @@ class Neighbours:
                     self._dialed[peer] = addresses
                     tells.append(SendToRole(_dialer(addresses), link.Dial(peer, addresses)))
                 continue
-            if peer in self._chosen or (len(self._dialed) >= self._max_links and peer not in self.requested):
+            if peer in self._chosen or (len(self._dialed) >= self._max_links and peer not in {*self.requested, self.public_node}):
                 self._dial_at.pop(peer, None)
                 continue
+            if peer == self.public_node and addresses == BY_SERVER:
+                self._dial_at.setdefault(peer, now + FALLBACK_S)
             begin = 0.0 if self._node_id < peer or peer in self._listed else DIAL_THEN_S
             at = self._dial_at.setdefault(
                 peer, now + (begin + DIAL_FIRST_S * self._draw()) / (10 if addresses == BY_SERVER else 1)
@@ -354,6 +378,8 @@ class Neighbours:
         if self._auto_connect in ("all", "traffic"):
             wanted |= dict.fromkeys(self._located - {peer for peer in listed if listed[peer]}, BY_SERVER)
         wanted |= dict.fromkeys(self.requested | self._kept_by_server(listed), BY_SERVER)
+        if self._needs_fallback():
+            wanted[self.public_node] = BY_SERVER
         running = self._roles.keys() - (() if self.has_signaling else (roles.SIGNALING_LINK,))
         return {peer: found for peer, found in sorted(wanted.items()) if _dialer(found) in running and peer != self._node_id}
 

@@ -114,6 +114,7 @@ class RouterCore:
             draw=random.random,
         )
         self.neighbours.has_signaling = settings.has_signaling
+        self.neighbours.public_node = settings.public_node
         self.announcer = Announcer(
             settings,
             epoch=epoch,
@@ -299,6 +300,7 @@ class RouterCore:
         """Apply changed settings."""
         self.settings = settings
         self.origins.max_nodes = settings.max_nodes
+        self.neighbours.public_node = settings.public_node
         self.neighbours.configure(
             auto_connect=settings.auto_connect,
             max_links=settings.max_links,

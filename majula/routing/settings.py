@@ -10,6 +10,9 @@ from majula.identity.settings import IdentitySettings
 
 AutoConnect = Literal["none", "listed", "traffic", "all"]
 
+PUBLIC_CHANNEL = "public"
+"""The channel on which a public node listens, and by which a member dials it."""
+
 
 class KnownPeer(msgspec.Struct, frozen=True):
     """A node that is named in the configuration. addresses: where it takes links, `host:port`; empty: learned from other
@@ -26,6 +29,7 @@ class RouterSettings(msgspec.Struct, frozen=True, kw_only=True):
     identity: the node's identity and whom it trusts; None: no channels, no mesh.
     auto_connect: which nodes it dials by itself: none, those in `peers`, also those that it sends to, or all that it learns of.
     peers: nodes that the configuration names.
+    public_node: the signaling server, if the channel `public` leads to it too; empty: there is none.
     max_links: how many nodes it dials by itself.
     advertise: addresses `host:port` at which this node takes links; announced to the mesh.
     max_nodes: nodes of the mesh that are kept. A larger number costs memory only.
@@ -41,6 +45,7 @@ class RouterSettings(msgspec.Struct, frozen=True, kw_only=True):
     auto_connect: AutoConnect = "none"
     peers: tuple[KnownPeer, ...] = ()
     has_signaling: bool = False
+    public_node: str = ""
     max_links: int = 64
     advertise: tuple[str, ...] = ()
     max_nodes: int = 10_000

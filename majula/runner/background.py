@@ -26,6 +26,7 @@ from majula.errors import Unavailable
 from majula.findings import Finding
 from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
+from majula.runner.machine_file import CHANNEL
 from majula.runner.process import LOG_FILE
 from majula.telemetry.operations import COMMAND_AGENT
 
@@ -139,7 +140,7 @@ def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | N
     channel: empty: any.
     """
     socket = socket_of(config)
-    return None if socket is None else asyncio.run(_await_link(socket, channel, patience_s))
+    return None if socket is None else asyncio.run(_await_link(socket, channel, patience_s, config.signaling_server.peer_id))
 
 
 def socket_of(config: NodeConfig) -> str | None:
@@ -153,7 +154,7 @@ def connect(socket: str) -> AbstractAsyncContextManager[majula.Client]:
     return majula.connect(socket, token="", agent=f"{COMMAND_AGENT}{majula.__version__}")
 
 
-async def _await_link(address: str, channel: str, patience_s: float) -> LinkLine:
+async def _await_link(address: str, channel: str, patience_s: float, public_node: str) -> LinkLine:
     deadline = time.monotonic() + patience_s
     async with connect(address) as client:
         while True:
@@ -161,6 +162,8 @@ async def _await_link(address: str, channel: str, patience_s: float) -> LinkLine
             line = next((one for one in links if one.channel == channel), LinkLine(channel, "", "waiting"))
             if line.state == "covered" or not channel:
                 line = next((one for one in links if one.state == "up"), line)
+            if line.state != "up" and channel == CHANNEL:  # the relay may stand in for it
+                line = next((one for one in links if one.state == "up" and one.peer == public_node), line)
             if line.state == "up" or time.monotonic() > deadline:
                 return line
             await asyncio.sleep(_POLL_S)

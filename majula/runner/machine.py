@@ -31,7 +31,7 @@ from majula.identity.files import init_authority, store_certificates
 from majula.identity.invites import Invitation
 from majula.identity.keys import fingerprint
 from majula.operations import rfc3339
-from majula.runner import background, machine_file, moving
+from majula.runner import background, machine_file, moving, uplink
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, NodeExit, unusable
 from majula.runner.joining import JoinFailed, fetch_certificates, read_invite
 from majula.runner.own_node import Options, OwnNode
@@ -81,6 +81,7 @@ def up(options: Options) -> None:
         moving.refuse_edited_address(node)
     may_move = options.public is not None and node.authority is not None and node.config.public is not None
     config = moving.checked(node, text) if may_move else node.check(text)
+    uplink.keep_proxy(node.config)
     founds = options.public is not None and node.authority is None
     awaited: tuple[str, ...] = ()
     if options.public is not None and may_move and not options.foreground:
@@ -153,6 +154,7 @@ def join(options: Options) -> None:
         if not is_member or read_certificate(node.certificate).expires_at <= time.time():
             text = machine_file.with_signaling_peer(text, issuer_node_of(certificate))
             store_keys = partial(store_certificates, node.data_dir, certificate, root)
+    uplink.keep_proxy(node.config)
     node.apply(text, store_keys)
     if options.foreground:
         node.become()
@@ -199,16 +201,17 @@ def _check_clock(issued_at: float) -> None:
 
 def _link(node: OwnNode, patience_s: float) -> tuple[bool, str]:
     """Whether the member is linked to its public node, and the same in words."""
-    if (link := background.link_of(node.config, machine_file.CHANNEL, patience_s)) is None:
+    if (link := uplink.await_link(node.config, patience_s)) is None:
         return False, "cannot be asked for its link without `native.unix`: see its log"
     if link.state == "up":
-        return True, f"is linked to {link.peer}: {link.way or 'direct'}, by {link.protocol.upper()} to {link.address}"
+        return True, f"is linked to {link.peer}: {uplink.way_in_words(link)}"
     if link.reason.partition(":")[0] == verdicts.KEY_REMOVED:
         return False, f"is not linked: {_REMOVED} {node.how_to_leave()}"
     code, _, refusal = link.reason.partition(": ")
     if code == verdicts.DUPLICATE_KEY:
         return False, f"is not linked: {refusal}. If this machine is a copy, `majula status` says how it joins under its own name"
     advice = "" if link.state == "refused" else f" Is the public node up, and {link.address or 'its channel'} open for TCP?"
+    advice += "" if link.state == "refused" else uplink.why_not_relayed(node.config)
     state = f"is not linked ({link.reason or link.state})"
     if (other := background.link_of(node.config, "", 0)) is not None and other.state == "up":
         state = (

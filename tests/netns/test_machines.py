@@ -141,7 +141,8 @@ def test_session_outlasts_each_change_of_its_way_and_a_removal_ends_it_over_the_
     assert echoes(session)
 
     drop_incoming(laptop, "ip protocol udp", "tcp sport 18444")
-    until_listed(laptop, "routes", lambda route: route["path"] == ["laptop", "home", "vps"])
+    for peer in ("home", "vps"):
+        until_listed(laptop, "links", lambda link, peer=peer: (link["peer"], link["way"]) == (peer, "relayed"))
     assert echoes(session)
 
     assert "confirmed by: home, vps\n" in vps.run("majula nodes remove laptop")

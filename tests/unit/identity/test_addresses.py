@@ -94,15 +94,15 @@ def test_answer_counts_for_its_own_notice_only_and_a_former_version_is_told_apar
     assert exchange.answers(authority.notice) == {}
 
 
-async def test_member_does_not_leave_an_open_link_port_for_a_closed_one():
+async def test_member_does_not_leave_an_open_link_port_for_a_closed_one(tmp_path):
     (closed,) = free_ports(1)
     notice, trust = book_after(A, f"127.0.0.1:{closed - 1}").notice, Trust(node_id="ann", keys=ANN, mode="token")
     with socket.create_server(("127.0.0.1", 0)) as left:
-        reason = await why_unreachable(notice, trust, f"127.0.0.1:{left.getsockname()[1]}")
+        reason = await why_unreachable(notice, trust, f"127.0.0.1:{left.getsockname()[1]}", tmp_path)
     assert reason == f"127.0.0.1:{closed}: Connection refused"
 
 
-async def test_member_does_not_follow_to_another_program():
+async def test_member_does_not_follow_to_another_program(tmp_path):
     async def answer(reader, writer):
         await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n")
@@ -110,4 +110,4 @@ async def test_member_does_not_follow_to_another_program():
 
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
         notice = book_after(A, f"127.0.0.1:{server.sockets[0].getsockname()[1]}").notice
-        assert "HTTP status 404" in await why_unreachable(notice, Trust(node_id="ann", keys=ANN, mode="token"), "")
+        assert "HTTP status 404" in await why_unreachable(notice, Trust(node_id="ann", keys=ANN, mode="token"), "", tmp_path)

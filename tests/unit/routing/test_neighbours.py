@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from majula import roles
 from majula.messages import link
-from majula.routing.neighbours import BY_SERVER, DIAL_FIRST_S, DIAL_THEN_S, IDLE_S, Neighbours
+from majula.routing.neighbours import BY_SERVER, DIAL_FIRST_S, DIAL_THEN_S, FALLBACK_S, IDLE_S, Neighbours
 from majula.routing.settings import AutoConnect
 
 EAST, WEST = "link:east", "link:west"
@@ -272,3 +272,29 @@ def test_link_for_traffic_beats_two_channels_only_while_it_is_direct() -> None:
     assert is_preferred()
     assert mine.way_changed(roles.SIGNALING_LINK, link.WayChanged("x", 1, "relayed", "", ""))
     assert not is_preferred()
+
+
+def narrow_member(channel_state: str = "waiting", server_state: str = "listening") -> Neighbours:
+    made = neighbours(auto="traffic", most=0)
+    made.has_signaling, made.public_node = True, "vps"
+    for name, state in (("public", channel_state), ("signaling", server_state)):
+        made.role_changed(f"link:{name}", 1, is_here=True)
+        made.channel(f"link:{name}", link.Channel(name, state, ""))
+    return made
+
+
+def test_member_dials_its_public_node_by_the_relay_until_its_channel_takes_over() -> None:
+    mine = narrow_member()
+    assert mine.dial({}, 0.0) == []
+    assert [tell.message for tell in mine.dial({}, FALLBACK_S)] == [link.Dial("vps", BY_SERVER)]
+    tells, _ = mine.up(roles.SIGNALING_LINK, up("vps"), 2.0)
+    tells += mine.role_changed("link:public", 2, is_here=True)[0]
+    assert {tell.message for tell in tells} == {link.Covered("vps", False)}
+    assert closed([*mine.up("link:public", up("vps"), 3.0)[0]]) == [(roles.SIGNALING_LINK, 1)]
+    assert [tell.message for tell in mine.dial({}, 3.0)] == [link.Undial("vps")]
+
+
+@pytest.mark.parametrize("states", [("connected", "listening"), ("waiting", "waiting")])
+def test_member_needs_no_relay_if_its_channel_is_connected_and_has_none_without_the_server(states: tuple[str, str]) -> None:
+    mine = narrow_member(*states)
+    assert mine.dial({}, 0.0) + mine.dial({}, 60.0) == []
