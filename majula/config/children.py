@@ -13,7 +13,7 @@ from majula.auth.remote_policy import RemoteRule
 from majula.config.channels import AUTO, has_links, listens_at
 from majula.config.families import listening_hosts, usable_address
 from majula.config.files import has_certificate
-from majula.config.moving import CHANNEL, former_listeners
+from majula.config.moving import former_listeners
 from majula.config.nats import bridge_settings
 from majula.config.reach import shown_address
 from majula.config.rules import is_loopback_host, signaling_host
@@ -489,7 +489,7 @@ def _sockets(channel: Channel, config: NodeConfig) -> dict[str, tuple[str, int]]
     taken = (listens_at(other) for other in config.channels if other is not channel and other.transport == "tcp")
     has_both = config.public is not None and channel.transport == "tcp" and all(one is None or one[1] != port for one in taken)
     found = [(one, port) for one in (listening_hosts(host) if has_both else (host,))]
-    if channel.name == CHANNEL and channel.transport == "tcp":
+    if channel.name == PUBLIC_CHANNEL and channel.transport == "tcp":
         found += [(one, joining_port + 1) for one, joining_port in former_listeners(config.public)]
     # With the address: when it changes, the new socket is bound while the channel still uses the old one.
     return {f"link-{channel.name}@{shown_address(*one)}" + ("/udp" if channel.protocol == "kcp" else ""): one for one in found}

@@ -5,20 +5,18 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from msgspec import Struct
 
 from majula.config.families import listening_hosts
 from majula.config.values import split_address
+from majula.routing.settings import PUBLIC_CHANNEL
 
 if TYPE_CHECKING:
     from majula.config.schema import Channel, NodeConfig
     from majula.config.signaling_schema import Public
-
-CHANNEL: Final = "public"
-"""The channel on which the public node listens, and by which a member dials it."""
 
 
 def canonical(address: str) -> str:
@@ -61,7 +59,7 @@ def former_listeners(public: Public | None) -> tuple[tuple[str, int], ...]:
 def public_channel(config: NodeConfig) -> Channel | None:
     """The channel at which members dial this public node: that of `majula up`, else one on the port after the joining port."""
     servers = [one for one in config.channels if one.type == "server" and one.protocol == "tcp"]
-    named = [one for one in servers if one.name == CHANNEL]
+    named = [one for one in servers if one.name == PUBLIC_CHANNEL]
     beside = [one for one in servers if config.public and split_address(one.listen_addr)[1] == config.public.port + 1]
     return next(iter(named + beside), None)
 
@@ -72,7 +70,7 @@ def strands_members(before: NodeConfig, after: NodeConfig) -> str:
     if old is None or new is None or canonical(old.address) == canonical(new.address):
         return ""
     channel = public_channel(after)
-    has_channel = channel is not None and channel.name == CHANNEL and split_address(channel.listen_addr)[1] == new.port + 1
+    has_channel = channel is not None and channel.name == PUBLIC_CHANNEL and split_address(channel.listen_addr)[1] == new.port + 1
     if has_channel and canonical(old.address) in map(canonical, new.former):
         return ""
     return (
@@ -113,7 +111,7 @@ def following(document: Mapping[str, Any], address: str, replaced: Collection[st
         elif dialed in replaced_links and channel["protocol"] == "tcp":
             change.setdefault("channels", {})[channel["name"]] = {"remote_addr": link_address(address)}
             left_link = dialed
-        elif channel["name"] == CHANNEL:
+        elif channel["name"] == PUBLIC_CHANNEL:
             own.append(dialed)
     signaling = document["signaling_server"]
     if signaling["enabled"]:

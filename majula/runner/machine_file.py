@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from majula.config import moving
 from majula.config.editing import Change, edited, merged
 from majula.config.moving import link_address, signaling_keys
 from majula.config.plain import given_values
 from majula.config.reach import shown_address
 from majula.config.signaling_schema import Public
+from majula.routing.settings import PUBLIC_CHANNEL
 
-CHANNEL = moving.CHANNEL
+CHANNEL = PUBLIC_CHANNEL
 
 _FIRST = """\
 # The node of `majula up`. `majula config template` shows every setting.

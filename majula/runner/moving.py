@@ -19,7 +19,7 @@ from majula.api.cli.output import printable
 from majula.config import NodeConfig
 from majula.config.files import has_members, replace_file, shown
 from majula.config.load import Surroundings, read_node_config
-from majula.config.moving import CHANNEL, canonical, link_address, public_channel, signaling_keys, strands_members
+from majula.config.moving import canonical, link_address, public_channel, signaling_keys, strands_members
 from majula.config.revisions import RevisionStore
 from majula.config.values import split_address
 from majula.errors import ConfigError, MajulaError
@@ -27,6 +27,7 @@ from majula.identity.address_operations import ANNOUNCE, AnnounceAnswer, Announc
 from majula.identity.files import load_address_book
 from majula.identity.invites import Invitation
 from majula.identity.settings import FORMER_ADDRESSES
+from majula.routing.settings import PUBLIC_CHANNEL
 from majula.runner import background, machine_file
 from majula.runner.exits import BAD_CONFIG, NOT_READY, USAGE, NodeExit
 from majula.runner.own_node import OwnNode
@@ -73,14 +74,14 @@ def moved_text(node: OwnNode, text: bytes, address: str) -> bytes:
     if len(register.members) > 1 or register.invites:
         if not dialed:
             advice = f"give it another name in {node.file}, so that it stays"
-            raise NodeExit(USAGE, f"members may dial the channel {CHANNEL}, which has a port of its own: {advice}")
+            raise NodeExit(USAGE, f"members may dial the channel {PUBLIC_CHANNEL}, which has a port of its own: {advice}")
         former = list(dict.fromkeys(map(canonical, (*public.former, dialed, present))))
         former = [one for one in former if one != canonical(address)]
     if len(former) > FORMER_ADDRESSES:
         raise NodeExit(USAGE, f"this node serves {FORMER_ADDRESSES} former addresses: delete some of `public.former` first")
     channel = public_channel(node.config)
     moved = replace(public, address=address, former=tuple(former))
-    return machine_file.as_moved(text, moved, CHANNEL if channel is None else channel.name)
+    return machine_file.as_moved(text, moved, PUBLIC_CHANNEL if channel is None else channel.name)
 
 
 def _dialed_address(node: OwnNode, last: NodeConfig, present: str) -> str:
@@ -204,7 +205,7 @@ def _advice(member: MemberAddress, *, has_former: bool) -> str:
 def _by_hand(address: str) -> str:
     """Former versions need the restart."""
     keys = {f"signaling_server.{key}": value for key, value in signaling_keys(address).items()}
-    words = ["majula", "config", "apply", "--set", f"channels.{CHANNEL}.remote_addr={link_address(address)}"]
+    words = ["majula", "config", "apply", "--set", f"channels.{PUBLIC_CHANNEL}.remote_addr={link_address(address)}"]
     for key, value in keys.items():
         words += ["--set", f"{key}={value}"]
     return f"{join(words)} && majula restart"
