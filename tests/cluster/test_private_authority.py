@@ -141,8 +141,7 @@ EXPECTED = {
     # These verify nothing by TLS: the peer proves a key, or `verify` is off. The last one only parses certificates.
     "actors/link/tls.py": ["PROTOCOL_TLS_CLIENT"],
     "actors/proxy/targets.py": ["PROTOCOL_TLS_CLIENT"],
-    "actors/identity/renewal.py": ["ClientSession"],
-    "majula/runner/joining.py": ["HTTPSConnection", "PROTOCOL_TLS_CLIENT"],
+    "actors/io/approaching.py": ["ClientSession", "PROTOCOL_TLS_CLIENT"],
     "actors/proxy/authorities.py": ["PROTOCOL_TLS_CLIENT"],
     # These pass `verifying_context` on.
     "actors/proxy/acme_order.py": ["ClientNetwork"],

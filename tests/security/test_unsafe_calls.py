@@ -61,7 +61,10 @@ GATE = {
 }  # fmt: skip
 
 PASSED = {
-    ("actors/identity/renewal.py", "ssl=False"): "the request has no secret, and the authority signs the answer",
+    ("actors/identity/probe.py", "ssl=False"): "the server proves its key inside, and the node sends no proof",
+    ("actors/io/approaching.py", "ssl=False"): "joins and renewals have no secret, and their answers prove themselves",
+    ("actors/io/approaching.py", "check_hostname"): "the same, and the envelope of port 443, through a proxy",
+    ("actors/io/approaching.py", "CERT_NONE"): "as above",
     ("actors/proxy/targets.py", "CERT_NONE"): "health checks of targets with `verify: false`; they send no secret",
     ("actors/proxy/targets.py", "check_hostname"): "the same",
     ("majula/actorsystem/pickling.py", "import pickle"): "see above",
@@ -72,8 +75,6 @@ PASSED = {
     ("api/sdk/trust.py", "CERT_NONE"): "as above; the comparison is made before a byte is sent",
     ("actors/link/tls.py", "check_hostname"): "the handshake inside proves both nodes, over the hash of this very certificate",
     ("actors/link/tls.py", "CERT_NONE"): "as above; nothing but the handshake is sent before",
-    ("majula/runner/joining.py", "check_hostname"): "the invite proves request and answer, and never travels itself",
-    ("majula/runner/joining.py", "CERT_NONE"): "as above",
 }
 
 
