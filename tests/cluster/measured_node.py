@@ -26,6 +26,7 @@ from tests.sizes import sizes_of_process
 SOON_S = 0.5
 
 LOWERED = {
+    "nat.remembered": {"PEERS": 2},
     "actors.config.tokens": {"_RECENT_ENTRIES": 4, "SWEEP_S": SOON_S},
     "actors.io.streams": {"_ORIGINS": 1},
     "actors.proxy.targets": {"_RETIRED_S": SOON_S},

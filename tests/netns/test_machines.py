@@ -101,6 +101,10 @@ def test_three_machines_link_in_five_commands_and_a_stolen_one_is_removed_in_one
     until_listed(laptop, "routes", lambda route: route["path"] == ["laptop", "home"])
     assert echoes(session)
 
+    reader.follow("A sensor that only publishes")
+    rule = json.loads(home.run("majula deny cellar --json"))["rules"][0]
+    assert (rule["allow"], rule["deny"]) == (["publish:cellar.>"], ["register:*", "send:*", "raft:*"])
+
     reader.follow("The laptop is stolen")
     assert session.wait(PATIENCE_S) != 0
 
