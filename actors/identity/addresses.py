@@ -29,6 +29,7 @@ from majula.identity.files import ADDRESS
 from majula.identity.keys import NodeKeys
 from majula.identity.settings import IdentityRoleSettings
 from majula.identity.trust import Trust
+from majula.signaling.forward_proxy import RefusedPassword
 from majula.storage import not_stored
 
 # Pauses between a member's attempts. They double: a DNS record or a firewall rule may come in a minute, or never.
@@ -66,6 +67,7 @@ class Addresses:
         self._address = settings.public_address and canonical(settings.public_address)
         self._served = tuple(dict.fromkeys(map(canonical, settings.former_addresses)))
         self._data_dir = Path(settings.data_dir)
+        self._password = RefusedPassword()
         self._exchange = AddressExchange(book)
         self._on_disk = book.encode()
         self._disk = LateWrite(actor, self._store, name="identity.address")
@@ -207,7 +209,7 @@ class Addresses:
         shown: config.ConfigDocument = await self._requests.ask("", config.SHOW, config.ConfigShowRequest(defaults=True))
         needed = following(shown.document, notice.address, replaced)
         if needed.change:
-            if reason := await why_unreachable(notice, self._trust, needed.left_link, self._data_dir):
+            if reason := await why_unreachable(notice, self._trust, needed.left_link, self._data_dir, self._password):
                 return Progress(state="unreachable", reason=reason)
             if self._book.notice == notice:
                 await self._requests.ask("", config.CHANGE, config.ConfigChangeRequest(needed.change, revision=shown.revision))

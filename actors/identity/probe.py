@@ -18,14 +18,14 @@ from majula.identity.trust import Trust
 from majula.link.handshake import HANDSHAKE_S, NONCE_BYTES, PROOF_BYTES
 from majula.link.settings import KnownServer
 from majula.signaling.approaches import Approach
-from majula.signaling.forward_proxy import ProxyVariables
+from majula.signaling.forward_proxy import ProxyVariables, RefusedPassword
 from majula.signaling.protocol import begin_handshake, continue_handshake
 
 if TYPE_CHECKING:
     import aiohttp
 
 
-async def why_unreachable(notice: Notice, trust: Trust, left_link: str, data_dir: Path) -> str:
+async def why_unreachable(notice: Notice, trust: Trust, left_link: str, data_dir: Path, password: RefusedPassword) -> str:
     """Why this node would be worse off at the announced address; empty: it would not.
 
     Args:
@@ -35,7 +35,7 @@ async def why_unreachable(notice: Notice, trust: Trust, left_link: str, data_dir
     # A network that lets no link pass loses none.
     if left_link and (problem := await _why_closed(link)) and not await _why_closed(left_link):
         return f"{link}: {problem}"
-    problem = await _why_unproven(notice, trust, data_dir)
+    problem = await _why_unproven(notice, trust, data_dir, password)
     return problem and f"{notice.address}: {problem}"
 
 
@@ -51,7 +51,7 @@ async def _why_closed(address: str) -> str:
     return ""
 
 
-async def _why_unproven(notice: Notice, trust: Trust, data_dir: Path) -> str:
+async def _why_unproven(notice: Notice, trust: Trust, data_dir: Path, password: RefusedPassword) -> str:
     """Let the signaling server there prove its name. This node sends no proof, so its registration stays as it is."""
     from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp: megabytes that most nodes never need in this process
 
@@ -72,7 +72,9 @@ async def _why_unproven(notice: Notice, trust: Trust, data_dir: Path) -> str:
         variables = await asyncio.to_thread(read_variables, data_dir)
     url = signaling_keys(notice.address)["url"]
     try:
-        problem, session, _ = await approaching.reach(url, variables, attempt, tries_443=True, timeout_s=DIAL_S + HANDSHAKE_S)
+        problem, session, _ = await approaching.reach(
+            url, variables, attempt, tries_443=True, timeout_s=DIAL_S + HANDSHAKE_S, password=password
+        )
     except approaching.NotReached as error:
         return str(error)
     await session.close()

@@ -28,7 +28,7 @@ from majula.identity.renewal import RenewalSchedule, accept_renewal, renew_reque
 from majula.operations import rfc3339
 from majula.routing.operations import NODES, NodesAnswer, NodesRequest
 from majula.signaling.approaches import PREFIX
-from majula.signaling.forward_proxy import ProxyVariables
+from majula.signaling.forward_proxy import ProxyVariables, RefusedPassword
 
 _CLOCK_S: Final = 5.0  # timers stand still while a laptop sleeps, and do not notice that the clock is set
 _ANSWER_S: Final = 10.0
@@ -66,6 +66,7 @@ class AuthorityClient:
         self._signaling_url = signaling_url
         self._data_dir = Path(data_dir)
         self._candidates: deque[str] = deque()
+        self._password = RefusedPassword()
 
     async def renew(self, certificate: bytes, authority: bytes) -> tuple[bytes, bytes]:
         """The successors of these certificates, DER. Raises MajulaError or CertificateError."""
@@ -104,7 +105,7 @@ class AuthorityClient:
         with suppress(ValueError):  # `link:signaling` reports it
             variables = await asyncio.to_thread(read_variables, self._data_dir)
         try:
-            return await _post(self._signaling_url, variables, request)
+            return await _post(self._signaling_url, variables, self._password, request)
         except Unauthorized:
             raise
         except MajulaError as error:
@@ -116,7 +117,7 @@ class _Refusal(msgspec.Struct, frozen=True):
     error: str
 
 
-async def _post(signaling_url: str, variables: ProxyVariables, request: RenewRequest) -> RenewAnswer:
+async def _post(signaling_url: str, variables: ProxyVariables, password: RefusedPassword, request: RenewRequest) -> RenewAnswer:
     """The request has no secret and the answer is signed, so the server's TLS certificate adds nothing."""
     from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp: megabytes that most nodes never need in this process
 
@@ -126,7 +127,7 @@ async def _post(signaling_url: str, variables: ProxyVariables, request: RenewReq
     url = f"{'https' if parts.scheme == 'wss' else 'http'}://{address}{prefix}/majula/v1{RENEW.path}"
     try:
         answer, body, _ = await approaching.request(
-            url, variables, msgspec.json.encode(request), RenewAnswer, tries_443=True, timeout_s=_ANSWER_S
+            url, variables, msgspec.json.encode(request), RenewAnswer, tries_443=True, timeout_s=_ANSWER_S, password=password
         )
     except approaching.NotReached as error:
         if error.is_other_service:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import ssl
+import time
 from base64 import b64encode
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, TypeVar, cast
@@ -16,7 +17,7 @@ from aiohttp.client_proto import ResponseHandler
 from majula.actors.io.dialing import DIAL_S, describe, joined
 from majula.api.tls import verifying_context
 from majula.signaling.approaches import Approach, approaches
-from majula.signaling.forward_proxy import ForwardProxy, ProxyVariables
+from majula.signaling.forward_proxy import ForwardProxy, ProxyVariables, RefusedPassword
 
 if TYPE_CHECKING:
     from aiohttp.tracing import Trace
@@ -61,6 +62,10 @@ class _ProxyFailed(aiohttp.ClientError):
     """The proxy itself is the obstacle, whatever the destination."""
 
 
+class _PasswordRefused(_ProxyFailed):
+    """The proxy has got a password, and may have counted a failure for the account."""
+
+
 class _NotPassed(aiohttp.ClientError):
     """The proxy cannot reach this destination."""
 
@@ -96,24 +101,36 @@ async def reach(
     *,
     tries_443: bool,
     timeout_s: float,
+    password: RefusedPassword | None = None,
 ) -> tuple[T, aiohttp.ClientSession, Reached]:
     """The result of the first attempt that succeeds, and its session, which the caller closes.
 
     Args:
         attempt: makes a request. It may run for several approaches at once.
         timeout_s: of each attempt.
+        password: a caller that repeats this keeps one for all its calls.
     Raises:
         NotReached: all have failed.
     """
-    unusable = ""
+    unusable, password = "", password or RefusedPassword()
     try:
         planned = approaches(url, variables, tries_443=tries_443)
     except ValueError as error:
         planned, unusable = approaches(url, ProxyVariables(), tries_443=tries_443), str(error)
 
     async def limited(approach: Approach) -> T:
-        async with asyncio.timeout(timeout_s):
-            return await attempt(sessions[approach], approach)
+        if reason := password.why_withheld(approach.proxy, time.monotonic()):
+            raise _ProxyFailed(reason)
+        try:
+            async with asyncio.timeout(timeout_s):
+                result = await attempt(sessions[approach], approach)
+        except _PasswordRefused as error:
+            assert approach.proxy is not None
+            password.refused(approach.proxy, str(error), time.monotonic())
+            raise
+        if approach.proxy is not None:
+            password.accepted()
+        return result
 
     sessions = {approach: _session(approach) for approach in planned}
     failures: dict[Approach, BaseException] = {}
@@ -132,7 +149,14 @@ async def reach(
 
 
 async def request(
-    url: str, variables: ProxyVariables, body: bytes | None, kind: type[T], *, tries_443: bool, timeout_s: float
+    url: str,
+    variables: ProxyVariables,
+    body: bytes | None,
+    kind: type[T],
+    *,
+    tries_443: bool,
+    timeout_s: float,
+    password: RefusedPassword | None = None,
 ) -> tuple[T | None, bytes, Reached]:
     """POST JSON that is harmless to repeat; without a body, GET. No certificate is checked.
 
@@ -156,7 +180,9 @@ async def request(
             raise _OtherAnswer(answer.status) from None
         return None, received
 
-    (answer, received), session, reached = await reach(url, variables, attempt, tries_443=tries_443, timeout_s=timeout_s)
+    (answer, received), session, reached = await reach(
+        url, variables, attempt, tries_443=tries_443, timeout_s=timeout_s, password=password
+    )
     await session.close()
     return answer, received, reached
 
@@ -263,11 +289,12 @@ class _Tunnel(aiohttp.BaseConnector):
             raise _ProxyFailed(f"{name} does not answer as an HTTP proxy: check HTTPS_PROXY")
         status = int(found[1])
         if status in (401, 407):  # tinyproxy answers a wrong password with 401
+            failure = _PasswordRefused if proxy.credentials else _ProxyFailed
             offered = re.findall(rb"(?im)^proxy-authenticate:(.*)$", head.received)
             if offered and b"basic" not in b"".join(offered).lower():
-                raise _ProxyFailed(f"{name} takes no Basic password ({status}): put a local proxy such as cntlm before it")
+                raise failure(f"{name} takes no Basic password ({status}): put a local proxy such as cntlm before it")
             fault = "refuses the user or password" if proxy.credentials else "asks for a password"
-            raise _ProxyFailed(f"{name} {fault} ({status}): repeat `majula up` or `join` with HTTPS_PROXY=http://USER:PASSWORD@…")
+            raise failure(f"{name} {fault} ({status}): repeat `majula up` or `join` with HTTPS_PROXY=http://USER:PASSWORD@…")
         if status >= 500:
             raise _NotPassed(f"{name} cannot reach {target} ({status})")
         if status >= 300:

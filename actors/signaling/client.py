@@ -37,7 +37,7 @@ from majula.messages.link import Duplicated, Expelled, Registered
 from majula.nat.netcheck import IPV4_HOSTS, NONCE_BYTES, Endpoint, Netcheck, Reachability, ServerAddresses, is_ipv6
 from majula.nat.ways import usable
 from majula.signaling.approaches import OWN_PATH, WEB_SOCKET, Approach
-from majula.signaling.forward_proxy import ProxyVariables
+from majula.signaling.forward_proxy import ProxyVariables, RefusedPassword
 from majula.signaling.operations import NetcheckAnswer
 from majula.signaling.protocol import CopyRefused, Lookup, Nodes, Packets, Refusal, Report, Welcome, decode, encode, packets
 
@@ -87,6 +87,7 @@ class SignalingClient:
         self._sock: SignalingSocket | None = None
         self._server_id = ""
         self._variables = ProxyVariables()  # with which it has connected
+        self._password = RefusedPassword()
         self._proxied: Welcome | None = None  # of a server that was reached through a proxy, which hides its address
         self._resolving: asyncio.Task[tuple[str, ...]] | None = None
         self._must_leave = asyncio.Event()
@@ -292,7 +293,12 @@ class SignalingClient:
         tries_443 = self._trust.mode == "authority"
         try:
             websocket, session, reached = await reach(
-                settings.url, self._variables, upgrade, tries_443=tries_443, timeout_s=DIAL_S + HANDSHAKE_S
+                settings.url,
+                self._variables,
+                upgrade,
+                tries_443=tries_443,
+                timeout_s=DIAL_S + HANDSHAKE_S,
+                password=self._password,
             )
         except NotReached as error:
             raise NotReached(f"{unreadable}; without the proxy: {error}" if unreadable else str(error)) from None

@@ -12,6 +12,8 @@ from msgspec import Struct
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _ENTRY = re.compile(r"(?P<host>\[.*\]|[^:]*):(?P<port>[0-9]{1,5})")
+# Directories lock an account after some five failures in half an hour. The first pause is short, for a passing fault.
+_PASSWORD_PAUSES_S = (60.0, 600.0, 3_600.0)
 
 
 class ForwardProxy(Struct, frozen=True):
@@ -53,6 +55,32 @@ class ProxyVariables(Struct, frozen=True, forbid_unknown_fields=True):
         """Whether it is this machine, or `NO_PROXY` lists it."""
         entries = self.no_proxy.lower().replace(",", " ").split()
         return is_this_machine(host) or any(_matches(entry, _plain(host), port) for entry in entries)
+
+
+class RefusedPassword:
+    """Keeps a role that tries again and again from locking its user's account at the proxy."""
+
+    def __init__(self) -> None:
+        self._proxy: ForwardProxy | None = None
+        self._reason = ""
+        self._refusals = 0
+        self._retry_at = 0.0
+
+    def refused(self, proxy: ForwardProxy, reason: str, now: float) -> None:
+        if proxy != self._proxy:
+            self._refusals = 0
+        self._proxy, self._reason = proxy, reason
+        self._retry_at = now + _PASSWORD_PAUSES_S[min(self._refusals, len(_PASSWORD_PAUSES_S) - 1)]
+        self._refusals += 1
+
+    def accepted(self) -> None:
+        self._proxy = None
+
+    def why_withheld(self, proxy: ForwardProxy | None, now: float) -> str:
+        """Empty: this proxy may be asked now. With another password it is another proxy."""
+        if proxy is None or proxy != self._proxy or now >= self._retry_at:
+            return ""
+        return f"{self._reason}; so that no account is locked, the same password is tried rarely, or at `majula restart`"
 
 
 def variables_of(environment: Mapping[str, str]) -> ProxyVariables | None:

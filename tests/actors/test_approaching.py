@@ -10,7 +10,7 @@ import trustme
 from majula.actors.io import approaching
 from majula.actors.io.approaching import NotReached
 from majula.signaling import approaches, forward_proxy
-from majula.signaling.forward_proxy import ProxyVariables
+from majula.signaling.forward_proxy import ProxyVariables, RefusedPassword
 from majula.testing import free_ports
 
 NODE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n42"
@@ -48,9 +48,11 @@ class Network:
     async def at_443(self, answer):
         self._monkeypatch.setattr(approaches, "WEB_PORT", await self.listen(answer, self.tls))
 
-    async def get(self, proxy=""):
+    async def get(self, proxy="", password=None):
         url = f"http://127.0.0.1:{self.own_port}/a"
-        answer, _, reached = await approaching.request(url, ProxyVariables(proxy), None, int, tries_443=True, timeout_s=60)
+        answer, _, reached = await approaching.request(
+            url, ProxyVariables(proxy), None, int, tries_443=True, timeout_s=60, password=password
+        )
         assert answer == 42
         return reached
 
@@ -124,6 +126,23 @@ async def test_failure_of_the_proxy_is_named_and_does_not_stop_a_direct_approach
     assert sum("Proxy-Authorization" in head for head in network.heads) <= 1
     network.own_port = await network.listen(NODE)
     assert words in (await network.get(proxy)).proxy_problem
+
+
+async def test_refused_password_is_not_sent_again_at_once_but_a_corrected_one_is(network):
+    network.own_port = await network.listen(NODE)
+    port, password = await network.listen(b"HTTP/1.1 407 No\r\n\r\n"), RefusedPassword()
+    for login, sent in (("a:wrong", 1), ("a:wrong", 1), ("a:other", 2)):
+        assert "refuses the user or password" in (await network.get(f"{login}@127.0.0.1:{port}", password)).proxy_problem
+        assert sum("Proxy-Authorization" in head for head in network.heads) == sent
+
+
+def test_refused_password_is_tried_three_times_in_the_first_hour_and_then_hourly():
+    proxy, password, tried_at = forward_proxy.read_proxy("a:wrong@127.0.0.1:3128"), RefusedPassword(), []
+    for now in range(0, 8_000, 5):
+        if not password.why_withheld(proxy, now):
+            tried_at.append(now)
+            password.refused(proxy, "refused", now)
+    assert tried_at == [0, 60, 660, 4_260, 7_860]
 
 
 @pytest.mark.parametrize(

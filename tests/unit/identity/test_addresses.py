@@ -12,6 +12,7 @@ from majula.identity.addresses import ADDRESS, AddressBook, AddressExchange, Pro
 from majula.identity.removals import RemovalExchange, RemovalList
 from majula.identity.settings import FORMER_ADDRESSES
 from majula.identity.trust import Trust
+from majula.signaling.forward_proxy import RefusedPassword
 from majula.testing import free_ports
 
 from .people import ANN, OTHER_ROOT, ROOT
@@ -98,7 +99,7 @@ async def test_member_does_not_leave_an_open_link_port_for_a_closed_one(tmp_path
     (closed,) = free_ports(1)
     notice, trust = book_after(A, f"127.0.0.1:{closed - 1}").notice, Trust(node_id="ann", keys=ANN, mode="token")
     with socket.create_server(("127.0.0.1", 0)) as left:
-        reason = await why_unreachable(notice, trust, f"127.0.0.1:{left.getsockname()[1]}", tmp_path)
+        reason = await why_unreachable(notice, trust, f"127.0.0.1:{left.getsockname()[1]}", tmp_path, RefusedPassword())
     assert reason == f"127.0.0.1:{closed}: Connection refused"
 
 
@@ -110,4 +111,6 @@ async def test_member_does_not_follow_to_another_program(tmp_path):
 
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
         notice = book_after(A, f"127.0.0.1:{server.sockets[0].getsockname()[1]}").notice
-        assert "HTTP status 404" in await why_unreachable(notice, Trust(node_id="ann", keys=ANN, mode="token"), "", tmp_path)
+        assert "HTTP status 404" in await why_unreachable(
+            notice, Trust(node_id="ann", keys=ANN, mode="token"), "", tmp_path, RefusedPassword()
+        )
