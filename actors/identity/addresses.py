@@ -209,7 +209,7 @@ class Addresses:
         shown: config.ConfigDocument = await self._requests.ask("", config.SHOW, config.ConfigShowRequest(defaults=True))
         needed = following(shown.document, notice.address, replaced)
         if needed.change:
-            if reason := await why_unreachable(notice, self._trust, needed.left_link, self._data_dir, self._password):
+            if reason := await self._probe(notice, needed.left_link):
                 return Progress(state="unreachable", reason=reason)
             if self._book.notice == notice:
                 await self._requests.ask("", config.CHANGE, config.ConfigChangeRequest(needed.change, revision=shown.revision))
@@ -225,3 +225,20 @@ class Addresses:
         if needed.own or not needed.is_used:
             return Progress(state="own", reason=" and ".join(needed.own))
         return Progress(state="moved")
+
+    async def _probe(self, notice: Notice, left_link: str) -> str:
+        """As `why_unreachable`. A further notice ends it with an empty result: the authority awaits the answer to that one."""
+        probing = asyncio.create_task(why_unreachable(notice, self._trust, left_link, self._data_dir, self._password))
+
+        def end_if_outdated() -> None:
+            if self._book.notice != notice:
+                probing.cancel()
+
+        self._listeners.add(end_if_outdated)
+        try:
+            end_if_outdated()
+            await asyncio.wait([probing])
+        finally:
+            self._listeners.discard(end_if_outdated)
+            probing.cancel()
+        return "" if probing.cancelled() else probing.result()

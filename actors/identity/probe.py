@@ -31,12 +31,18 @@ async def why_unreachable(notice: Notice, trust: Trust, left_link: str, data_dir
     Args:
         left_link: the address that its channel would give up; empty: none.
     """
-    link = link_address(notice.address)
-    # A network that lets no link pass loses none.
+    # Side by side: behind a firewall that drops packets each takes up to 10 s, and the server's command waits for 20 s.
+    lost, unproven = await asyncio.gather(
+        _why_link_is_lost(link_address(notice.address), left_link), _why_unproven(notice, trust, data_dir, password)
+    )
+    return lost or (unproven and f"{notice.address}: {unproven}")
+
+
+async def _why_link_is_lost(link: str, left_link: str) -> str:
+    """A network that lets no link pass loses none."""
     if left_link and (problem := await _why_closed(link)) and not await _why_closed(left_link):
         return f"{link}: {problem}"
-    problem = await _why_unproven(notice, trust, data_dir, password)
-    return problem and f"{notice.address}: {problem}"
+    return ""
 
 
 async def _why_closed(address: str) -> str:
