@@ -124,6 +124,11 @@ async def reach(
         try:
             async with asyncio.timeout(timeout_s):
                 result = await attempt(sessions[approach], approach)
+        except aiohttp.ClientOSError as error:
+            # From `_Tunnel`, aiohttp keeps only the number of a failure of TLS, which then reads as an errno.
+            if approach.proxy is not None and isinstance(error.__cause__, ssl.SSLError):
+                raise error.__cause__ from None
+            raise
         except _PasswordRefused as error:
             assert approach.proxy is not None
             password.refused(approach.proxy, str(error), time.monotonic())
@@ -342,6 +347,9 @@ def _proxy_problem(failures: dict[Approach, BaseException]) -> str:
 
 
 def _direct_problem(failures: dict[Approach, BaseException]) -> str:
+    plain_ports = {approach.port for approach in failures if not approach.is_envelope}
+    # At a server whose own port is 443, an envelope is expected to fail.
+    failures = {one: error for one, error in failures.items() if not (one.is_envelope and one.port in plain_ports)}
     if len(failures) == 1:
         return _problem(*next(iter(failures.items())))
     has_proxy = any(approach.proxy is not None for approach in failures)

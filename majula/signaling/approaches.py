@@ -43,18 +43,18 @@ def approaches(url: str, variables: ProxyVariables, *, tries_443: bool) -> list[
 
     Args:
         url: `ws`, `wss`, `http` or `https`. One with TLS is the operator's own choice, and never gets an envelope.
-        tries_443: the server may be a public node.
+        tries_443: the server may be a public node. That holds with 443 as its own port too: it may have given that to nginx.
     Raises:
         ValueError: the proxy is needed, and cannot be read.
     """
     parts = urlsplit(url)
     host, has_tls = parts.hostname or "", parts.scheme in ("wss", "https")
     direct = [Approach(url, host, parts.port or (WEB_PORT if has_tls else 80))]
-    if tries_443 and not has_tls and parts.port != WEB_PORT and not is_this_machine(host):
+    if tries_443 and not has_tls and not is_this_machine(host):
         name = f"[{host}]" if ":" in host else host
         direct.append(Approach(f"{parts.scheme}s://{name}:{WEB_PORT}{PREFIX}{parts.path}", host, WEB_PORT, is_envelope=True))
     proxied = []
-    for one in reversed(direct):  # most proxies connect to 443 only
+    for one in sorted(direct, key=lambda one: one.port != WEB_PORT):  # most proxies connect to 443 only
         if proxy := variables.proxy_for(host, one.port):
             proxied.append(replace(one, proxy=proxy))  # noqa: PERF401 - a comprehension would be dense
     return proxied + direct

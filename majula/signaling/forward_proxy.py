@@ -53,7 +53,7 @@ class ProxyVariables(Struct, frozen=True, forbid_unknown_fields=True):
 
     def exempts(self, host: str, port: int) -> bool:
         """Whether it is this machine, or `NO_PROXY` lists it."""
-        entries = self.no_proxy.lower().replace(",", " ").split()
+        entries = re.findall(r"""[^\s,;"']+""", self.no_proxy.lower())  # Windows lists have semicolons
         return is_this_machine(host) or any(_matches(entry, _plain(host), port) for entry in entries)
 
 

@@ -128,6 +128,16 @@ async def test_failure_of_the_proxy_is_named_and_does_not_stop_a_direct_approach
     assert words in (await network.get(proxy)).proxy_problem
 
 
+async def test_untrusted_certificate_of_the_server_is_named_through_a_proxy(network):
+    async def upgrade(session, approach):
+        await session.ws_connect(approach.url, ssl=ssl.create_default_context())
+
+    url = f"wss://127.0.0.1:{await network.listen(NODE, network.tls)}/ws"
+    variables = ProxyVariables(f"127.0.0.1:{await network.listen(None)}")
+    with pytest.raises(NotReached, match=r"through the proxy \S+ its certificate is not trusted"):
+        await approaching.reach(url, variables, upgrade, tries_443=True, timeout_s=60)
+
+
 async def test_refused_password_is_not_sent_again_at_once_but_a_corrected_one_is(network):
     network.own_port = await network.listen(NODE)
     port, password = await network.listen(b"HTTP/1.1 407 No\r\n\r\n"), RefusedPassword()

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import shutil
 
 import pytest
 
 from tests.netns.machines import HOME, Machine, open_machines
 from tests.netns.needs import missing
-from tests.netns.test_machines import SSHD, echoes
+from tests.netns.test_machines import SSHD, echoes, until_listed
+from tests.netns.test_narrow_networks import JOIN, invite, let_out
 
 
 def serve_ssh(server: Machine, key: str) -> None:
@@ -47,3 +49,25 @@ def test_move_over_ssh_waits_for_the_firewall_and_ends_no_login() -> None:
         laptop.run(f"majula ssh vps {program} config apply --set public.former=null")
         assert echoes(session)
         assert "photos.example.org:19001" in home.run("majula restart")
+
+
+@pytest.mark.long
+def test_member_that_reaches_only_port_443_follows_when_the_server_gives_that_port_to_nginx() -> None:
+    if reason := missing():
+        pytest.skip(reason)
+    if not shutil.which("nginx", path="/usr/sbin"):
+        pytest.skip("needs sshd, tinyproxy and nginx (Debian: openssh-server, tinyproxy-bin, nginx-light)")
+    with open_machines(("laptop",)) as machines:
+        vps, laptop = machines.values()
+        vps.space.run("sh", "-c", "echo 80 >/proc/sys/net/ipv4/ip_unprivileged_port_start")
+        vps.space.run("nft", "add rule ip firewall in tcp dport 443 accept")
+        vps.run("majula up --compact --public vps.example.org:443")
+        let_out(laptop, "tcp dport 443 accept")
+        assert "relayed, by ws://vps.example.org:443/ws" in laptop.run(JOIN, typed=invite(vps))
+
+        move = "majula up --public vps.example.org"
+        for _ in range(2):  # the second notice comes during an attempt
+            assert "not laptop: it does not reach the address" in vps.run(move, succeeds=False)
+        vps.run("majula config apply --set public.former=null && majula proxies enable")
+        until_listed(laptop, "links", lambda link: link["state"] == "up" and link["address"].startswith("wss://"))
+        assert "members that have the address: laptop" in vps.run(move)

@@ -8,6 +8,7 @@ from majula.signaling.approaches import approaches
 from majula.signaling.forward_proxy import ForwardProxy, ProxyVariables, read_proxy, variables_of
 
 URL, ENVELOPE = "ws://vps.example.org:18443/ws", "wss://vps.example.org:443/majula/signaling/ws"
+AT_443 = "ws://vps.example.org:443/ws"
 
 
 @pytest.mark.parametrize(
@@ -45,6 +46,7 @@ def test_variables_count_in_both_cases_and_an_empty_one_says_that_there_is_no_pr
         ("", ["localhost", "LOCALHOST.", "a.localhost", "127.8.0.1", "127.1", "::1", "::ffff:127.0.0.1"], ["localhost.org"]),
         ("x, Example.org", ["example.org", "a.example.org."], ["badexample.org"]),
         (".example.org *.example.com", ["example.org", "a.example.org", "a.example.com"], ["org"]),
+        ('a;"b", c', ["a", "b", "c"], ["d"]),
         ("*", ["a", "192.0.2.1"], []),
         ("192.0.2.0/24,2001:db8::/32,0.1", ["192.0.2.9", "2001:db8::5"], ["192.0.0.1", "2001:db9::5", "a"]),
         ("a:443,b:80,[2001:db8::1]:443,[2001:db8::2],2001:db8::3", ["a", "2001:db8::1", "2001:db8::2", "2001:db8:0::3"], ["b"]),
@@ -62,11 +64,12 @@ def test_no_proxy_exempts_what_it_lists_and_loopback(no_proxy, exempt, proxied):
         (URL, "p:1", [f"{ENVELOPE} through the proxy p:1", f"{URL} through the proxy p:1", URL, ENVELOPE]),
         ("http://[2001:db8::1]:1/a", "", ["http://[2001:db8::1]:1/a", "https://[2001:db8::1]:443/majula/signaling/a"]),
         ("wss://own:8443/ws", "p:1", ["wss://own:8443/ws through the proxy p:1", "wss://own:8443/ws"]),
-        ("ws://own:443/ws", "", ["ws://own:443/ws"]),
+        (AT_443, "", [AT_443, ENVELOPE]),
+        (AT_443, "p:1", [f"{AT_443} through the proxy p:1", f"{ENVELOPE} through the proxy p:1", AT_443, ENVELOPE]),
         ("ws://127.0.0.1:1/ws", "socks5://p:1", ["ws://127.0.0.1:1/ws"]),
     ],
 )
-def test_proxy_comes_first_and_only_a_plain_port_elsewhere_gets_an_envelope(url, proxy, expected):
+def test_proxy_comes_first_and_only_a_plain_port_gets_an_envelope(url, proxy, expected):
     assert list(map(str, approaches(url, ProxyVariables(proxy), tries_443=True))) == expected
 
 
