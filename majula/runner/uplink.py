@@ -16,6 +16,7 @@ import msgspec
 from majula.actors.io import proxy_file
 from majula.config import NodeConfig
 from majula.errors import MajulaError
+from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED
 from majula.link.settings import SIGNALING
 from majula.routing.operations import LinkLine
 from majula.runner import background, machine_file
@@ -109,6 +110,11 @@ def await_link(config: NodeConfig, patience_s: float) -> LinkLine | None:
         if not config.signaling_server.enabled or _server_problem(config) not in ("", "connecting"):
             break
         link = background.link_of(config, machine_file.CHANNEL, _POLL_S)
+    if link is not None and link.state not in ("up", "refused") and config.signaling_server.enabled:
+        # Where the channel does not pass, only the signaling server can tell that this machine is refused.
+        problem = _server_problem(config)
+        if problem.partition(":")[0] in (KEY_REMOVED, DUPLICATE_KEY):
+            return msgspec.structs.replace(link, state="refused", reason=problem)
     return link
 
 

@@ -71,3 +71,8 @@ def test_member_that_reaches_only_port_443_follows_when_the_server_gives_that_po
         vps.run("majula config apply --set public.former=null && majula proxies enable")
         until_listed(laptop, "links", lambda link: link["state"] == "up" and link["address"].startswith("wss://"))
         assert "members that have the address: laptop" in vps.run(move)
+
+        # The channel does not pass, so only the relay can tell of a removal.
+        vps.run("majula nodes remove laptop")
+        until_listed(laptop, "links", lambda link: link["channel"] == "signaling" and link["reason"].startswith("key_removed"))
+        assert "only a new key can join" in laptop.run("majula up")
