@@ -257,6 +257,7 @@ class _Tunnel(aiohttp.BaseConnector):
             await self._ask(transport, head, joined((host, req.port)))
             handler = ResponseHandler(loop)
             if req.is_ssl():
+                assert req.ssl is not True, "a request with TLS has a context, or asks for no check"
                 context = req.ssl if isinstance(req.ssl, ssl.SSLContext) else _unchecked()
                 inner = await loop.start_tls(transport, handler, context, server_hostname=host.rstrip("."))
                 transport = cast(asyncio.Transport, inner)
