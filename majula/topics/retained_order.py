@@ -9,11 +9,12 @@ published after another was seen, it wins, however wrong the clocks are. If neit
 message, the clocks decide, and for equal clocks the greater node id.
 
 *One node announces a record for all.* The node where it was published announces it in its table `node.retained`. The others
-store it without announcing it, so a record crosses each link once. If two nodes announce the same record, the one with the
-smaller id goes on. If the announcing node leaves, the reachable node with the smallest id adopts its records after 1 s, the
+store it without announcing it, so a record crosses each link once. If two nodes announce the same record, that one goes on,
+else the smaller id. If the announcing node leaves, the reachable node with the smallest id adopts its records after 1 s, the
 next one after 2 s if they are still not announced, and so on. The first one may lack a record, because it has just joined
 or has no room. In the meantime every node still has the record; only nodes that join then miss it for a moment. A node that
-restarts without gateways gets everything back from the nodes that have adopted it.
+restarts without gateways gets everything back from the nodes that have adopted it. It then announces its own records again, so
+that its rules decide who reads them, and not those of the adopter.
 
 *A removal is a record, too.* Its key is the topic behind a line feed, and it is kept for 24 hours. A node that comes back
 within a day with an older value drops it. A node that was cut off for longer brings its old value back. Removing a topic
@@ -359,7 +360,7 @@ class RetainedOrder:
             self._orphans.pop(topic, None)
             is_open = best[3] not in (_AWAITED, _REFUSED)
             if is_open and (best[2] or self._has_room(topic, len(best[3]))):
-                self._store(topic, best, now, is_kept=False)
+                self._store(topic, best, now, is_kept=best[1] == self._node)
                 return
             if record is not None:
                 self._drop(topic)
@@ -374,7 +375,8 @@ class RetainedOrder:
         keepers = [node for order, node in said if order in (record.order, (*place, _AWAITED))]
         if keepers:
             self._orphans.pop(topic, None)
-            if record.is_kept and min(keepers) < self._node:
+            publisher = record.order[1]
+            if record.is_kept and publisher != self._node and (publisher in keepers or min(keepers) < self._node):
                 self._store(topic, record.order, now, is_kept=False)
         elif record.order[1] != self._node and any(order == (*place, _REFUSED) for order, _ in said):
             self._drop(topic)  # this node has lost the right to read it

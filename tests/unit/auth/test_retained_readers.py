@@ -251,3 +251,39 @@ def test_malformed_entries_are_ignored(nodes, key, junk):
     assert house.here.keys() == {"door.code"} and SECRET not in house.told["door.code"]
     house.see({})
     assert not house.readers._others
+
+
+def restarted(away, *others, rules=()):
+    """The node leaves until the others have adopted its values, and returns empty."""
+    for now in (0.0, 1.5, 2.5, 60.0):
+        settle(*others, now=now)
+    back = Manager(away.node, *rules)
+    for now in (60.0, 120.0):
+        settle(back, *others, now=now)
+    return back
+
+
+def test_rules_of_a_returned_node_govern_its_values_again(nodes):
+    house, friend, sensor = nodes
+    house.put("door.code")
+    settle(*nodes)
+    house = restarted(house, friend, sensor, rules=(SENSOR, OTHERS))
+    assert house.has("door.code") and friend.has("door.code") and "door.code" not in sensor.here
+
+
+def test_rules_of_the_adopter_end_when_the_publisher_returns(nodes):
+    house, _, sensor = nodes
+    shed = Manager("shed")
+    shed.put("shed.light")
+    settle(house, sensor, shed)
+    restarted(shed, house, sensor)
+    assert sensor.has("shed.light")
+
+
+def test_restarted_node_gets_a_value_that_a_limited_node_had_adopted():
+    rules = (RemoteRule(("garage",), ("publish:garage.>", "subscribe:*")), OTHERS)
+    garage, house, shed = Manager("garage"), Manager("house", *rules), Manager("shed")
+    shed.put("shed.light")
+    settle(garage, house, shed)
+    shed = restarted(shed, garage, house)
+    assert restarted(house, garage, shed, rules=rules).has("shed.light")

@@ -334,15 +334,17 @@ def test_next_node_adopts_what_the_smallest_does_not_have() -> None:
     assert "a" in two.told
 
 
-def test_of_two_that_keep_the_same_the_smaller_one_goes_on() -> None:
-    keeper = Keeper("n2")
-    keeper.put("a")
-    mine = keeper.here["a"]
-    keeper.hears(far("n3", "a", mine))
-    assert "a" in keeper.told
-    keeper.hears(far("n1", "a", mine))
-    assert "a" not in keeper.told
-    assert keeper.here["a"] == mine
+@pytest.mark.parametrize(("other", "goes_on"), [("n1", False), ("n3", True), ("n4", False)])
+def test_of_two_that_keep_the_same_the_publisher_goes_on_else_the_smaller_one(other: str, goes_on: bool) -> None:
+    adopter, publisher = Keeper("n2"), Keeper("n4")
+    publisher.put("a")
+    value = publisher.here["a"]
+    settle([adopter, publisher])
+    settle([adopter])
+    adopter.hears(far(other, "a", value))
+    publisher.hears(far("n1", "a", value))
+    assert ("a" in adopter.told, "a" in publisher.told) == (goes_on, True)
+    assert adopter.here["a"] == value
 
 
 def test_node_that_restarts_empty_gets_its_values_back() -> None:
