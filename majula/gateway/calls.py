@@ -498,9 +498,11 @@ class Calls:
             wanted = [service for service in wanted if service.node == at]
         what = f"{header.function!r} at node {header.node!r}" if header.node else repr(header.function)
         if not wanted:
-            if refused := self.services.refused(header.function):
-                step = how_to_allow(refused.node, self._policy.rights(refused.node).missing_to_provide(refused.function))
-                text = f"node {refused.node!r} offers {what}, but mesh.remote_policy of node {self.node_id!r} refuses it: {step}"
+            if refused := self.services.refused(header.function, node=header.node, provider=name):
+                scope = self._policy.rights(refused.node).missing_to_provide(refused.function)
+                step = how_to_allow(refused.node, scope, where=f"at {self.node_id}")
+                offer = f"node {refused.node!r} offers {header.function!r}"
+                text = f"{offer}, but mesh.remote_policy of node {self.node_id!r} refuses it: {step}"
                 raise NoProvider(text, function=header.function)
             if name:
                 raise NoProvider(f"{name!r} does not offer {what}", function=header.function, provider=name)

@@ -356,7 +356,7 @@ class MeshIngress:
         if sent is None or not 0 <= sent < 1 << 63:
             raise ProtocolError("this MARK has no count for this node")
         missing = sent - sender.received
-        if sender.received >= 0 and missing > 0:
+        if sender.received >= 0 and missing > 0 and not sender.rights.grants.denies_all("publish"):
             self._missing += missing
             self._report_missing(missing, 0, now)
         sender.received = sent
@@ -449,7 +449,8 @@ class MeshIngress:
                     return
                 self._publishing.deliver(self._routes.find_for_peer(chunk[start + PREFIX_BYTES : body]), chunk, span, now)
             case Slow():
-                self._report_missing(max(header.dropped_messages, 1), header.dropped_bytes, now)
+                if not rights.grants.denies_all("publish"):  # else no subscriber would have got them
+                    self._report_missing(max(header.dropped_messages, 1), header.dropped_bytes, now)
             case Reply() | Ack() | Error():
                 self._outgoing_requests.answered(peer.node, header, chunk[body:end], now)
             case _:

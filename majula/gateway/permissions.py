@@ -85,8 +85,8 @@ def denied_to_node(node: str, scope: str) -> PermissionDenied:
     return PermissionDenied(f"{text}: {how_to_allow(node, scope)}", scope=scope, asker=node)
 
 
-def how_to_allow(node: str, scope: str) -> str:
+def how_to_allow(node: str, scope: str, *, where: str = "there") -> str:
     """The next step for the operator of this node. scope: as from `Grants.missing`."""
     if scope.startswith("-") and {"*", ">"} & set(scope):  # to lift it would grant much more than was requested
-        return f"`majula allow {quote(node)}` there shows the denial"
-    return f"run `majula allow {quote(node)} {quote(scope.removeprefix('-'))}` there"
+        return f"`majula allow {quote(node)}` {where} shows the denial"
+    return f"run `majula allow {quote(node)} {quote(scope.removeprefix('-'))}` {where}"

@@ -27,6 +27,7 @@ from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.local_requests import AskNode
 from majula.gateway.mesh_egress import MeshEgress
+from majula.gateway.permissions import how_to_allow
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
@@ -178,6 +179,10 @@ class Sending:
         """`messages.send`. Raises the error for the client."""
         check_name(asked.client, what="client")
         self._check(session, header, asked)
+        if asked.node not in ("", self._node_id) and (
+            scope := self.policy.rights(asked.node).grants.denial("send", asked.client)
+        ):
+            raise self._denied_here(asked.node, scope)
         encoding, data = self._message(header.encoding, body)
         source = _source(session)
         size = len(data) + headers_size(asked.headers)
@@ -427,8 +432,13 @@ class Sending:
         if not named:
             return [node for node in self._mesh.hops if not self.policy.rights(node).grants.denies_all("send")]
         if self.policy.rights(named).grants.denies_all("send"):
-            raise PermissionDenied(f"mesh.remote_policy of node {self._node_id!r} denies send:* to node {named!r}")
+            raise self._denied_here(named, "-send:*")
         return [named]
+
+    def _denied_here(self, node: str, scope: str) -> PermissionDenied:
+        """scope: as from `Grants.denial`."""
+        text = f"mesh.remote_policy of node {self._node_id!r} denies {scope.removeprefix('-')} to node {node!r}"
+        return PermissionDenied(f"{text}: {how_to_allow(node, scope, where=f'at {self._node_id}')}")
 
     def _unreached(self, broadcast: _Broadcast, node: str) -> None:
         broadcast.waits_for.pop(node, None)

@@ -266,10 +266,13 @@ class Services:
         for key, service in (*changed, *self._refused.items()):
             self._learn(key, service)
 
-    def refused(self, function: str) -> Service | None:
-        """A provider of the function that is not admitted."""
-        keys = self._refused_keys.get(registered_name(function))
-        return self._refused[next(iter(keys))] if keys else None
+    def refused(self, function: str, *, node: str = "", provider: str = "") -> Service | None:
+        """A provider of the function that is not admitted. node, provider: only such a one; empty: any."""
+        for key in self._refused_keys.get(registered_name(function), ()):
+            service = self._refused[key]
+            if node in ("", service.node) and provider in ("", service.provider):
+                return service
+        return None
 
     def providers(self, function: str) -> Providers:
         """The providers of a function; empty: there are none. The object stays the same until the last provider is gone, and
