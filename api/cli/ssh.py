@@ -18,6 +18,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from getopt import GetoptError, getopt
 from typing import NamedTuple
+from urllib.parse import unquote
 
 import click
 
@@ -85,6 +86,11 @@ def _read_options(words: Sequence[str]) -> tuple[list[tuple[str, str]], list[str
         raise InvalidRequest(f"ssh: {error.msg}; options of majula stand first") from None
 
 
+def _without_scheme(destination: str) -> str:
+    """ssh also takes `ssh://ada@home:2222`."""
+    return unquote(destination.removeprefix("ssh://").removesuffix("/")) if destination.startswith("ssh://") else destination
+
+
 def read_login(words: Sequence[str]) -> Login:
     """Read a command line as ssh does: options may stand before and after the destination.
 
@@ -93,11 +99,13 @@ def read_login(words: Sequence[str]) -> Login:
     """
     before, rest = _read_options(words)
     after, command = _read_options(rest[2:] if rest[1:2] == ["--"] else rest[1:])
-    found = _DESTINATION.fullmatch(rest[0]) if rest else None
+    found = _DESTINATION.fullmatch(_without_scheme(rest[0])) if rest else None
     if found is None:
         raise InvalidRequest("expected [USER@]NODE[:PORT], such as home or ada@home:2222")
     check_node_name(found["node"])
     options = [*before, ("-l", found["user"]), *after] if found["user"] else [*before, *after]
+    if any(name == "-J" for name, _ in options):
+        raise InvalidRequest("-J: a node needs no jump host. For a machine behind a node, write NODE:HOST:PORT")
     service = found["service"] or next((value for name, value in options if name == "-p" and ":" in value), "")
     behind, _, port = service.lower().removesuffix("/tcp").rpartition(":")
     if service and not port.isdecimal():

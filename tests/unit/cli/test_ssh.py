@@ -26,6 +26,7 @@ OPTIONS = NodeOptions("unix:/node.sock", None, 10.0, as_json=False)
     [
         ("home", Login("home", "", "", [], [])),
         ("ada@work.org@home:2222", Login("home", "", "2222", [("-l", "ada@work.org")], [])),
+        ("ssh://ada%40work.org@home:2222/", Login("home", "", "2222", [("-l", "ada@work.org")], [])),
         ("home:[::1]:22/tcp", Login("home", "[::1]", "22", [], [])),
         ("-l bob ada@home", Login("home", "", "", [("-l", "bob"), ("-l", "ada")], [])),
         ("--timeout 3 -oBatchMode=yes -tp2 home", Login("home", "", "", [("-o", "BatchMode=yes"), ("-t", ""), ("-p", "2")], [])),
@@ -37,7 +38,9 @@ def test_options_of_ssh_stand_before_or_after_the_node(line: str, login: Login) 
     assert read_login(ssh.make_context("ssh", line.split()).params["words"]) == login
 
 
-@pytest.mark.parametrize("line", ["", "ada@", "home:", "home:x", "-i key", "home -i", "home --timeout 3", "ada@-x", "$(id)"])
+@pytest.mark.parametrize(
+    "line", ["", "ada@", "home:", "home:x", "-i key", "home -i", "home --timeout 3", "ada@-x", "$(id)", "-J home printer"]
+)
 def test_invalid_words_are_refused(line: str) -> None:
     with pytest.raises(InvalidRequest):
         read_login(line.split())
