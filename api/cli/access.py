@@ -174,6 +174,7 @@ def allow(options: NodeOptions, to: str | None, scopes: tuple[str, ...], remove:
     NODE may be a pattern such as garage-*. SCOPE is one as of tokens, such as admin:tunnels. NODE keeps its other scopes, and
     other nodes keep theirs. Without SCOPE: list the rules, or the one for NODE. The first rule that matches a node applies.
     """
+    _refuse_scope_as_node(to)
     if to is not None and scopes:
         unenforced = _unenforced(options, to, scopes) if remove else []
         if not _change(options, config.ALLOW, config.AllowRequest(to, scopes, remove, dry_run), unenforced):
@@ -196,6 +197,7 @@ def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remov
     A denial also stops what NODE offers to this node: register:* its functions, send:* its client ids, raft:* its groups. *:*
     shuts it out, also from exposed ports and shared folders. It binds only this node. Without SCOPE: list the rules.
     """
+    _refuse_scope_as_node(to)
     if to is not None and scopes:
         unenforced = [] if remove else _unenforced(options, to, scopes)
         if not remove:
@@ -214,6 +216,29 @@ def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remov
     else:
         _refuse_change("SCOPE", remove, yes, dry_run)
     _print_rules(options, "" if scopes else to or "")
+
+
+def _refuse_scope_as_node(to: str | None) -> None:
+    """Without NODE the first scope takes its place, and the command would only list the rules."""
+    if to is not None and ":" in to:
+        raise click.UsageError(f"NODE is missing before {to!r}: name a node, or '*' for all.")
+
+
+def send_denials(options: NodeOptions, client: str, node: str) -> list[str]:
+    """The rules of this node that keep private messages from such a client id. node: only its rule; empty: all."""
+    try:
+        rules = _in_force(options)["mesh"]["remote_policy"]
+    except (PermissionDenied, Unavailable):
+        return []
+    if node:
+        rules = [rule for rule in rules if _matches(node, rule["nodes"])][:1]
+    found = []
+    for rule in rules:
+        for scope in (*rule["deny"], *(text for text in rule["allow"] if text.startswith("-"))):
+            verb, _, pattern = scope.removeprefix("-").partition(":")
+            if verb in ("send", "*") and fnmatchcase(client, pattern.replace(">", "*")):
+                found.append(f"{verb}:{pattern} to {', '.join(rule['nodes'])}")
+    return found
 
 
 def _confirm_shutting_out(options: NodeOptions, nodes: Sequence[str], *, asks: bool) -> None:

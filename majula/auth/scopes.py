@@ -92,6 +92,15 @@ def parse_scopes(texts: tuple[str, ...]) -> tuple[Scope, ...]:
     return tuple(parse_scope(text) for text in texts)
 
 
+def likely_slip(scope: Scope) -> str:
+    """Why a valid scope probably names nothing, and the next step; empty: it looks as meant."""
+    if "," in scope.pattern or ";" in scope.pattern:
+        return f"{str(scope)!r} is one scope, for the name {scope.pattern!r}: write each scope by itself"
+    if scope.pattern != scope.pattern.strip().strip("\"'"):
+        return f"{str(scope)!r} is a scope for the name {scope.pattern!r}: leave out white space and quotes"
+    return ""
+
+
 def covers(allowed: tuple[str, ...], wanted: tuple[str, ...], *, pattern: bool) -> bool:
     """Whether `allowed` matches everything that `wanted` matches. Both are levels; no levels match everything.
 

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from majula.auth.remote_policy import DEFAULT, RemotePolicy, RemoteRule
-from majula.auth.scopes import EVERYTHING, Scope, covers, overlaps, parse_scope, parse_scopes
+from majula.auth.scopes import EVERYTHING, Scope, covers, likely_slip, overlaps, parse_scope, parse_scopes
 from majula.config.children import remote_policy
 from majula.config.files_schema import SharedFolder
 from majula.config.operations import AllowRequest, ConfigChangeRequest, DenyRequest, ShareRequest
@@ -40,6 +40,9 @@ def access_change(
     if isinstance(request, ShareRequest):
         files = _written(shared(config.files, request), config.files, given.get("files"))
         return ConfigChangeRequest(change={"files": files}, dry_run=request.dry_run), []
+    if isinstance(request, DenyRequest) and not request.remove and config.node_id in _names([request.to]):
+        step = "run the command at each node that is to refuse it"
+        raise InvalidRequest(f"{config.node_id} is this node, and its rules are about other nodes: {step}")
     before = remote_policy(config)
     after = allowed(before, request) if isinstance(request, AllowRequest) else denied(before, request)
     written = _written(after, before, (given.get("mesh") or {}).get("remote_policy"))
@@ -149,6 +152,9 @@ def allowed(rules: tuple[RemoteRule, ...], request: AllowRequest) -> tuple[Remot
 def denied(rules: tuple[RemoteRule, ...], request: DenyRequest) -> tuple[RemoteRule, ...]:
     """The same for denials. What a rule allows stays in it, so it applies again when the denial is lifted."""
     scopes = [replace(scope, denies=False) for scope in parse_scopes(request.scopes)]
+    for scope in scopes:
+        if not request.remove and (slip := likely_slip(scope)):
+            raise InvalidRequest(f"{slip}. To deny exactly this name, write it into mesh.remote_policy")
     found = rules or DEFAULT
     for node in _names([request.to]):
         for scope in dict.fromkeys(scopes):

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
 from majula.auth.remote_policy import RemotePolicy, Rights
+from majula.auth.scopes import likely_slip, parse_scopes
 from majula.config.channels import has_links
 from majula.config.children import remote_policy
 from majula.config.decode import Places
@@ -26,6 +27,10 @@ def warn_of_policy(config: NodeConfig, places: Places, found: Problems) -> None:
     policy = RemotePolicy(remote_policy(config))
     ruled = [*(pattern for rule in config.mesh.remote_policy for pattern in rule.nodes), "*"]
     mark = places.mark("mesh", "remote_policy")
+    for rule in config.mesh.remote_policy:
+        for scope in (*parse_scopes(rule.allow), *parse_scopes(rule.deny)):
+            if slip := likely_slip(scope):
+                found.add(mark, f"mesh.remote_policy: {slip}")
 
     def admitted(patterns: Sequence[str]) -> list[str]:
         nodes = dict.fromkeys(_intersection(one, other) for one in ruled for other in patterns)

@@ -125,3 +125,18 @@ async def test_policy_that_hides_a_candidate_warns_at_the_change_and_in_elect_st
     assert any("elect:" in warning for warning in changed.warnings)
     shown = await asyncio.to_thread(CliRunner().invoke, main, ["elect", "status", "--address", mesh.nodes["n2"].address()])
     assert "warning:" in shown.stdout and "candidates of n1" in shown.stdout
+
+
+async def command(mesh, *words):
+    return await asyncio.to_thread(CliRunner().invoke, main, [*words, "--address", mesh.nodes["n2"].address()])
+
+
+@pytest.mark.parametrize(("words", "cause"), [(("call:*",), "NODE is missing"), (("n2", "call:*"), "n2 is this node")])
+async def test_denial_that_names_no_other_node_fails(mesh, clients, words, cause):
+    shown = await command(mesh, "deny", *words)
+    assert shown.exit_code == 2 and cause in shown.stderr
+
+
+async def test_scopes_that_a_file_joins_by_a_comma_get_a_warning(clients):
+    changed = await clients[1].change_config({"mesh": {"remote_policy": [{"nodes": ["*"], "deny": ["call:a, call:b"]}]}})
+    assert any("write each scope by itself" in warning for warning in changed.warnings)

@@ -12,7 +12,7 @@ from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.config.access import allowed, denied, shared
 from majula.config.files_schema import SharedFolder
 from majula.config.operations import AllowRequest, DenyRequest, ShareRequest
-from majula.errors import Conflict, NotFound
+from majula.errors import Conflict, InvalidRequest, NotFound
 
 NODES = {"a1": {"a1"}, "b1": {"b1"}, "a*": {"a1", "a2"}, "*1": {"a1", "b1"}, "*": {"a1", "a2", "b1", "b2"}}
 NARROW = ("admin:x", "admin:y", "call:x", "call:y")
@@ -96,3 +96,11 @@ def test_links_are_allowed_only_to_the_named_nodes_and_until_they_are_named_with
 def test_withdrawal_that_would_not_take_effect_is_refused(path: str, node: str, error: type[Exception]) -> None:
     with pytest.raises(error):
         shared([SharedFolder(path="/a", nodes=("x*", "x1"))], ShareRequest(path, (node,), remove=True))
+
+
+@pytest.mark.parametrize("scope", ["publish:a,send:b", "call:door.open;door.close", "call: door", "call:'door'"])
+def test_denial_that_would_name_nothing_is_refused_but_can_be_lifted(scope: str) -> None:
+    with pytest.raises(InvalidRequest, match="for the name"):
+        denied((), DenyRequest("a1", (scope,)))
+    rules = (RemoteRule(("a1",), (), (scope,)),)
+    assert denied(rules, DenyRequest("a1", (scope,), remove=True)) == (RemoteRule(("a1",)),)
