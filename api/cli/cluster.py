@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
@@ -12,6 +14,7 @@ from majula.api.cli.node import file_argument, run_runner
 from majula.api.cli.output import print_json, print_table, printable
 from majula.api.cli.requests import NodeOptions, ask, node_options, show
 from majula.api.cli.values import Duration
+from majula.errors import Conflict, PermissionDenied
 from majula.identity import operations as identity
 
 EXPIRES = click.option(
@@ -81,7 +84,16 @@ def confirm(options: NodeOptions, nodes: tuple[str, ...], *, unexpired: bool) ->
     Members that joined under a former version, or before the authority was restored from a backup, need this once. Confirm only
     machines that are still yours. Without arguments it lists the members that wait.
     """
-    show(options, identity.CONFIRM, identity.ConfirmRequest(nodes, unexpired), _print_confirmed)
+    try:
+        show(options, identity.CONFIRM, identity.ConfirmRequest(nodes, unexpired), _print_confirmed)
+    except Conflict:
+        # A member that still runs 0.2.0 advises `cluster init`, which would begin another cluster.
+        with suppress(PermissionDenied):
+            own: identity.IdentityAnswer = ask(options, identity.IDENTITY, identity.IdentityRequest())
+            if own.mode == "authority" and not own.is_authority:
+                command = shlex.join(("majula", "cluster", "confirm", *nodes, *(("--all",) if unexpired else ())))
+                raise Conflict(identity.only_the_authority(own.authority, command)) from None
+        raise
 
 
 def _print_confirmed(answer: identity.ConfirmAnswer) -> None:

@@ -388,7 +388,10 @@ class Sending:
             return
         self._over(waiting)
         if verdict.state == "refused":
-            self._refuse(waiting, from_code(verdict.code, "the message was refused"), now)
+            text = "the message was refused"
+            if verdict.code == PermissionDenied.code:  # the token and this node's rules were checked before it was sent
+                text += f" by mesh.remote_policy of the receiver's node: `majula allow {self._node_id}` there shows the rule"
+            self._refuse(waiting, from_code(verdict.code, text), now)
         else:
             self._reply(waiting, SendAnswer(waiting.answer.message_id, verdict.state, verdict.nodes), now)
 

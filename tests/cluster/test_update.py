@@ -9,7 +9,7 @@ import pytest
 import majula
 from benchmarks.before import unpack
 from majula.api.cli.exits import exit_code
-from majula.errors import MajulaError, NoProvider, NotFound
+from majula.errors import Conflict, MajulaError, NoProvider, NotFound
 from tests.cluster.findings_rig import eventually
 from tests.cluster.homes import JOIN, Home, public_address
 
@@ -79,6 +79,8 @@ async def test_until_a_node_is_updated_the_answers_say_what_it_does_not_enforce(
         await vps.update()
         await work.goes_on()
         assert "home is older than 0.3.0" in await vps.say("majula deny sensor '*:*' --node home", code=exit_code(NotFound("")))
+        said = await home.say("env -u PYTHONPATH majula cluster confirm", code=exit_code(Conflict("")))
+        assert "run `majula cluster confirm` at vps" in said
         said = await vps.say("majula allow --remove sensor 'subscribe:door.>' --node home")
         assert "home runs 0.2.0: until it is updated" in said and "do not govern retained values" in said
         said = await vps.say("majula deny sensor '*:*'")

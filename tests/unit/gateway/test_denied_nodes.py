@@ -50,3 +50,12 @@ def test_message_of_a_client_without_flows_names_the_denial_of_its_own_node() ->
     header, _ = sender.only()
     assert isinstance(header, Error) and header.code == "permission_denied"
     assert header.message == "mesh.remote_policy of node 'a' denies send:bob to node 'b': run `majula allow b send:bob` at a"
+
+
+def test_message_of_a_client_without_flows_names_the_rules_of_the_receiver() -> None:
+    mesh = mesh_that_denies_b("send:bob")
+    sender = mesh["b"].client("x")
+    asked = {"client": "bob", "node": "a", "message": 1, "wait_s": 5}
+    sender.send(Request(1, "messages.send", JSON), json.dumps(asked).encode())
+    header, _ = sender.only()
+    assert isinstance(header, Error) and header.message.endswith("`majula allow b` there shows the rule")
