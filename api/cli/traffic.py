@@ -17,7 +17,7 @@ from majula.api.cli.output import payload_as_json, payload_as_text, print_json, 
 from majula.api.cli.requests import Ending, NodeOptions, complete_node, connect, node_options
 from majula.api.cli.values import Duration, naming_line, read_arguments, read_lines, read_pairs, read_value
 from majula.api.streams import LONGEST_S
-from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, Overloaded, PermissionDenied
+from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, NoRoute, Overloaded, PermissionDenied
 
 HEADER = click.option(
     "--header", "-H", "headers", multiple=True, metavar="NAME=VALUE", help="Header for the application. May be repeated."
@@ -206,7 +206,15 @@ def send(
         raise InvalidRequest("give a CLIENT and a MESSAGE, or --all and a MESSAGE")
     client = None if to_all else words[0]
     more = {"node": node, "ttl_s": ttl_s, "headers": read_pairs(headers)}
-    asyncio.run(_send(options, client, read_value(words[-1], raw=raw), client_id=client_id, more=more))
+    try:
+        asyncio.run(_send(options, client, read_value(words[-1], raw=raw), client_id=client_id, more=more))
+    except (NoRoute, PermissionDenied) as error:
+        from majula.api.cli.access import send_denials  # noqa: PLC0415  # a delivered message does not need it
+
+        if client is None or {"scope", "nodes"} & error.detail.keys() or not (denials := send_denials(options, client, node)):
+            raise
+        cause = f"mesh.remote_policy of this node denies {'; '.join(denials)}, and `majula deny` lists the rules"
+        raise type(error)(f"there is no client {client!r} that may get the message: {cause}", client=client) from None
 
 
 async def _send(options: NodeOptions, target: str | None, message: object, *, client_id: str, more: dict[str, Any]) -> None:

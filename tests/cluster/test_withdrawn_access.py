@@ -140,3 +140,11 @@ async def test_denial_that_names_no_other_node_fails(mesh, clients, words, cause
 async def test_scopes_that_a_file_joins_by_a_comma_get_a_warning(clients):
     changed = await clients[1].change_config({"mesh": {"remote_policy": [{"nodes": ["*"], "deny": ["call:a, call:b"]}]}})
     assert any("write each scope by itself" in warning for warning in changed.warnings)
+
+
+@pytest.mark.parametrize("choice", [(), ("--node", "n1")])
+async def test_send_names_the_denial_of_its_own_node(mesh, clients, choice):
+    near, far = clients
+    await far.deny("n1", ["send:*"])
+    shown = await command(mesh, "send", near.client_id, "hello", "--ttl", "0.3s", *choice)
+    assert shown.exit_code and "of this node denies send:* to n1" in shown.stderr
