@@ -202,7 +202,7 @@ def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remov
         unenforced = [] if remove else _unenforced(options, to, scopes)
         if not remove:
             _known_nodes(options, _names([to]), unknown="the denial applies to a node that joins under this name")
-            if {"*:*", "*:>"} & set(scopes):
+            if {"*:*", "*:>"} & {scope.removeprefix("-") for scope in scopes}:
                 _confirm_shutting_out(options, _names([to]), asks=not (yes or dry_run))
         try:
             is_listed = _change(options, config.DENY, config.DenyRequest(to, scopes, remove, dry_run), unenforced)

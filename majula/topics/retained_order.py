@@ -9,7 +9,7 @@ published after another was seen, it wins, however wrong the clocks are. If neit
 message, the clocks decide, and for equal clocks the greater node id.
 
 *One node announces a record for all.* The node where it was published announces it in its table `node.retained`. The others
-store it without announcing it, so a record crosses each link once. If two nodes announce the same record, that one goes on,
+store it without announcing it, so a record crosses each link once. If two nodes announce the same record, its publisher goes on,
 else the smaller id. If the announcing node leaves, the reachable node with the smallest id adopts its records after 1 s, the
 next one after 2 s if they are still not announced, and so on. The first one may lack a record, because it has just joined
 or has no room. In the meantime every node still has the record; only nodes that join then miss it for a moment. A node that
@@ -372,14 +372,14 @@ class RetainedOrder:
     def _choose_keeper(self, topic: str, record: _Record, said: list[tuple[_Order, str]], now: float) -> None:
         """No other node has a newer record. said: theirs, each with the node that announces it."""
         place = record.order[:3]
+        publisher = record.order[1]
         keepers = [node for order, node in said if order in (record.order, (*place, _AWAITED))]
         if keepers:
             self._orphans.pop(topic, None)
-            publisher = record.order[1]
             if record.is_kept and publisher != self._node and (publisher in keepers or min(keepers) < self._node):
                 self._store(topic, record.order, now, is_kept=False)
-        elif record.order[1] != self._node and any(order == (*place, _REFUSED) for order, _ in said):
-            self._drop(topic)  # this node has lost the right to read it
+        elif ((*place, _REFUSED), publisher) in said:
+            self._drop(topic)  # its publisher has withdrawn the right to read it; an adopter cannot
         elif self._is_begun and not record.is_kept:
             self._orphans.setdefault(topic, now)
 
