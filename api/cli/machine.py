@@ -96,7 +96,8 @@ def backup(**options: object) -> NoReturn:
 def restore(**options: object) -> NoReturn:
     """Bring a machine back from an archive of `backup`.
 
-    This user must have no node yet, and the old machine must stay off. FILE may be compressed; - is standard input. The command
-    starts the node as `up` does, and prints what is left to do. A cut or damaged archive changes nothing.
+    This user must have no node yet, and the old machine must stay off. FILE may be compressed by gzip, bzip2 or xz; - is
+    standard input. The command starts the node as `up` does, and prints what is left to do. A cut or damaged archive changes
+    nothing.
     """
     run_runner("archive", "restore", json.dumps(options))

@@ -16,8 +16,9 @@ import os
 import re
 import tarfile
 import zlib
+from importlib import import_module
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Any, Final
 
 import msgspec
 
@@ -36,6 +37,16 @@ _FORMAT_LINE: Final = re.compile(rb"majula backup ([0-9]{1,9})\n")
 _MANIFEST: Final = "manifest.json"
 _MANIFEST_BYTES: Final = 64 << 20
 _PIECE_BYTES: Final = 1 << 20
+
+_DECOMPRESSORS: Final = {b"\x1f\x8b": "gzip", b"BZh": "bz2", b"\xfd7zXZ": "lzma", b"\x5d\0\0": "lzma"}
+"""Modules of the standard library, by the first bytes of their files. A build of Python may lack some."""
+_OTHER_WRAPPERS: Final = {
+    b"\x28\xb5\x2f\xfd": "zstd",
+    b"\x04\x22\x4d\x18": "lz4",
+    b"PK\3\4": "zip",
+    b"age-encryption": "age",
+    b"-----BEGIN ": "an encryption tool",
+}
 
 _NO_BACKUP: Final = "it is no archive of `majula backup`, or its beginning is damaged"
 
@@ -113,47 +124,92 @@ class ArchiveWriter:
         self._written += len(data)
 
 
-def unpack(source: IO[bytes], folder: Path) -> Manifest:
+def unpack(source: io.BufferedReader, folder: Path) -> Manifest:
     """Write the entries of an archive, which may be compressed, into an empty folder, synced, and check them all.
 
     Raises:
         BadArchive, OSError: the folder may have some entries.
     """
+    plain = _decompressed(source)
     try:
-        tar = tarfile.open(fileobj=source, mode="r|*")  # noqa: SIM115 - its error has another meaning than later ones
+        tar = tarfile.open(fileobj=plain, mode="r|")  # noqa: SIM115 - its error has another meaning than later ones
     except tarfile.TarError:
         raise BadArchive(_NO_BACKUP) from None
     try:
         with tar:
             manifest = _unpack(tar, folder)
-    except (tarfile.TarError, zlib.error, EOFError) as error:
+    except tarfile.TarError as error:
         raise BadArchive(f"it is cut or damaged ({error})") from None
     for inner, _, _ in os.walk(folder):
         sync_directory(Path(inner))
     return manifest
 
 
-def _unpack(tar: tarfile.TarFile, folder: Path) -> Manifest:
-    _check_format(tar)
-    digests: dict[str, str] = {}
-    while (entry := tar.next()) is not None:
-        if entry.name == _MANIFEST:
-            manifest = _decode_manifest(_content(tar, entry).read(min(entry.size, _MANIFEST_BYTES)))
-            _check_entries(manifest, digests)
-            _check_end(tar)
-            return manifest
-        if not _is_entry_name(entry.name):
-            raise BadArchive(f"it has the entry {entry.name!r}, which does not belong to a node")
+class _Decompressing(io.RawIOBase):
+    """Reads through a module of `_DECOMPRESSORS`. `tarfile` itself would check no checksum, and read only the first stream."""
+
+    def __init__(self, module: Any, source: IO[bytes]) -> None:
+        self._file = module.open(source)
+        self._failures = (EOFError, OSError, zlib.error, getattr(module, "LZMAError", EOFError))
+
+    def readinto(self, buffer: Any) -> int:
         try:
-            digests[entry.name] = _store(_content(tar, entry), folder, entry.name)
-        except (FileExistsError, NotADirectoryError):
-            raise BadArchive(f"it has the entry {entry.name!r} twice") from None
-    raise BadArchive("it is cut or damaged: its manifest is missing")
+            return int(self._file.readinto(buffer))
+        except self._failures as error:
+            if isinstance(error, OSError) and error.errno is not None:  # of the disk, not of the content
+                raise
+            raise BadArchive(f"it is cut or damaged ({error})") from None
 
 
-def _check_format(tar: tarfile.TarFile) -> None:
-    first = tar.next()
-    if first is None or first.name != _FORMAT_ENTRY or not (found := _FORMAT_LINE.fullmatch(_content(tar, first).read(64))):
+def _decompressed(source: io.BufferedReader) -> Any:
+    head = source.peek()
+    advice = "unpack it, also into a pipe to `majula restore -`"
+    for magic, tool in _OTHER_WRAPPERS.items():
+        if head.startswith(magic):
+            raise BadArchive(f"it is packed by {tool}: {advice}")
+    for magic, module in _DECOMPRESSORS.items():
+        if head.startswith(magic):
+            try:
+                return _Decompressing(import_module(module), source)
+            except ImportError:
+                raise BadArchive(f"it is compressed, and this Python lacks the module {module}: {advice}") from None
+    return source
+
+
+def _unpack(tar: tarfile.TarFile, folder: Path) -> Manifest:
+    """An archive that was extracted and packed again has its entries in any order, and also folders."""
+    digests: dict[str, str] = {}
+    manifest = None
+    has_format = False
+    while not (has_format and manifest is not None and len(digests) >= len(manifest.sha256)):
+        if (entry := tar.next()) is None:
+            break
+        name = entry.name.removeprefix("./")
+        if entry.isdir():
+            continue
+        if name == _FORMAT_ENTRY:
+            _check_format(_content(tar, entry).read(64))
+            has_format = True
+        elif name == _MANIFEST:
+            manifest = _decode_manifest(_content(tar, entry).read(min(entry.size, _MANIFEST_BYTES)))
+        elif _is_entry_name(name):
+            try:
+                digests[name] = _store(_content(tar, entry), folder, name)
+            except (FileExistsError, NotADirectoryError):
+                raise BadArchive(f"it has the entry {name!r} twice") from None
+        else:
+            raise BadArchive(f"it has the entry {name!r}, which `majula backup` does not write")
+    if not has_format:
+        raise BadArchive(_NO_BACKUP)
+    if manifest is None:
+        raise BadArchive("it is cut or damaged: its manifest is missing")
+    _check_entries(manifest, digests)
+    _check_end(tar)
+    return manifest
+
+
+def _check_format(line: bytes) -> None:
+    if not (found := _FORMAT_LINE.fullmatch(line)):
         raise BadArchive(_NO_BACKUP)
     if int(found[1]) != FORMAT:
         raise BadArchive(f"it has format {int(found[1])}, and this version of Majula reads format {FORMAT}: update Majula")

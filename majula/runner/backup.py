@@ -6,6 +6,7 @@ Stores and Raft groups are not like that: see `databases`. The command takes no 
 
 from __future__ import annotations
 
+import gzip
 import io
 import os
 import secrets
@@ -21,7 +22,7 @@ from functools import partial
 from pathlib import Path
 from shlex import quote
 from tempfile import SpooledTemporaryFile, TemporaryDirectory, mkstemp
-from typing import IO, Any, Final
+from typing import IO, Any, Final, cast
 
 import msgspec
 
@@ -64,6 +65,9 @@ LEFT_OUT: Final = {
 """The files and folders of a data directory that are not copied, and why."""
 
 _IN_MEMORY_BYTES: Final = 1 << 20
+_GZIP_SUFFIXES: Final = (".gz", ".tgz")
+_OTHER_SUFFIXES: Final = (".xz", ".txz", ".bz2", ".tbz2", ".zst", ".lz4", ".zip", ".7z", ".gpg", ".age", ".enc")
+"""They promise a compression or an encryption that the archive would not have."""
 
 
 class BackupOptions(msgspec.Struct, frozen=True):
@@ -281,8 +285,10 @@ _Write = Callable[[IO[bytes], Path], None]
 
 def _target(given: str, file: Path, loaded: LoadedConfig) -> Path:
     target = Path(os.path.realpath(given))  # a symbolic link stays one
-    if given.endswith("/") or (os.path.exists(target) and not os.path.isfile(target)):  # renaming would replace a device
+    if given.endswith("/") or (os.path.exists(given or ".") and not os.path.isfile(given)):  # renaming would replace a device
         raise NodeExit(USAGE, f"{shown(Path(given))} is not a regular file: give the name of one, or - for a pipe")
+    if (suffix := target.suffix.lower()) in _OTHER_SUFFIXES:
+        raise NodeExit(USAGE, f"the command writes .tar and .tar.gz, not {suffix}: pipe `majula backup -` to the tool for that")
     for own in (str(file), *loaded.own_paths):
         if target.is_relative_to(os.path.realpath(own)):
             raise NodeExit(USAGE, f"{shown(target)} would lie among the node's own files: give another place")
@@ -313,7 +319,12 @@ def _to_file(write: _Write, target: Path, manifest: Manifest) -> Path:
             with open(descriptor, "wb") as out:
                 if os.fstat(descriptor).st_mode & 0o077:
                     raise NodeExit(USAGE, f"the disk of {shown(target)} lets other users read keys: mount it with umask=077")
-                write(out, target.parent)
+                if target.suffix.lower() in _GZIP_SUFFIXES:
+                    with gzip.GzipFile("", "wb", compresslevel=6, fileobj=out) as compressed:
+                        write(cast("IO[bytes]", compressed), target.parent)
+                else:
+                    write(out, target.parent)
+                out.flush()
                 os.fsync(descriptor)
             if manifest.missing and target.exists():  # that may be the last whole one
                 target = target.with_name(f"{target.name}.incomplete")

@@ -132,12 +132,10 @@ def _unpack(name: str, stage: Path) -> Manifest:
     (stage / archive.DATA).mkdir(mode=0o700)
     if reason := unfit_for_keys(stage):
         raise NodeExit(BAD_CONFIG, reason + UNCHANGED)
-    if name != "-":
-        with open(name, "rb") as source:
-            return archive.unpack(source, stage)
-    if sys.stdin.isatty():
+    if name == "-" and sys.stdin.isatty():
         raise NodeExit(USAGE, "standard input is a terminal: give a FILE, or use a pipe")
-    return archive.unpack(sys.stdin.buffer, stage)
+    with open(os.dup(0) if name == "-" else name, "rb") as source:
+        return archive.unpack(source, stage)
 
 
 def _check_data(data: Path, manifest: Manifest) -> None:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import bz2
 import errno
 import gzip
 import io
+import lzma
 import os
 import shutil
 import sqlite3
+import subprocess
 import tarfile
 import tracemalloc
 from collections.abc import Callable, Iterator
@@ -271,6 +274,44 @@ def test_cut_or_damaged_archive_changes_nothing(enter: Enter) -> None:
         assert refused_archive(home, WHOLE[:at]).code == BAD_ARCHIVE, at
         assert refused_archive(home, WHOLE[:at] + bytes([WHOLE[at] ^ 1]) + WHOLE[at + 1 :]).code == BAD_ARCHIVE, at
     assert refused_archive(home, STORED.read_bytes()[:2_000]).code == BAD_ARCHIVE
+
+
+@pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress])
+def test_compressed_archive_may_have_several_streams_and_is_checked_to_its_end(enter: Enter, compress) -> None:
+    home = enter("ada")
+    whole = compress(WHOLE[:5_000]) + compress(WHOLE[5_000:])  # as pbzip2 and bgzip write it
+    for bad in (whole[:3], whole[:-1], whole[:-6] + bytes([whole[-6] ^ 1]) + whole[-5:]):
+        assert refused_archive(home, bad).code == BAD_ARCHIVE
+    Path("a").write_bytes(whole)
+    assert place_files(RestoreOptions("a"))[0].node_id == "vps"
+
+
+def test_archive_in_another_wrapper_is_not_called_damaged(enter: Enter) -> None:
+    assert "packed by zstd" in refused_archive(enter("ada"), bytes.fromhex("28b52ffd") + bytes(1_000)).reason
+
+
+@pytest.mark.parametrize("names", [".", "manifest.json raft majula.yaml format data config"])
+def test_archive_that_tar_has_packed_again_is_restored_only_if_it_is_whole(enter: Enter, names: str) -> None:
+    home = enter("ada")
+    Path("x").mkdir()
+    subprocess.run(["tar", "-xf", STORED, "-C", "x"], check=True)
+    subprocess.run(["tar", "-cf", "a.tar", "-C", "x", *names.split()], check=True)
+    Path("x/data/identity.key").unlink()
+    lacking = subprocess.check_output(["tar", "-c", "-C", "x", *names.split()])
+    assert "identity.key" in refused_archive(home, lacking).reason
+    assert place_files(RestoreOptions("a.tar"))[0].node_id == "vps"
+
+
+def test_archive_is_what_its_name_says(data: Path) -> None:
+    backup(BackupOptions("a.tar.gz"))
+    assert "manifest.json" in entries_of(gzip.decompress(Path("a.tar.gz").read_bytes()))
+    assert "majula backup -" in refusal(backup, BackupOptions("a.tar.gpg")).reason
+
+
+def test_pipe_of_the_shell_is_refused_with_the_way_to_use_one(data: Path) -> None:
+    reader, writer = os.pipe()
+    with open(reader), open(writer, "w"):
+        assert "- for a pipe" in refusal(backup, BackupOptions(f"/dev/fd/{writer}")).reason
 
 
 def test_archive_or_file_of_a_later_format_is_refused(enter: Enter) -> None:
