@@ -135,9 +135,10 @@ class Certificates:
                 continue
             name = f"certificate of {one.hosts[0] if one.hosts else one.file}"
             outlook = _outlook(one)
+            is_missing = one.state == "pending" and one.file not in self.usable  # else nginx is about to take it
             if one.error:
                 yield findings.PROXY_CERTIFICATE_FAILING(f"{name}: {one.error}{outlook}", subject=one.file)
-            elif one.state == "pending" and one.next_order > rfc3339(time.time() + SLOW_S):
+            elif is_missing and one.next_order > rfc3339(time.time() + SLOW_S):
                 yield findings.PROXY_CERTIFICATE_FAILING(f"{name}: there is none{outlook}", subject=one.file)
             if one.hosts and one.state in ("expiring", "expired"):
                 end = f"it {'ended' if one.state == 'expired' else 'ends'} at {one.expires}"

@@ -276,3 +276,10 @@ async def test_no_order_is_announced_while_nginx_serves_no_challenges(manager):
     await manager.read()
     (line,) = manager.certificates.lines()
     assert (line.next_order, line.next_order_reason) == ("", "nginx does not take its configuration")
+
+
+async def test_stored_certificate_is_not_reported_as_missing_while_nginx_starts(manager):
+    await manager.look()
+    manager.restart()
+    await manager.read()
+    assert manager.findings() == {}
