@@ -9,6 +9,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from shlex import quote
 
+from majula.actors.io import proxy_file
 from majula.api import folders
 from majula.config import NodeConfig
 from majula.config.schema import RaftGroup
@@ -18,8 +19,10 @@ from majula.errors import ConfigError
 from majula.identity.files import AUTHORITY_KEY
 from majula.proxy.entries import decode_entries
 from majula.proxy.installation import missing_programs
+from majula.routing.settings import PUBLIC_CHANNEL
 from majula.runner import archive
 from majula.runner.archive import Manifest
+from majula.signaling.forward_proxy import read_proxy, variables_of
 
 
 def left_to_do(
@@ -28,6 +31,8 @@ def left_to_do(
     """A sentence for each step. moved: the new place of each file that the configuration names, by the old one."""
     yield "the old machine must stay off: it has the same keys"
     yield from _network(config)
+    yield from _moves(config)
+    yield from _kept_proxy(config)
     if not has_service:
         yield "to start the node at boot, run `majula up --service`"
     for share in config.files:
@@ -36,6 +41,7 @@ def left_to_do(
     for old, new in moved.items():
         yield f"the node now uses {quote(str(new))}, a copy of {quote(old)}: if a tool renews that, name it again in the file"
     yield "revoke again the tokens and rights that you withdrew after the backup; tokens made since are unknown"
+    yield "repeat other changes since the backup, such as denials, exposed ports and sites"
     if Path(config.data_dir, AUTHORITY_KEY).exists():
         yield "all invites are void; removals since the backup come back from the members, so check `majula nodes --all`"
         yield (
@@ -58,18 +64,48 @@ def _network(config: NodeConfig) -> Iterator[str]:
         if channel.type == "server":
             ports.add((channel.transport.upper(), split_address(channel.listen_addr)[1]))
     if public := config.public:
-        ports |= {(kind, port) for kind in ("TCP", "UDP") for port in (public.port, public.port + 1)}
+        # Members that were offline at a move, and only they, still need a former address.
+        for served in public.served:
+            ports |= {(kind, port) for kind in ("TCP", "UDP") for port in (served.port, served.port + 1)}
         host = split_address(public.address)[0]
         if _is_name(host):
             names.add(host)
         else:
-            yield f"members dial the IP address {host}: give it to this machine, or change it here and in each member's file"
+            yield (
+                f"members dial the IP address {host}: give it to this machine. Else run `majula up --public NEW` here, and the"
+                " line that it prints at each member that it names as offline"
+            )
     if names:
         yield f"in DNS, let {', '.join(sorted(names))} lead to this machine; nodes that dial a name follow by themselves"
     if ports:
         yield "open the ports " + ", ".join(f"{kind} {port}" for kind, port in sorted(ports))
     if config.proxy.addresses:
         yield from missing_programs(has_acme=config.proxy.acme is not None)
+
+
+def _moves(config: NodeConfig) -> Iterator[str]:
+    """The archive does not know of a later `majula up --public`."""
+    if public := config.public:
+        if public.former:
+            yield f"members that have missed a move dial {', '.join(public.former)}: if you can, let that lead here too"
+        yield f"if the server has left {public.address} since the backup, run `majula up --public` with its present address"
+    for channel in config.channels:
+        if channel.type == "client" and channel.name == PUBLIC_CHANNEL:
+            yield (
+                "if the server has moved since the backup and this node does not link, repeat `majula up --public` there, and"
+                " run the line that it prints here"
+            )
+
+
+def _kept_proxy(config: NodeConfig) -> Iterator[str]:
+    if variables_of(os.environ) is not None:  # `up` has replaced the setting of the archive, and said so
+        return
+    with suppress(ValueError):  # the node reports it
+        if kept := proxy_file.read_variables(Path(config.data_dir)).https_proxy:
+            yield (
+                f"the node keeps the proxy {read_proxy(kept).address}: in another network, run `majula up` with its"
+                " HTTPS_PROXY, or with an empty one"
+            )
 
 
 def _is_name(host: str) -> bool:

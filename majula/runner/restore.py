@@ -62,16 +62,26 @@ def restore(options: RestoreOptions) -> None:
     """
     manifest, config, moved = place_files(options)
     print(f"{manifest.node_id} is restored as it was at {rfc3339(manifest.made_at)}", flush=True)
+    has_service = False
     try:
         machine.run(["up", json.dumps({"port": options.port, "service": options.service})])
+        has_service = options.service
     except NodeExit as error:
-        raise NodeExit(error.code, f"{error.reason}\nThe files are restored: remove that cause, then run `majula up`") from error
+        advice = f"The files are restored: remove that cause, then run `{_up_command(options)}`"
+        raise NodeExit(error.code, f"{error.reason}\n{advice}") from error
     finally:
         print("left to do:")
-        for step in left_to_do(config, manifest, moved, archive_name=options.file, has_service=options.service):
+        for step in left_to_do(config, manifest, moved, archive_name=options.file, has_service=has_service):
             print(f"  - {step}", flush=True)
     if manifest.missing:
         raise NodeExit(INCOMPLETE, "\n  ".join([f"{manifest.node_id} runs, but the archive lacked:", *manifest.missing]))
+
+
+def _up_command(options: RestoreOptions) -> str:
+    """The restored file has neither option."""
+    port = "" if options.port is None else f" --port {options.port}"
+    service = " --service" if options.service else ""
+    return f"majula up{port}{service}"
 
 
 def place_files(options: RestoreOptions) -> tuple[Manifest, NodeConfig, dict[str, Path]]:
@@ -98,7 +108,7 @@ def place_files(options: RestoreOptions) -> tuple[Manifest, NodeConfig, dict[str
                 _put(file, text, undo)
                 undo.pop_all()
     except KeyboardInterrupt:
-        outcome = "; the files are restored, and `majula up` starts the node" if file.exists() else UNCHANGED
+        outcome = f"; the files are restored, and `{_up_command(options)}` starts the node" if file.exists() else UNCHANGED
         print(f"\nmajula: interrupted{outcome}", file=sys.stderr)
         raise
     except BadArchive as error:

@@ -22,6 +22,7 @@ import msgspec
 import pytest
 from msgspec import inspect
 
+from majula.actors.io import proxy_file
 from majula.api import folders
 from majula.config import NodeConfig, load_node_config
 from majula.config.editing import edited
@@ -33,6 +34,7 @@ from majula.runner.backup import LEFT_OUT, BackupOptions, backup, named_files
 from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
 from majula.runner.left_to_do import left_to_do
 from majula.runner.restore import RestoreOptions, place_files
+from majula.signaling.forward_proxy import ProxyVariables
 from tests.named import REPOSITORY
 from tests.small_disk import mounted
 
@@ -181,6 +183,30 @@ proxy: {{ca_file: {old.parent}/system.pem, certificates: [{{cert_file: etc/a.pem
     steps = "\n".join(left_to_do(config, manifest, moved, archive_name="a.tar", has_service=False))
     assert f"{old}/photos is missing" in steps
     assert f"a copy of {old}/b/a.pem" in steps
+
+
+def steps_after_a_restore(enter: Enter) -> str:
+    backup(BackupOptions("a.tar"))
+    enter("bob")
+    manifest, config, moved = place_files(RestoreOptions("a.tar"))
+    return "\n".join(left_to_do(config, manifest, moved, archive_name="a.tar", has_service=False))
+
+
+def test_restored_server_is_told_its_former_addresses_and_the_command_that_moves_it(data: Path, enter: Enter) -> None:
+    change({"public": {"former": ["localhost:7000"]}})
+    steps = steps_after_a_restore(enter)
+    for words in ("`majula up --public NEW`", "dial localhost:7000", "TCP 7001", "UDP 7000", "has left 127.0.0.1:12354"):
+        assert words in steps
+
+
+def test_restored_member_is_told_of_its_kept_proxy_and_of_a_moved_server(data: Path, enter: Enter, monkeypatch) -> None:
+    for name in ("HTTPS_PROXY", "https_proxy"):
+        monkeypatch.delenv(name, raising=False)
+    dialing = {"type": "client", "listen_addr": None, "remote_addr": "127.0.0.1:7001"}
+    change({"public": None, "channels": {"public": dialing}})
+    proxy_file.store_variables(data, ProxyVariables("http://ann:hidden@127.0.0.1:3128"))
+    steps = steps_after_a_restore(enter)
+    assert ("proxy 127.0.0.1:3128" in steps, "hidden" in steps, "server has moved" in steps) == (True, False, True)
 
 
 def test_backup_has_what_a_killed_store_left_in_its_log_and_changes_no_file(data: Path, enter: Enter) -> None:
@@ -353,6 +379,17 @@ def test_interrupted_or_failed_restore_changes_nothing(enter: Enter, monkeypatch
     with pytest.raises((KeyboardInterrupt, NodeExit)):
         place_files(RestoreOptions(str(STORED)))
     assert list(home.iterdir()) == []
+
+
+def test_restore_whose_start_fails_names_its_options_and_the_missing_unit(enter: Enter, monkeypatch, capsys) -> None:
+    def fail(arguments: list[str]) -> None:
+        raise NodeExit(USAGE, "systemd does not answer")
+
+    enter("ada")
+    monkeypatch.setattr(restore.machine, "run", fail)
+    refused = refusal(restore.restore, RestoreOptions(str(STORED), port=7_000, service=True))
+    assert "`majula up --port 7000 --service`" in refused.reason
+    assert "to start the node at boot" in capsys.readouterr().out
 
 
 def test_restore_that_was_killed_can_be_repeated(enter: Enter) -> None:
