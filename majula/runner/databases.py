@@ -102,6 +102,8 @@ class Databases:
         try:
             asyncio.run(run(self._socket))
         except MajulaError as error:
+            if (owner := self._data_dir.stat().st_uid) != os.geteuid():  # as after `sudo`
+                raise Unavailable(f"the node gives it only to its own user: run this as user {owner}") from error
             raise Unavailable(f"{error.message}; {advice}") from error
 
 

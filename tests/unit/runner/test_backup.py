@@ -27,10 +27,12 @@ from majula.api import folders
 from majula.config import NodeConfig, load_node_config
 from majula.config.editing import edited
 from majula.datadir import CACHES, FILES, with_checksum, without_checksum
+from majula.errors import Unavailable
 from majula.identity.files import load_authority
 from majula.raft.store import RETURNING, Store, read_state
-from majula.runner import archive, restore
+from majula.runner import archive, background, restore
 from majula.runner.backup import LEFT_OUT, BackupOptions, backup, named_files
+from majula.runner.databases import Databases
 from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
 from majula.runner.left_to_do import left_to_do
 from majula.runner.restore import RestoreOptions, place_files
@@ -255,6 +257,18 @@ def test_incomplete_archive_is_no_success_and_replaces_no_former_one(data: Path,
     assert Path("a.tar").read_bytes() == WHOLE
     enter("bob")
     assert named in "".join(place_files(RestoreOptions("a.tar.incomplete"))[0].missing)
+
+
+def test_other_user_than_that_of_a_running_node_is_told_so(data: Path, monkeypatch) -> None:
+    def refuse(*given: object, **named: object) -> None:
+        raise Unavailable("the process belongs to another user")
+
+    monkeypatch.setattr("majula.connect", refuse)
+    monkeypatch.setattr(background, "pid_of", lambda _: os.getpid())
+    config = load_node_config(folders.node_file(), directory=folders.node_file().parent).config
+    monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+    with pytest.raises(Unavailable, match=f"run this as user {os.getuid()}"):
+        Databases(config, {"addresses": [{"address": f"unix:{data}/closed"}]}).copy_group(config.raft[0], Path("copy"))
 
 
 def test_store_and_group_can_be_left_out_on_purpose_and_the_group_does_not_begin_empty(data: Path, enter: Enter) -> None:
