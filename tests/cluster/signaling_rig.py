@@ -41,9 +41,10 @@ class SignalingRig(NodeRig):
             raise ConnectionRefusedError(answer.message)
         return websocket
 
-    def node(self, name, more="", **options):
+    def node(self, name, more="", *, local_port=0, **options):
         """A node of this server, not started yet."""
-        server = f"signaling_server: {{enabled: true, url: '{self.websocket_url}', udp_port: {self.udp_port}}}"
+        ports = f"udp_port: {self.udp_port}, local_port: {local_port}"
+        server = f"signaling_server: {{enabled: true, url: '{self.websocket_url}', {ports}}}"
         extra = f"token: '{self.token}'\n{server}\n{more}"
         return NodeRig(self.folder.parent / name, module="majula.runner", node_id=name, extra=extra, **options)
 

@@ -13,6 +13,7 @@ from majula.errors import NoRoute
 from majula.kcp.cookies import COOKIE_BYTES
 from majula.kcp.segments import COOKIE, HELLO, PUSH, UNKNOWN, control
 from majula.nat.remembered import with_ways
+from majula.testing import free_ports
 from majula.testing.node import PATIENCE_S
 from tests.cluster.findings_rig import eventually, start_again
 from tests.cluster.signaling_rig import SignalingRig, until_way
@@ -64,7 +65,9 @@ async def test_stranger_at_a_remembered_address_learns_nothing_and_the_peer_is_l
     loop = asyncio.get_running_loop()
     async with AsyncExitStack() as stack:
         server = await stack.enter_async_context(SignalingRig(tmp_path / "server"))
-        a, b = [await stack.enter_async_context(server.node(name, COMPACT)) for name in "ab"]
+        # The port that is made from a name may be held by a node of that name in another test, and free at the next start.
+        ports = dict(zip("ab", free_ports(2), strict=True))
+        a, b = [await stack.enter_async_context(server.node(name, COMPACT, local_port=ports[name])) for name in "ab"]
         await server.until(lambda: len(server.said("signaling.online")) == 2)
         client = await a.connect()
         await client.connect_to_node("b")
