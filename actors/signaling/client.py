@@ -44,7 +44,6 @@ from majula.signaling.protocol import CopyRefused, Lookup, Nodes, Packets, Refus
 _RECONNECT_S = 5.0  # at most: relayed links are down meanwhile
 _CHECK_S = 20.0  # NATs forget a mapping after 30 s and more
 _CHECK_WAITS_S = (0.25, 0.25, 0.5, 0.5)
-_HELD_S = 0.7  # the longest of these waits, and a round trip
 _ROUTINE_CHECKS = 15  # in a row; they ask only those addresses of the server that have answered
 # A dead connection is noticed after their sum at most. TCP repeats a lost ping three times or more before it ends.
 _PING_S, _PONG_S = 5.0, 4.0
@@ -127,23 +126,6 @@ class SignalingClient:
             self.udp.send_all(datagrams, to if ":" in to[0] else (_MAPPED + to[0], to[1]), ancillary)
         elif ":" not in to[0]:
             self.udp.send_all(datagrams, to, ancillary)
-
-    def search(self, to: Endpoint, probe: bytes) -> None:
-        """Send a probe for a link that is relayed.
-
-        If UDP was blocked, a check goes first. In a network that has opened since, the probe would come before the peer knows
-        this node's address, and spoil the searches of the next minute (`majula.nat.ways`).
-        """
-        if self.reachability.nat == "blocked":
-            self.check_soon()
-            self._actor.spawn(self._send_if_blocked(to, probe), name="link.probe")
-        else:
-            self.send(to, [probe])
-
-    async def _send_if_blocked(self, to: Endpoint, probe: bytes) -> None:
-        await asyncio.sleep(_HELD_S)
-        if self.reachability.nat == "blocked":
-            self.send(to, [probe])
 
     def why_relayed(self, peer: str) -> str:
         """Of a link between a member and its public node; empty: this is another link."""

@@ -333,11 +333,10 @@ class SignalingLinkActor(LinkActor):
             protocol.send_queue.try_put_control(encode_frame(frame), is_routine=True)
             self._to_flush.add(path.connection)
             self._schedule_flush()
+            if self._client.reachability.nat == "blocked":  # the network may have opened
+                self._client.check_soon()
         for target, probe in ways.take_probes(now):
-            if ways.direct is None:
-                self._client.search(target, probe)
-            else:
-                self._client.send(target, [probe])
+            self._client.send(target, [probe])
         if path.used != ways.confirmed:
             path.used = ways.confirmed
             path.conversation.sender.path_changed(has_failed=path.used is None)

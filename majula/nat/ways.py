@@ -13,6 +13,7 @@ end; the shortest round trip wins.
 The order matters. A Linux router records a probe that comes too early as a connection to itself, and then gives its own node
 another port for that peer. So the end that is asked for its candidates first sends *openers*: probes with a TTL so low that they
 pass its own NAT and never reach the other. Then it answers, and the end that has asked begins to probe.
+An end whose UDP is blocked leaves the NAT of the other alone: if its network has just opened, its probe would come too early.
 
 A direct way *rests* while its link is quiet and everything sent is acknowledged: it is probed seldom. Traffic, or a heartbeat or
 probe that waits for its answer, ends the rest, and silence counts from then. So a way that fails is left before the link is lost.
@@ -88,8 +89,8 @@ class Ways:
         self._learned: dict[Endpoint, None] = {}  # sources of its probes, the newest last
         self._triggered: dict[Endpoint, None] = {}  # those of them to probe now
         self._owes_frame = self._has_searched = False
-        self._owes_openers = False
-        self._searched_at = now
+        self._owes_openers = self._awaits_answer = False
+        self._searched_at = self._held_until = now
         self._forgotten_searches = 0
         self._search_at = inf if own == _UNCHECKED else now  # the peer cannot open its NAT for an unknown address
         self._pause_s = _FIRST_PAUSE_S
@@ -142,6 +143,8 @@ class Ways:
         if own != self._own:
             self._own, self._search_at, self._pause_s = own, now, _FIRST_PAUSE_S
             self._rounds_at = []
+            if self._awaits_answer:  # it comes before the peer has opened its NAT for the new address
+                self._held_until = now + _HOLD_S / 2
 
     def receive_frame(self, theirs: Addresses, now: float) -> None:
         """The peer has sent its candidates."""
@@ -156,7 +159,8 @@ class Ways:
         self._searched_at = now
         if not theirs.is_answer:
             self._owes_frame = self._owes_openers = True
-        begin_at = now if theirs.is_answer else now + _HOLD_S
+        self._awaits_answer &= not theirs.is_answer
+        begin_at = max(now, self._held_until) if theirs.is_answer else now + _HOLD_S
         self._rounds_at = [begin_at + after_s for after_s in _SEARCH_S]
 
     def receive(self, datagram: bytes, sender: Endpoint, now: float) -> bytes | None:
@@ -198,6 +202,7 @@ class Ways:
             self._fall_back(now)
         is_due = now >= self._search_at
         if is_due:
+            self._awaits_answer = True
             self._search_at = inf if self.way == "direct" else now + self._pause_s
             self._pause_s = min(2 * self._pause_s, _LONGEST_PAUSE_S)
         elif not self._owes_frame:
@@ -214,7 +219,7 @@ class Ways:
             is_enough = self.way == "direct" and len(self._rounds_at) < len(_SEARCH_S)
             self._rounds_at = [] if is_enough else self._rounds_at[1:]
             self._has_searched |= not self._rounds_at
-            targets += self._within_budget(self._named, now, reserve=_RESERVE)
+            targets += self._within_budget(self._searched(), now, reserve=_RESERVE)
         if self.direct is not None and now >= self._check_at():
             if self._is_resting:
                 self._rested_until = now
@@ -258,6 +263,13 @@ class Ways:
                 f"the NAT of {changing[0]} changes the port for each destination, and {obstacle}, or UDP between them is dropped"
             )
         return f"{silent}: a firewall drops it, or a NAT takes another port for the peer than for the server"
+
+    def _searched(self) -> list[Endpoint]:
+        """The candidates that a search probes. A node behind a NAT names its public address first."""
+        theirs = self._theirs
+        if self._own.nat != "blocked" or theirs is None or theirs.nat not in ("stable", "changing") or not self._named:
+            return self._named
+        return [candidate for candidate in self._named if candidate[0] != self._named[0][0]]
 
     def _within_budget(self, candidates: Iterable[Endpoint], now: float, *, reserve: int) -> list[Endpoint]:
         """Those that may be probed. The one in use has its own schedule."""

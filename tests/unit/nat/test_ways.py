@@ -56,12 +56,36 @@ def test_end_that_is_asked_opens_its_nat_and_lets_the_other_probe_first():
     assert set(run(b, 2, 4)[1]) == {ELSEWHERE}
 
 
+def test_answer_to_a_former_address_begins_no_probes_before_the_peer_knows_the_new_one():
+    a, b = ends()
+    a.own_changed(Reachability((A,), None, "blocked"), 2)
+    b.receive_frame(a.take_frame(2), 2)
+    a.own_changed(Reachability((ELSEWHERE,)), 2)
+    assert a.take_frame(2).candidates == (ELSEWHERE,)
+    a.receive_frame(b.take_frame(2), 2)
+    assert a.take_probes(2) == []
+    assert set(run(a, 2, 2.9)[1]) == {B}  # before those of the peer
+
+
 def test_end_that_does_not_know_its_address_yet_sends_nothing():
     a = Ways(7, b"a" * KEY_BYTES, Reachability(), silence_s=3, allows_loopback=False, now=0)
     a.receive_frame(naming([B]), 0)
     assert run(a, 0, 10) == ([], {})
     a.own_changed(Reachability((A,), A, "none"), 10)
     assert a.take_frame(10).candidates == (A,)
+
+
+@pytest.mark.parametrize(
+    ("their_nat", "probed"), [("stable", {ELSEWHERE}), ("none", {B, ELSEWHERE}), ("blocked", {B, ELSEWHERE})]
+)
+def test_end_whose_udp_is_blocked_leaves_the_nat_of_the_other_alone_until_it_knows_its_address(their_nat, probed):
+    a = Ways(7, b"a" * KEY_BYTES, Reachability((A,), None, "blocked"), silence_s=3, allows_loopback=False, now=0)
+    theirs = Addresses(b"b" * KEY_BYTES, (B, ELSEWHERE), their_nat, is_answer=True)
+    a.receive_frame(theirs, 0)
+    assert set(run(a, 0, 4)[1]) == probed
+    a.own_changed(Reachability((A,), A, "none"), 4)
+    a.receive_frame(theirs, 4)
+    assert set(run(a, 4, 8)[1]) == {B, ELSEWHERE}
 
 
 def test_way_that_has_begun_without_the_server_is_watched_once_the_peer_has_sent_its_key():
