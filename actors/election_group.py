@@ -20,7 +20,7 @@ from majula.actorsystem.serving import Bound, serves
 from majula.auth.withdrawal import Withdrawals
 from majula.election import operations
 from majula.election.core import Elections, ElectionSettings
-from majula.election.effects import AskRaft, Confirm, Effect, Put, ReportEvent, Wake
+from majula.election.effects import AskRaft, Confirm, Effect, Hurry, Put, ReportEvent, Wake
 from majula.election.operations import (
     CandidateAnswer,
     ElectionEndRequest,
@@ -30,7 +30,7 @@ from majula.election.operations import (
     ElectionStatusRequest,
 )
 from majula.election.rows import CANDIDATES, CLOCK, HANDOVER_S
-from majula.errors import Conflict, Draining, NotFound
+from majula.errors import Draining, NotFound
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import Alert
 from majula.messages.operations import Caller, NodeRequest, OperationResponse, SessionEnded
@@ -39,6 +39,7 @@ from majula.tables import Effect as TableEffect
 
 _OWN, _OTHERS = f"node.{CANDIDATES}", f"mesh.{CANDIDATES}"
 _HANDOVER = 0  # number of the last confirmation; those of the core begin at 1
+_RELEASE_S = 1.0
 _WAITING = Bound(65_536, "too many candidates wait for their state")
 
 
@@ -91,8 +92,8 @@ class ElectionGroupActor(MajulaActor):
             # As a task, like a request of this session that has come just before it.
             self.spawn(self._end_session(message), name="election.session_ended")
         elif isinstance(message, OperationResponse) and self._core is not None:
-            problem = "" if message.code == Conflict.code else message.message
-            self._core.raft_answered(message.number, None if message.code else message.answer, now, problem=problem)
+            answer = None if message.code else message.answer
+            self._core.raft_answered(message.number, answer, now, code=message.code, message=message.message)
         self._step(self._tables.receive(message, sender, now) or [])
 
     def on_writable(self, target: Address) -> None:
@@ -158,10 +159,17 @@ class ElectionGroupActor(MajulaActor):
         self._step([])
         return elections.describe(request.group, request.candidate, None, self.loop.time())
 
-    @serves(operations.LEAVE)
+    @serves(operations.LEAVE, bound=_WAITING)
     async def leave(self, request: ElectionEndRequest, caller: Caller) -> None:
-        (await self._recovered()).leave(request)
+        """Answers when the key is free, so that a try that follows at any node gets it."""
+        elections = await self._recovered()
+        name = (request.group, request.candidate)
+        elections.leave(request, caller)
         self._step([])
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_RELEASE_S):
+                while elections.is_releasing(*name):
+                    await self._waiting.setdefault(name, asyncio.Event()).wait()
 
     @serves(operations.LIST)
     async def list_candidates(self, request: ElectionsRequest, caller: Caller) -> ElectionsAnswer:
@@ -244,6 +252,8 @@ class ElectionGroupActor(MajulaActor):
             case Put(key=key, value=value):
                 for table in (self._backup, self._shared):
                     table.apply({key: value}, now)
+            case Hurry():
+                return self._tables.flush(_OWN, now)
             case Confirm(number=number, within_s=within_s):
                 return self._tables.confirm(_OWN, number, now, timeout_s=within_s)
             case AskRaft():

@@ -2,12 +2,15 @@
 
 The holder is a process of its own (`election_holder`). This process stands by at another node, and measures the time from the
 signal to its own duty. Both systems have a timeout of 3 s. A silent node has all its processes stopped, so no connection closes.
+
+Then ten waiters, spread over the three nodes, take one lock again and again and release it at once; beside single puts.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import math
 import random
 import signal
@@ -19,14 +22,25 @@ import msgspec
 import majula
 from benchmarks import linked_nodes, machine, node, raft, report, targets
 from benchmarks.election_holder import TIMEOUT_S
+from benchmarks.raft_clients import GROUP
 from benchmarks.scope import Scope, python, wait_until
 from majula.api.cli.control import ask
 from majula.testing.processes import send
 
 _NODES = 3
 _PATIENCE_S = 60.0
+_WAITERS = 10
 PROGRAM, GATEWAY, NODE, SILENT, ETCD = "program killed", "gateway killed", "node killed", "node silent", "etcd: program killed"
 _ROUNDS_PER_FAULT = {PROGRAM: 1, GATEWAY: 5, NODE: 20, SILENT: 20, ETCD: 5}
+
+
+class HandOvers(msgspec.Struct, frozen=True):
+    """One lock among the waiters. turns: how often each has had it. puts_per_s: of one client at the leader, one at a time."""
+
+    per_s: float
+    puts_per_s: float
+    turns: list[int]
+    longest_wait_s: float
 
 
 class ElectionRun(msgspec.Struct, kw_only=True):
@@ -36,15 +50,22 @@ class ElectionRun(msgspec.Struct, kw_only=True):
     machine: machine.Machine
     began: str
     seconds: dict[str, list[float]] = {}
+    hand_overs: HandOvers | None = None
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--rounds", type=int, default=50, help="kills of the program (default 50); the other faults are fewer")
+    parser.add_argument(
+        "--rounds", type=int, default=50, help="kills of the program (default 50; 0: only the lock); the other faults are fewer"
+    )
+    parser.add_argument("--secs", type=float, default=10.0, help="of the hand-overs of a lock (default 10)")
 
 
 def run(arguments: argparse.Namespace) -> None:
     record = ElectionRun(machine=machine.describe(), began=report.now())
-    for fault, rounds in _ROUNDS_PER_FAULT.items():
+    with Scope(pinned_cores=arguments.pin) as scope:
+        measuring = _hand_overs(raft.start_nodes(scope), arguments.secs)
+        record.hand_overs = majula.run(asyncio.wait_for(measuring, 2 * arguments.secs + _PATIENCE_S))
+    for fault, rounds in _ROUNDS_PER_FAULT.items() if arguments.rounds else ():
         with Scope(pinned_cores=arguments.pin) as scope:
             times = range(math.ceil(arguments.rounds / rounds))
             if fault == ETCD:
@@ -61,7 +82,22 @@ def run(arguments: argparse.Namespace) -> None:
 
 
 def render(record: ElectionRun) -> str:
-    """Times of each fault, and their targets."""
+    """The hand-overs of a lock, the times of each fault, and their targets."""
+    parts = [_render_hand_overs(record.hand_overs)] if record.hand_overs else []
+    return "\n".join(parts + ([_render_takeovers(record)] if record.seconds else []))
+
+
+def _render_hand_overs(found: HandOvers) -> str:
+    fewest, most = min(found.turns), max(found.turns)
+    row = [f"{found.per_s:.0f}", f"{found.puts_per_s:.0f}", f"{fewest} to {most}", f"{found.longest_wait_s:.3f}"]
+    head = ["hand-overs/s", "single puts/s", "turns of each", "longest wait s"]
+    rate = msgspec.structs.replace(targets.HAND_OVERS, must=min(targets.HAND_OVERS.must, round(found.puts_per_s / 2)))
+    verdicts = [rate.row(found.per_s), targets.FAIR_TURNS.row(fewest / most)]
+    figures = report.table(f"One lock among {len(found.turns)} waiters", head, [row])
+    return "\n".join([figures, report.table("targets", targets.HEAD, verdicts)])
+
+
+def _render_takeovers(record: ElectionRun) -> str:
     p99 = {fault: sorted(found)[math.ceil(0.99 * len(found)) - 1] for fault, found in record.seconds.items()}
     median = {fault: statistics.median(found) for fault, found in record.seconds.items()}
     rows = [[fault, str(len(found)), f"{median[fault]:.3f}", f"{p99[fault]:.3f}"] for fault, found in record.seconds.items()]
@@ -71,6 +107,33 @@ def render(record: ElectionRun) -> str:
     verdicts = [msgspec.structs.replace(target, title=f"{fault}, {target.title}").row(figure) for fault, target, figure in judged]
     times = report.table("Until the next program is on duty", ["fault", "times", "median s", "p99 s"], rows)
     return "\n".join([times, report.table("targets", targets.HEAD, verdicts)])
+
+
+async def _hand_overs(nodes: list[node.Node], seconds: float) -> HandOvers:
+    async with contextlib.AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(majula.connect(nodes[number % _NODES].tcp)) for number in range(_WAITERS)]
+        for client in clients:
+            while not any(line.leader for line in (await client.raft_groups()).groups):
+                await asyncio.sleep(0.05)
+        leader = (await clients[0].raft(GROUP).status()).leader
+        at_leader = next(client for client in clients if client.node_id == leader).raft(GROUP)
+        puts, ends_at = 0, time.perf_counter() + seconds / 2
+        while time.perf_counter() < ends_at:
+            await at_leader.put("key", puts)
+            puts += 1
+        began = time.perf_counter()
+        waits = await asyncio.gather(*(_take_turns(client, began + seconds) for client in clients))
+        turns = [len(found) for found in waits]
+        return HandOvers(sum(turns) / (time.perf_counter() - began), puts / (seconds / 2), turns, max(map(max, waits)))
+
+
+async def _take_turns(client: majula.Client, ends_at: float) -> list[float]:
+    """How long it has waited for each turn."""
+    group, waits = client.raft(GROUP), []
+    while (asked_at := time.perf_counter()) < ends_at:
+        async with group.lock("turns"):
+            waits.append(time.perf_counter() - asked_at)
+    return waits
 
 
 async def _majula(scope: Scope, nodes: list[node.Node], fault: str, number: int) -> float:

@@ -213,6 +213,8 @@ JETSTREAM_TAKEOVER = Target(title="appends go on after the leader's death", must
 ELECTION = Target(title="p99", must=0.5, is_ceiling=True, unit=" s")
 ELECTION_BESIDE_ETCD = Target(title="p99 / median of etcd", must=0.25, is_ceiling=True)
 ELECTION_NODE_LOST = Target(title="p99", must=4.5, is_ceiling=True, unit=" s")
+HAND_OVERS = Target(title="hand-overs of a lock (half the single puts, if that is less)", must=100.0, unit="/s")
+FAIR_TURNS = Target(title="fewest turns of a waiter / most", must=0.9)
 SLOW = Target(title="p99 of the others beside one slow subscriber, ratio", must=1.5, is_ceiling=True)
 SLOW_NODE = Target(title="p99 of the others beside a node that does not read, ratio", must=1.5, is_ceiling=True)
 GROWTH = Target(title="growth under load, late over early", must=5.0, is_ceiling=True, unit=" %")

@@ -8,17 +8,20 @@ import logging
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 from majula.api.sdk.requests import Ask
 from majula.election import operations as election
 from majula.election.operations import CandidateAnswer, ElectionEndRequest, ElectionJoinRequest, ElectionStatusRequest
-from majula.errors import Conflict, ConnectionLost, MajulaError, NotFound, NotNow
+from majula.errors import Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NotFound, NotNow, Unavailable
+from majula.raft import operations as raft
 
 _log = logging.getLogger("majula.sdk")
 
 _ASK_S = 10.0
 _LEAVE_S = 2.0  # without an answer the candidate expires
+_TRY_S = 5.0  # for the node and the Raft group to say whether the duty is free
+_TRY_AGAIN_S = 0.05
 _RESUME_S = 1.0  # timers stand still in suspend, so a holder reads the clock this often
 
 
@@ -30,6 +33,12 @@ def _clock() -> float:
         return time.clock_gettime(time.CLOCK_MONOTONIC)
     else:
         return time.monotonic()
+
+
+def _retrieve(task: asyncio.Task[Any]) -> None:
+    """Keep asyncio from logging the error of a task whose result is not needed any more."""
+    if not task.cancelled():
+        task.exception()
 
 
 class Fence(Protocol):
@@ -97,13 +106,19 @@ class Candidate:
         self._wait_s = min(request.base_overtime_ms / 4_000, 30.0)
         self._may_have_joined = False
         self._token = ""
+        self._state: CandidateAnswer | None = None  # the last answer
+        self._problem = ""  # why it cannot get the duty at the moment, if not for another candidate
+        self._joining: asyncio.Task[None] | None = None
         self._leaving: asyncio.Task[None] | None = None
 
     @contextlib.asynccontextmanager
-    async def on_duty(self) -> AsyncIterator[Duty]:
-        """Join, wait for duty, and leave at the end of the block or of the duty."""
+    async def on_duty(self, wait_s: float | None = None) -> AsyncIterator[Duty]:
+        """Join, wait for duty, and leave at the end of the block or of the duty. Raises as `Client.election`."""
+        if wait_s is not None and not wait_s >= 0:
+            raise InvalidRequest(f"wait_s is 0 or more, not {wait_s}")
+        duty = None
         try:
-            duty = await self._stand_by()
+            duty = await (self._stand_by() if wait_s is None else self._stand_by_for(wait_s))
             beating = asyncio.create_task(self._hold(duty), name="majula election")
             beating.add_done_callback(lambda _: duty._end("the client was closed"))  # its event loop cancels the task
             try:
@@ -112,40 +127,104 @@ class Candidate:
                 duty._end("the program has left the group")
                 beating.cancel()
         finally:
-            await (self._leaving or self._leave(self._token))
+            if self._leaving is None:
+                self._leaving = asyncio.create_task(self._leave(self._token, not_begun=duty is None), name="majula election")
+            await asyncio.shield(self._leaving)  # it goes on if the program is cancelled again
 
-    async def _leave(self, token: str) -> None:
+    async def _leave(self, token: str, *, not_begun: bool = False) -> None:
+        if self._joining is not None and not self._joining.done():
+            # If the join is refused, the candidate of this name is that of another task.
+            await asyncio.wait([self._joining], timeout=_LEAVE_S)
+            self._joining.cancel()
         if self._may_have_joined:
-            leave = ElectionEndRequest(self._request.group, self._request.candidate, token)
+            leave = ElectionEndRequest(self._request.group, self._request.candidate, token, not_begun and self._state is not None)
             with contextlib.suppress(MajulaError):  # it has ended with its session, or expires
                 await self._ask(election.LEAVE, leave, timeout_s=_LEAVE_S)
 
+    async def _stand_by_for(self, wait_s: float) -> Duty:
+        """A free duty is taken however short the time is: the wait does not end before one try has."""
+        standing = asyncio.create_task(self._stand_by(), name="majula election")
+        trying = asyncio.create_task(self._until_taken(), name="majula election")
+        ends_at = time.monotonic() + wait_s
+        try:
+            await asyncio.wait([standing, trying], timeout=_TRY_S, return_when=asyncio.FIRST_COMPLETED)
+            if standing.done():
+                return standing.result()
+            is_undecided = trying.cancel()
+            found = Unavailable("it is not known yet whether it is free") if is_undecided else trying.result()
+            await asyncio.wait([standing], timeout=max(0.0, ends_at - time.monotonic()))
+            if standing.done():
+                return standing.result()
+            raise self._not_in_time(found, wait_s)
+        finally:
+            for task in (standing, trying):
+                task.cancel()
+                task.add_done_callback(_retrieve)
+
+    async def _until_taken(self) -> str | MajulaError:
+        """Wait until another candidate is on duty, and return its name; or why that cannot be told."""
+        while True:
+            await self._until_connected()
+            try:
+                if holder := await self._other_holder():
+                    return holder
+            except (NotNow, ConnectionLost) as error:
+                return error
+            await asyncio.sleep(_TRY_AGAIN_S)  # it is free, and this or another candidate is taking it
+
+    async def _other_holder(self) -> str:
+        if not self._request.backed_by:
+            return self._announced_holder()
+        # The node may not know yet that a holder at another node has left.
+        key = raft.GetRequest(self._request.backed_by, election.duty_key(self._request.group))
+        found: raft.GetAnswer = await self._ask(raft.GET, key, timeout_s=_ASK_S)
+        holder = str(found.value.get("holder", "")) if isinstance(found.value, dict) else ""
+        if self._state is None or holder == self._state.candidate:
+            return ""
+        # A key without a TTL, as older nodes write it, outlasts a dead holder until a candidate has waited for it.
+        return holder if found.ttl_s is not None or holder == self._announced_holder() else ""
+
+    def _announced_holder(self) -> str:
+        """The other candidate that is on duty, as the node has last said."""
+        return self._state.holder if self._state and self._state.holder != self._state.candidate else ""
+
+    def _not_in_time(self, tried: str | MajulaError, wait_s: float) -> MajulaError:
+        """tried: the result of `_until_taken`."""
+        group, after = self._request.group, f" after {wait_s:g} s" if wait_s else ""
+        holder = self._announced_holder() or tried
+        if self._problem or isinstance(holder, MajulaError):
+            return Unavailable(f"{group} is not to be had{after}: {self._problem or holder}", group=group)
+        return DeadlineExceeded(f"{group} is held by {holder}{after}", group=group, holder=holder)
+
     async def _stand_by(self) -> Duty:
-        has_joined, problem = False, ""
+        has_joined = False
         while True:
             await self._until_connected()
             try:
                 if not has_joined:
-                    await self._join()
-                    has_joined = True
+                    self._joining = asyncio.create_task(self._join(), name="majula election")
+                    self._joining.add_done_callback(_retrieve)
+                    await asyncio.shield(self._joining)
+                    has_joined, self._problem = True, ""
                 found, until = await self._beat()
             except (NotFound, ConnectionLost) as error:
                 if isinstance(error, NotFound) and not has_joined:
                     raise  # the node is of a version without elections
                 has_joined = self._may_have_joined = False
+                self._problem = error.message if isinstance(error, ConnectionLost) else ""
             except NotNow:
                 await asyncio.sleep(min(self._wait_s, 1.0) / 4)
             else:
                 if found.token and until > _clock():
                     return Duty(found.token, time.monotonic() - _clock() + until, self._request.group)
-                if found.problem and not problem:
+                if found.problem and not self._problem:
                     _log.warning("election.stalled group=%s reason=%s", found.group, found.problem)
-                problem = found.problem
+                self._problem = found.problem
 
     async def _join(self) -> None:
         is_repeated, self._may_have_joined = self._may_have_joined, True
         try:
-            await self._ask(election.JOIN, self._request, timeout_s=_ASK_S)
+            self._state = await self._ask(election.JOIN, self._request, timeout_s=_ASK_S)
         except NotNow:
             raise
         except MajulaError as error:
@@ -184,11 +263,11 @@ class Candidate:
         sent_at = _clock()
         # Leaving does not cancel the request: the node refuses it then, and the client logs a refusal that nobody waits for.
         asking = asyncio.create_task(self._ask(election.STATUS, request, timeout_s=self._wait_s + _ASK_S))
-        asking.add_done_callback(lambda task: task.cancelled() or task.exception())
+        asking.add_done_callback(_retrieve)
         while not asking.done():
             if duty is not None and not duty.is_valid:
                 raise TimeoutError
             await asyncio.wait([asking], timeout=_RESUME_S if duty else None)
         found: CandidateAnswer = asking.result()
-        self._token = found.token
+        self._token, self._state = found.token, found
         return found, sent_at + found.valid_s

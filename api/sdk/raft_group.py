@@ -223,7 +223,9 @@ class RaftGroup:
         changes += [Change(key, expected=expected[key], check=True) for key in sorted(expected.keys() - {*put, *deleted})]
         return await self._write(changes, duty, timeout_s)
 
-    def lock(self, name: str, *, base_overtime_ms: int = OVERTIME_MS) -> AbstractAsyncContextManager[Duty]:
+    def lock(
+        self, name: str, *, base_overtime_ms: int = OVERTIME_MS, wait_s: float | None = None
+    ) -> AbstractAsyncContextManager[Duty]:
         """Wait for a lock, and hold it until the end of the block or of the connection. It is not reentrant.
 
         The lock is the duty of the election group `GROUP.lock.NAME`, backed by this group. The block is not interrupted when it
@@ -232,12 +234,15 @@ class RaftGroup:
         Args:
             name: of the lock.
             base_overtime_ms: silence after which a holder loses the lock; the same for all that want it.
+            wait_s: seconds to wait at most; 0: only try; None: without end.
         Raises:
+            DeadlineExceeded: another program holds the lock after `wait_s`; `holder` in the detail names it.
+            Unavailable: after `wait_s`, the group cannot tell, as it has no majority.
             Conflict: the others have another `base_overtime_ms`.
             NotFound: there is no such group.
             PermissionDenied: the token lacks the scope `elect:GROUP.lock.NAME` or `raft:GROUP`.
         """
-        return self._locked(lock_group(self._name, check_name(name, what="lock")), base_overtime_ms)
+        return self._locked(lock_group(self._name, check_name(name, what="lock")), base_overtime_ms, wait_s)
 
     @overload
     def scan(
@@ -418,13 +423,16 @@ class RaftGroup:
         await self._ask(raft.LEAVE, raft.LeaveRequest(self._name), node=node, timeout_s=timeout_s)
 
     @asynccontextmanager
-    async def _locked(self, group: str, base_overtime_ms: int) -> AsyncIterator[Duty]:
+    async def _locked(self, group: str, base_overtime_ms: int, wait_s: float | None) -> AsyncIterator[Duty]:
         if self._election is None:
             raise InvalidRequest("a lock needs a group that `client.raft` has made")
-        with suppress(NotNow):
-            await self.status()  # a candidate would wait for a misspelt group without end
+        if wait_s is None:
+            with suppress(NotNow):
+                await self.status()  # a candidate would wait for a misspelt group without end
         candidate = secrets.token_hex(8)  # tasks of one client exclude each other too
-        async with self._election(group, candidate=candidate, base_overtime_ms=base_overtime_ms, backed_by=self._name) as duty:
+        async with self._election(
+            group, candidate=candidate, base_overtime_ms=base_overtime_ms, backed_by=self._name, wait_s=wait_s
+        ) as duty:
             yield duty
 
     async def _write(self, changes: list[Change], duty: Fence | None, timeout_s: float) -> WriteAnswer:

@@ -63,9 +63,9 @@ class Duty:
 @contextlib.contextmanager
 def on_duty(election: contextlib.AbstractAsyncContextManager[AsyncDuty], thread: LoopThread) -> Iterator[Duty]:
     """The block of an election or a lock, for another thread."""
-    duty = thread.wait(election.__aenter__())
+    entered = contextlib.AsyncExitStack()  # Ctrl-C may come when the duty has begun, but has not reached this thread
     try:
-        yield Duty(duty, thread)
+        yield Duty(thread.wait(entered.enter_async_context(election)), thread)
     finally:
         with contextlib.suppress(ConnectionLost):  # the candidate has ended with the client
-            thread.wait(election.__aexit__(None, None, None))
+            thread.wait(entered.aclose())

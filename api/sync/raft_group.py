@@ -157,7 +157,9 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
             self._async.write(put, delete=delete, expected=expected, ttl_s=ttl_s, duty=duty, timeout_s=timeout_s)
         )
 
-    def lock(self, name: str, *, base_overtime_ms: int = OVERTIME_MS) -> AbstractContextManager[Duty]:
+    def lock(
+        self, name: str, *, base_overtime_ms: int = OVERTIME_MS, wait_s: float | None = None
+    ) -> AbstractContextManager[Duty]:
         """Wait for a lock, and hold it until the end of the block or of the connection. It is not reentrant.
 
         The lock is the duty of the election group `GROUP.lock.NAME`, backed by this group. The block is not interrupted when it
@@ -166,12 +168,15 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         Args:
             name: of the lock.
             base_overtime_ms: silence after which a holder loses the lock; the same for all that want it.
+            wait_s: seconds to wait at most; 0: only try; None: without end.
         Raises:
+            DeadlineExceeded: another program holds the lock after `wait_s`; `holder` in the detail names it.
+            Unavailable: after `wait_s`, the group cannot tell, as it has no majority.
             Conflict: the others have another `base_overtime_ms`.
             NotFound: there is no such group.
             PermissionDenied: the token lacks the scope `elect:GROUP.lock.NAME` or `raft:GROUP`.
         """
-        return on_duty(self._async.lock(name, base_overtime_ms=base_overtime_ms), self._thread)
+        return on_duty(self._async.lock(name, base_overtime_ms=base_overtime_ms, wait_s=wait_s), self._thread)
 
     @overload
     def scan(

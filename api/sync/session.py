@@ -268,7 +268,13 @@ class Session(Wrapper[AsyncClient]):
 
     @contextlib.contextmanager
     def election(
-        self, group: str, *, candidate: str = "", base_overtime_ms: int = OVERTIME_MS, backed_by: str = ""
+        self,
+        group: str,
+        *,
+        candidate: str = "",
+        base_overtime_ms: int = OVERTIME_MS,
+        backed_by: str = "",
+        wait_s: float | None = None,
     ) -> Iterator[Duty]:
         """Join an election group, and stand by until this program is on duty. The end of the block leaves the group.
 
@@ -280,12 +286,17 @@ class Session(Wrapper[AsyncClient]):
             candidate: name of this program in it; empty: the client id.
             base_overtime_ms: silence after which a candidate is given up, 100 ms to an hour; the same for the whole group.
             backed_by: a Raft group that decides, so that two duties never overlap. Empty: a partition can put two on duty.
+            wait_s: seconds to stand by at most; 0: only try; None: without end.
         Raises:
+            DeadlineExceeded: another candidate is on duty after `wait_s`; `holder` in the detail names it.
+            Unavailable: after `wait_s`, the node or the Raft group cannot tell.
             Conflict: the candidate has joined already, or the others have another `base_overtime_ms` or `backed_by`.
             PermissionDenied: the token lacks the scope `elect:` with the name of the group, or `raft:` with `backed_by`.
             ConnectionLost: the client is closed.
         """
-        election = self._async.election(group, candidate=candidate, base_overtime_ms=base_overtime_ms, backed_by=backed_by)
+        election = self._async.election(
+            group, candidate=candidate, base_overtime_ms=base_overtime_ms, backed_by=backed_by, wait_s=wait_s
+        )
         with on_duty(election, self._thread) as duty:
             yield duty
 

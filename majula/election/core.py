@@ -11,7 +11,7 @@ place. The rows of those who joined earlier were sent before the acknowledgement
 duty only if an acknowledgement overtakes a row; then the higher token stays.
 
 If the holder's node becomes unreachable, the others wait for the timeout, as the path may come back. With `backed_by`, the rows
-only say who tries first, and a `Lease` decides.
+only say who tries first, and a `Lease` decides; so its candidates begin on standby.
 
 A node that is itself the candidate, as in the Go API, pauses for one timeout after it gives up, also if it is alone.
 """
@@ -29,7 +29,7 @@ from sortedcontainers import SortedList
 
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.auth.withdrawal import Withdrawals
-from majula.election.effects import AskRaft, Confirm, Effect, Put, ReportEvent, Wake
+from majula.election.effects import AskRaft, Confirm, Effect, Hurry, Put, ReportEvent, Wake
 from majula.election.hidden import HiddenCandidates
 from majula.election.lease import DRIFT, Lease
 from majula.election.operations import (
@@ -51,6 +51,7 @@ from majula.wire.headers import check_name
 
 # A node that has just started does not know the holders yet. Its peers dial again within 10 s.
 LINKING_S: Final = 10.0
+_MOST_RELEASES: Final = 4 * MOST_GROUPS  # a key that is not freed expires
 
 
 class ElectionSettings(Struct, frozen=True):
@@ -143,6 +144,7 @@ class Elections:
         self._changed: dict[str, _Group] = {}
         self._timers: SortedList[tuple[float, str]] = SortedList()
         self._awaited: dict[int, _Candidate] = {}
+        self._releases: dict[int, tuple[Lease, Wake]] = {}  # of candidates that have ended, by the number of their `AskRaft`
         self._numbers = count(1)
         self._reachable: set[str] = set()  # nodes whose row `CLOCK` is here
         self._removed_nodes: frozenset[str] = frozenset()
@@ -182,7 +184,8 @@ class Elections:
             raise LimitReached(f"an election group has at most {MOST_CANDIDATES:,} candidates", limit="candidates")
         if not group.own and len(self._joined) >= MOST_GROUPS:
             raise LimitReached(f"a node has candidates in at most {MOST_GROUPS:,} election groups", limit="election_groups")
-        row = Row("busy", self._tick(), 0, request.base_overtime_ms, request.backed_by, who=caller.who)
+        state: State = "standby" if request.backed_by else "busy"
+        row = Row(state, self._tick(), 0, request.base_overtime_ms, request.backed_by, who=caller.who)
         if name and caller.session:
             row = replace(row, gateway=caller.gateway, client=caller.client_id, session=caller.session)
         self._add(group.name, name, row, now)
@@ -216,16 +219,21 @@ class Elections:
         """End a candidate's duty, if it has one, and if that is the one of the request's token. Raises NotFound."""
         candidate = self._find(request.group, request.candidate, None)
         if candidate.row.counter and request.token in ("", self._token(candidate)):
-            self._end_lease(candidate, request.token)
+            self._end_lease(candidate, has_stopped=bool(request.token))
             self._set(candidate, "standby", reason="it has given up")
             if not candidate.name:
                 candidate.pause = _Pause(set(candidate.group.rows))
 
-    def leave(self, request: ElectionEndRequest) -> None:
+    def leave(self, request: ElectionEndRequest, caller: Caller) -> None:
         """Remove a candidate. Raises NotFound."""
         candidate = self._find(request.group, request.candidate, None)
-        self._end_lease(candidate, request.token)
-        self._remove(candidate, "it has left")
+        # Only its own connection can know that; another one may mean a former candidate of this name.
+        has_not_begun = request.not_begun and candidate.row.session in ("", caller.session)
+        self._remove(candidate, "it has left", has_stopped=has_not_begun or request.token == self._token(candidate))
+
+    def is_releasing(self, group: str, name: str) -> bool:
+        """Whether the key of a duty of this candidate is still being freed. A `Wake` follows when that is over."""
+        return any(wake.name == name and wake.group == group for _, wake in self._releases.values())
 
     def lines(self, only: str = "") -> Iterator[CandidateLine]:
         """The candidates of all groups, or of one."""
@@ -288,12 +296,16 @@ class Elections:
         if candidate := self._take_awaited(number):
             candidate.busy_until = min(candidate.busy_until, self._started_at + min(candidate.row.overtime_s, LINKING_S))
 
-    def raft_answered(self, number: int, answer: bytes | None, now: float, *, problem: str = "") -> None:
-        """The answer to an `AskRaft`; None: it has failed. problem: why, unless another candidate was merely faster."""
+    def raft_answered(self, number: int, answer: bytes | None, now: float, *, code: str = "", message: str = "") -> None:
+        """The answer to an `AskRaft`; None: it has failed, with this error."""
+        if number in self._releases:
+            lease, wake = self._releases.pop(number)
+            lease.answered(answer, now)
+            self._release(lease, wake)
         candidate = self._take_awaited(number)
         if candidate is None or candidate.lease is None:
             return
-        candidate.lease.answered(answer, now)
+        problem = "" if candidate.lease.answered(answer, now, code=code) else message
         if problem and not candidate.problem:
             self._report("election.stalled", candidate, reason=problem)
         if candidate.row.counter or problem != candidate.problem:
@@ -302,7 +314,8 @@ class Elections:
 
     def raft_requests_lost(self, now: float) -> None:
         """No `AskRaft` that is under way will be answered."""
-        for number in [number for number, candidate in self._awaited.items() if candidate.lease is not None]:
+        numbers = [number for number, candidate in self._awaited.items() if candidate.lease is not None]
+        for number in (*numbers, *self._releases):
             self.raft_answered(number, None, now)
 
     def take_effects(self, now: float) -> list[Effect]:
@@ -339,8 +352,8 @@ class Elections:
         """Change the candidates of this node. Returns when to look again. Each change marks the group for another round."""
         for candidate in list(group.own.values()):
             if now >= candidate.expires_at:
-                self._end_lease(candidate, self._token(candidate))  # no answer has promised it a duty beyond this time
-                self._remove(candidate, "it has sent no heartbeat")
+                # No answer has promised it a duty beyond this time.
+                self._remove(candidate, "it has sent no heartbeat", has_stopped=True)
             elif now >= candidate.busy_until:
                 candidate.busy_until = inf
                 self._awaited.pop(candidate.awaited, None)
@@ -360,7 +373,7 @@ class Elections:
             if candidate.pause is not None:
                 deadlines.append(candidate.pause.until)
             elif row.backed_by:
-                if row.state != "busy" and (rank == 0 or candidate.lease is not None):  # one for the node is enough
+                if rank == 0 or candidate.lease is not None:  # one for the node is enough
                     deadlines.append(self._follow_lease(candidate, now, is_next=is_first))
             elif row.counter and not is_first:
                 self._set(candidate, "standby", reason=f"{group.holder} is on duty with a higher token")
@@ -393,9 +406,6 @@ class Elections:
             counter=row.counter,
             now=now,
         )
-        expires_at = candidate.expires_at
-        if now > expires_at - row.overtime_s / 6 and lease.valid_until > expires_at + row.overtime_s / 3 and row.counter:
-            return expires_at  # the key may have to be freed then, which fails while a renewal is under way
         if request := lease.take_request(now, is_next=is_next):
             self._effects.append(AskRaft(self._await(candidate), *request))
         if lease.counter != row.counter:
@@ -442,31 +452,50 @@ class Elections:
         if counter:
             self._report("election.won", candidate, token=self._token(candidate))
 
-    def _remove(self, candidate: _Candidate, reason: str) -> None:
+    def _remove(self, candidate: _Candidate, reason: str, *, has_stopped: bool = False) -> None:
         group = candidate.group
+        self._end_lease(candidate, has_stopped=has_stopped or not candidate.row.counter)
         if candidate.row.counter:
             self._report("election.lost", candidate, token=self._token(candidate), reason=reason)
-        self._awaited.pop(candidate.awaited, None)
         del group.own[candidate.name]
         if not group.own:
             del self._joined[group.name]
         self._publish(candidate, None)
 
-    def _end_lease(self, candidate: _Candidate, token: str) -> None:
-        """Stop renewing. The key is freed only for the token of the duty, which says that the holder relies on it no more."""
-        if candidate.lease is not None and token and token == self._token(candidate):
-            self._effects.append(AskRaft(next(self._numbers), *candidate.lease.release()))
+    def _end_lease(self, candidate: _Candidate, *, has_stopped: bool) -> None:
+        """Stop renewing. The key is freed only if the holder relies on it no more, or never has."""
+        lease, candidate.lease = candidate.lease, None
         self._awaited.pop(candidate.awaited, None)
-        candidate.lease = None
+        if lease is None or not has_stopped:
+            return
+        wake = Wake(candidate.group.name, candidate.name)
+        if lease.is_writing:
+            self._keep_release(candidate.awaited, lease, wake)
+        else:
+            self._release(lease, wake)
+
+    def _release(self, lease: Lease, wake: Wake) -> None:
+        if request := lease.release():
+            number = next(self._numbers)
+            self._keep_release(number, lease, wake)
+            self._effects.append(AskRaft(number, *request))
+        else:
+            self._effects.append(wake)
+
+    def _keep_release(self, number: int, lease: Lease, wake: Wake) -> None:
+        self._releases[number] = (lease, wake)
+        if len(self._releases) > _MOST_RELEASES:
+            self._effects.append(self._releases.pop(next(iter(self._releases)))[1])
 
     def _publish(self, candidate: _Candidate, row: Row | None) -> None:
         group = self._touch(candidate.group.name)
-        if row is None:
-            del group.rows[self._node_id, candidate.name]
-        else:
+        former = group.rows.pop((self._node_id, candidate.name), None)
+        if row is not None:
             group.rows[self._node_id, candidate.name] = row
         value = None if row is None else encode(row)
         self._effects += (Put(f"{group.name}\n{candidate.name}", value), Wake(group.name, candidate.name))
+        if former is not None and former.counter and group.rows and group.in_line()[0][0] != self._node_id:
+            self._effects.append(Hurry())
 
     def _await(self, candidate: _Candidate) -> int:
         self._awaited.pop(candidate.awaited, None)

@@ -14,6 +14,10 @@ class Put(Struct, frozen=True):
     value: bytes | None
 
 
+class Hurry(Struct, frozen=True):
+    """Send the table to the other nodes without collecting more changes: the next candidate is at one of them."""
+
+
 class Confirm(Struct, frozen=True):
     """Call `confirmed` if all reachable nodes have the table within this time."""
 
@@ -43,4 +47,4 @@ class ReportEvent(Struct, frozen=True):
     fields: dict[str, str]
 
 
-Effect = Put | Confirm | AskRaft | Wake | ReportEvent
+Effect = Put | Hurry | Confirm | AskRaft | Wake | ReportEvent

@@ -3,7 +3,10 @@
 The holder writes the key again after each third of the timeout, with the expected revision. Its duty lasts one timeout from when
 it *sent* the last write that succeeded. Another candidate takes the key when it has seen the same revision for one timeout,
 counted from when it *received* that revision. So two duties never overlap, and no clocks are compared: only their rates must be
-about equal.
+about equal. The key also has the timeout as its TTL, so a lock whose holder has died becomes free while no candidate waits.
+
+A holder that has stopped deletes the key. The candidate that becomes next does not read first: it writes, and expects no key. Its
+write follows the delete into the log, so a hand-over takes about one write. If the key is still there, it waits for its changes.
 
 After any failure the key is read again. If it still names this duty, the holder continues. This covers writes whose answer was
 lost, and restarts of the actor.
@@ -17,11 +20,14 @@ from typing import Final
 import msgspec
 
 from majula.election.operations import Overtime, duty_key
+from majula.errors import Compacted, Conflict, InvalidRequest
 from majula.operations import Operation
 from majula.raft import operations as raft
 
 DRIFT: Final = 0.99
 """The share of a timeout on which a holder relies. The rest allows for a clock that is slower than those of other machines."""
+
+_WATCH_S: Final = 1.0  # a request for changes outlasts a candidate that leaves, so it is kept short
 
 RaftRequest = tuple[Operation, msgspec.Struct]
 
@@ -54,10 +60,19 @@ class Lease:
         self._overtime_ms, self._overtime_s = overtime_ms, overtime_ms / 1_000
         self._ends_at = now + self._overtime_s if counter else inf
         self._revision = -1
+        self._seen_until = 0  # the group's revision at the last read
         self._free_at = inf  # if the key still has `_revision` then
         self._is_current = False  # the last request has succeeded
+        self._has_ttl = True
+        self._has_tried = bool(counter)  # to write without reading, since it is next
         self._sent: Operation | None = None
-        self._sent_at = self._due = -inf
+        self._sent_at = self._due = now
+        self._is_outdated = bool(counter)  # it is known that the key has to be read
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether a write is under way, so that the key may name this candidate, at an unknown revision."""
+        return self._sent is raft.PUT
 
     def take_request(self, now: float, *, is_next: bool) -> RaftRequest | None:
         """The request to send now. It replaces one that is still without an answer.
@@ -68,47 +83,73 @@ class Lease:
         """
         if now >= self._ends_at:
             self._lose()
+        has_tried, self._has_tried = self._has_tried, is_next
+        if is_next and not (has_tried or self.counter or self.is_writing):
+            return self._write(0, now)
         write_at = self._write_at(is_next=is_next)
-        # A candidate that holds the key or is next reads often, as each pause risks or delays its duty.
+        # After a failure, a candidate that holds the key or is next reads soon, as each pause risks or delays its duty.
         read_at = self._sent_at + (min(self._overtime_s / 20, 1.0) if is_next or self.counter else self._overtime_s / 3)
-        if self._sent is not None:
+        if self._sent is raft.CHANGES:
+            self._due = write_at
+        elif self._sent is not None:
             self._due = self._sent_at + self._overtime_s
         elif not self._is_current:
-            self._due = read_at
+            self._due = now if self._is_outdated else read_at
+        elif is_next and not self.counter and now < write_at:
+            self._sent, self._sent_at, self._due = raft.CHANGES, now, write_at
+            return raft.CHANGES, raft.ChangesRequest(self._raft_group, self._seen_until, self._key, limit=1, wait_s=_WATCH_S)
         else:
             self._due = write_at if self.counter else min(write_at, read_at)
         if now < self._due:
             return None
-        is_write = self._is_current and now >= write_at
-        self._is_current, self._sent_at, self._due = False, now, now + self._overtime_s
-        if is_write:
-            self._sent = raft.PUT
-            value = _Value(self._holder, self.counter, self._overtime_ms)
-            return raft.PUT, raft.PutRequest(self._raft_group, self._key, value, self._revision)
-        self._sent = raft.GET
+        if self._is_current and now >= write_at:
+            return self._write(self._revision, now)
+        self._send(raft.GET, now)
         return raft.GET, raft.GetRequest(self._raft_group, self._key)
 
     def next_deadline(self) -> float:
         """When to call `take_request` again, unless something else happens."""
         return min(self._due, self._ends_at)
 
-    def answered(self, answer: bytes | None, now: float) -> None:
-        """The answer to the last request; None: it has failed."""
+    def answered(self, answer: bytes | None, now: float, *, code: str = "") -> bool:
+        """The answer to the last request; None: it has failed, with this code. Returns whether the Raft group works."""
         sent, self._sent = self._sent, None
-        if answer is None or sent is None:
-            return
+        if sent is raft.PUT and code == InvalidRequest.code and self._has_ttl:
+            self._has_ttl = self._has_tried = False  # a member is of a version without TTLs
+            self._is_outdated = True
+            return True
+        if sent is raft.CHANGES or answer is None:
+            self._is_current = False
+            self._is_outdated = answer is not None or code in (Conflict.code, Compacted.code)
+            return self._is_outdated
         try:
             if sent is raft.PUT:
                 self._written(msgspec.msgpack.decode(answer, type=raft.WriteAnswer).revision)
-            else:
+            elif sent is raft.GET:
                 self._read(msgspec.msgpack.decode(answer, type=raft.GetAnswer), now)
+            else:
+                return True
         except msgspec.DecodeError:
-            return  # from another node, and as good as no answer
+            return True  # from another node, and as good as no answer
         self._is_current = True
+        return True
 
-    def release(self) -> RaftRequest:
-        """The request that frees the key at once. If a renewal overtakes it, the key expires instead."""
+    def release(self) -> RaftRequest | None:
+        """The request that frees the key at once; None: it does not hold it. Call it when `is_writing` is over."""
+        if not self.counter:
+            return None
+        self._lose()
         return raft.DELETE, raft.DeleteRequest(self._raft_group, self._key, max(self._revision, 0))
+
+    def _write(self, expected: int, now: float) -> RaftRequest:
+        self._send(raft.PUT, now)
+        value = _Value(self._holder, self.counter, self._overtime_ms)
+        ttl_s = self._overtime_s if self._has_ttl else None
+        return raft.PUT, raft.PutRequest(self._raft_group, self._key, value, expected, ttl_s=ttl_s)
+
+    def _send(self, operation: Operation, now: float) -> None:
+        self._sent, self._sent_at, self._due = operation, now, now + self._overtime_s
+        self._is_current = self._is_outdated = False
 
     def _write_at(self, *, is_next: bool) -> float:
         """When to take the key, or to renew it."""
@@ -127,6 +168,7 @@ class Lease:
             value = msgspec.convert(found.value, _Value)
         except msgspec.ValidationError:
             value = _Value("", 0, self._overtime_ms)
+        self._seen_until = found.at
         if found.revision != self._revision:
             self._revision = found.revision
             self._free_at = now + value.overtime_ms / 1_000 if found.revision else now

@@ -55,11 +55,13 @@ class ElectionStatusRequest(msgspec.Struct, frozen=True):
 
 class ElectionEndRequest(msgspec.Struct, frozen=True):
     """group: its name. candidate: as it has joined. token: of a duty whose work has stopped. Without it, the next candidate of a
-    group with `backed_by` waits until the duty has expired."""
+    group with `backed_by` waits until the duty has expired. not_begun: for leaving: the candidate has begun no work since it has
+    joined, so a duty that it has just got ends at once."""
 
     group: FunctionName
     candidate: ClientName = ""
     token: TokenText = ""
+    not_begun: bool = False
 
 
 class CandidateAnswer(msgspec.Struct, frozen=True):

@@ -20,7 +20,7 @@ from click.testing import CliRunner, Result
 
 import majula.sync
 from majula.api.cli.main import main
-from majula.errors import Conflict, NotFound, PermissionDenied, Unavailable
+from majula.errors import Conflict, DeadlineExceeded, NotFound, PermissionDenied, Unavailable
 from majula.testing.node import PATIENCE_S
 from majula.wire.backup import START
 from tests.cluster.mesh_rig import PATIENT, MeshRig
@@ -328,9 +328,10 @@ async def test_scan_keeps_its_revision_while_a_command_deletes_the_prefix(mesh: 
     assert [line async for line in group.scan("many/")] == []
 
 
-async def test_lock_of_an_unknown_group_is_refused(mesh: MeshRig) -> None:
+@pytest.mark.parametrize("wait_s", [None, 0, 1_000])
+async def test_lock_of_an_unknown_group_is_refused(mesh: MeshRig, wait_s: float | None) -> None:
     with pytest.raises(NotFound):
-        async with asyncio.timeout(PATIENCE_S), (await mesh.client("d")).raft("order").lock("door"):
+        async with asyncio.timeout(PATIENCE_S), (await mesh.client("d")).raft("order").lock("door", wait_s=wait_s):
             pass
     assert "no Raft group 'order'" in (await command(mesh, "lock", "order", "door", "true")).stderr
 
@@ -352,6 +353,70 @@ async def test_lock_passes_to_the_next_holder_and_fences_off_the_former(mesh: Me
             assert (await command(mesh, "put", "orders", "door", "first", "--duty", first.group, first.token)).exit_code == 0
         assert await following > first.token
     assert (await group.get("door")).value == "second"
+
+
+HOUR = {"base_overtime_ms": 3_600_000}
+"""A lock that has to expire is not had in a test's time."""
+
+
+async def test_try_fails_exactly_while_the_lock_is_held(mesh: MeshRig) -> None:
+    groups = [(await mesh.client(name)).raft("orders") for name in "ad"]
+    async with asyncio.timeout(PATIENCE_S):
+        for holding, trying in [groups, groups[::-1]] * 3:
+            async with holding.lock("try", wait_s=0, **HOUR) as lock:
+                with pytest.raises(DeadlineExceeded, match=f"held by {lock.token.partition('-')[2]}"):
+                    await trying.lock("try", wait_s=0, **HOUR).__aenter__()
+
+
+async def test_bounded_wait_gets_a_lock_that_is_released_meanwhile(mesh: MeshRig, group: majula.RaftGroup) -> None:
+    client = await mesh.client("a")
+    async with asyncio.timeout(PATIENCE_S):
+        async with group.lock("soon", **HOUR) as first:
+            waiting = client.raft("orders").lock("soon", wait_s=1_000, **HOUR)
+            getting = asyncio.create_task(waiting.__aenter__())
+            while sum(line.group == first.group for line in (await client.elections()).candidates) < 2:
+                await asyncio.sleep(0.01)
+        assert (await getting).token > first.token
+        await waiting.__aexit__(None, None, None)
+
+
+async def test_try_waits_out_a_dead_holder_only_if_its_key_cannot_expire(group: majula.RaftGroup) -> None:
+    key, dead = "elect/orders.lock.left", {"holder": "z/dead", "counter": 0}
+    await group.put(key, dead | {"overtime_ms": 200})
+    async with group.lock("left", wait_s=0):
+        assert (await group.get(key)).ttl_s == 3
+    await group.put(key, dead | {"overtime_ms": 3_600_000}, ttl_s=3_600)
+    with pytest.raises(DeadlineExceeded, match="z/dead"):
+        await group.lock("left", wait_s=0).__aenter__()
+
+
+async def test_waiter_that_is_cancelled_at_any_moment_leaves_the_lock_free(group: majula.RaftGroup) -> None:
+    async def take(within_s: float) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(within_s) as limit, group.lock("cancelled", **HOUR):
+                limit.reschedule(None)
+                return True
+        return False
+
+    within_s = 0.002
+    for _ in range(25):
+        within_s *= 0.7 if await take(within_s) else 1.4  # so it ends about when the lock comes
+        assert await take(PATIENCE_S)
+
+
+async def test_waiters_at_all_nodes_take_turns_and_never_overlap(mesh: MeshRig) -> None:
+    tokens: list[str] = []
+
+    async def take_turns(name: str) -> None:
+        group = (await mesh.client(name)).raft("orders")
+        for _ in range(4):
+            async with group.lock("turns", **HOUR) as lock:
+                tokens.append(lock.token)
+                await group.put("turn", name, duty=lock)
+                tokens.append(lock.token)
+
+    await asyncio.wait_for(asyncio.gather(*map(take_turns, "abcdabcd")), PATIENCE_S)
+    assert len(tokens) == 64 and tokens == sorted(tokens)
 
 
 async def test_node_joins_as_a_learner_and_leaves_again(

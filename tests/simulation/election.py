@@ -1,13 +1,13 @@
 """One election group on nodes that restart and are split, while candidates join, give up, leave and fall silent.
 
 The cores are real. Around them are models: a node sends its whole table to each node that it reaches, again after a loss, and
-the Raft group is one key that the majority can reach. Every fourth seed has `backed_by`.
+the Raft group is one key that the majority can reach. Every fourth seed has `backed_by`; a third of these has no TTLs.
 
 Always: no token is given twice, and with `backed_by` tokens grow and duties do not overlap. After each burst of faults has
 settled: each part of the network with candidates has one holder; with `backed_by`, only the majority has.
 """
 
-from functools import partial
+from functools import cache, partial
 from math import inf
 
 import msgspec
@@ -28,20 +28,38 @@ _SETTLE_S = 15.0  # a silent holder expires, then its lease, and a candidate tha
 
 
 class RaftKey:
-    """One key of a Raft group."""
+    """One key of a Raft group. asked: all operations. watches: each is called once, at the next change."""
 
-    def __init__(self, first_revision=0):
+    def __init__(self, first_revision=0, *, has_ttls=True):
         self.value, self.revision, self._writes = None, 0, first_revision
+        self.has_ttls, self.asked, self.watches = has_ttls, [], []
 
     def answer(self, operation, request):
-        """The encoded answer; None: a conflict."""
+        """The encoded answer, or None with the code of the error."""
+        self.asked.append(operation)
         if operation is raft.GET:
-            return msgspec.msgpack.encode(raft.GetAnswer(self.value, self.revision, self._writes))
+            return msgspec.msgpack.encode(raft.GetAnswer(self.value, self.revision, self._writes)), ""
+        if operation is raft.CHANGES:
+            return msgspec.msgpack.encode(raft.ChangesAnswer((), self._writes)), ""
+        if operation is raft.PUT and request.ttl_s and not self.has_ttls:
+            return None, "invalid_request"
         if request.expected not in (None, self.revision):
-            return None
+            return None, "conflict"
+        self._change(request.value if operation is raft.PUT else None)
+        return msgspec.msgpack.encode(raft.WriteAnswer(self._writes, "2/3")), ""
+
+    def has_changed(self, after):
+        return self._writes > after
+
+    def expire(self, revision):
+        if self.revision == revision:
+            self._change(None)
+
+    def _change(self, value):
         self._writes += 1
-        self.value, self.revision = (request.value, self._writes) if operation is raft.PUT else (None, 0)
-        return msgspec.msgpack.encode(raft.WriteAnswer(self._writes, "2/3"))
+        self.value, self.revision = value, 0 if value is None else self._writes
+        while self.watches:
+            self.watches.pop()()
 
 
 class Node:
@@ -152,14 +170,26 @@ class Node:
         return 2 * sum(node.part == self.part for node in self.world.nodes.values()) > len(self.world.nodes)
 
     def _ask_raft(self, core, asked):
-        if self.has_majority() and not self.world.is_lost():
-            answer = self.world.key.answer(asked.operation, asked.request)
-            answered = partial(self._raft_answered, core, asked.number, None if self.world.is_lost() else answer)
-            self.world.soon(answered, within_s=4.0 if self.world.is_lost() else 0.005)
+        key, request = self.world.key, asked.request
+        if not self.has_majority() or self.world.is_lost():
+            return
+        if asked.operation is raft.CHANGES and not key.has_changed(request.after):
+            answer = cache(partial(self._answer, core, asked))  # only the first call answers
+            key.watches.append(answer)
+            self.net.at(self.net.now + request.wait_s, answer)
+        elif self._answer(core, asked) and getattr(request, "ttl_s", None):
+            self.net.at(self.net.now + request.ttl_s, partial(key.expire, key.revision))
 
-    def _raft_answered(self, core, number, answer):
+    def _answer(self, core, asked):
+        answer, code = self.world.key.answer(asked.operation, asked.request)
+        arriving = (None, "unavailable") if self.world.is_lost() else (answer, code)
+        answered = partial(self._raft_answered, core, asked.number, *arriving)
+        self.world.soon(answered, within_s=4.0 if self.world.is_lost() else 0.005)
+        return answer
+
+    def _raft_answered(self, core, number, answer, code):
         if core is self.core:
-            core.raft_answered(number, answer, self.net.now)
+            core.raft_answered(number, answer, self.net.now, code=code)
             self.step()
             for line in self.own():
                 if line.token:
@@ -230,7 +260,9 @@ class World:
             case "give up" | "leave":
                 if token := random.choice(["", line.token]):
                     self.duties[token] = self.net.now  # the holder says that its work has stopped
-                (node.core.leave if kind == "leave" else node.core.give_up)(ElectionEndRequest(GROUP, name, token))
+                (partial(node.core.leave, caller=CALLER) if kind == "leave" else node.core.give_up)(
+                    ElectionEndRequest(GROUP, name, token)
+                )
                 node.step()
 
     def won(self, token):
@@ -254,6 +286,7 @@ def run(plan, *, until=None, trace=False):
     world = World(
         skews_s, backed_by="" if plan.seed % 4 else "orders", seed=plan.seed, trace=print if trace else None, until=until
     )
+    world.key.has_ttls = plan.seed % 12 != 0
     net = world.net
     try:
         for _ in range(max(1, plan.steps // 1_000)):

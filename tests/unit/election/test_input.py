@@ -1,5 +1,6 @@
 """What one node makes of requests, of sessions that end, and of the rows of other nodes."""
 
+from functools import partial
 from math import inf
 
 import msgspec
@@ -73,7 +74,7 @@ def test_client_that_connects_again_replaces_its_candidate(core):
 def test_candidate_that_has_not_joined_is_not_found(core, name):
     with pytest.raises(NotFound):
         core.heartbeat(*name, ANN, 2)
-    for end in (core.give_up, core.leave):
+    for end in (core.give_up, partial(core.leave, caller=ANN)):
         with pytest.raises(NotFound):
             end(ElectionEndRequest(*name))
 
@@ -105,7 +106,7 @@ def test_groups_and_candidates_are_limited_to_a_thousand(core, group, name):
         core.join(request, ANN, 2)
     with pytest.raises(LimitReached):
         core.join(last, ANN, 2)
-    core.leave(ElectionEndRequest("jobs", "ann"))
+    core.leave(ElectionEndRequest("jobs", "ann"), ANN)
     core.join(last, ANN, 2)
 
 
@@ -174,7 +175,7 @@ def test_new_policy_removes_the_rows_that_it_refuses(core):
 def test_full_name_or_name_at_another_node_is_refused_with_a_hint(core, name, hint):
     from_b(core, "jobs\nbob", HOLDER)
     with pytest.raises(NotFound, match=hint):
-        core.leave(ElectionEndRequest("jobs", name))
+        core.leave(ElectionEndRequest("jobs", name), ANN)
 
 
 def test_hidden_candidates_are_reported_once_and_listed_while_they_are_hidden(core):

@@ -3,7 +3,9 @@
 import pytest
 
 from majula.auth.withdrawal import Withdrawals
-from majula.election.operations import ElectionEndRequest
+from majula.election.operations import ElectionEndRequest, ElectionJoinRequest
+from majula.messages.operations import Caller
+from majula.raft import operations as raft
 from tests.simulation.election import CALLER, GROUP, RaftKey, World
 
 
@@ -120,6 +122,75 @@ def test_lease_is_freed_early_only_by_the_token_of_its_holder(has_stopped, soon)
     world = joined(backed_by="orders")
     give_up(world, "c", world.duties.popitem()[0] if has_stopped else "")
     assert (holders(world, 0.5), holders(world, 3)) == (soon, "a")
+
+
+def leave(world, name, *, caller=CALLER, **fields):
+    node = world.nodes[name]
+    node.beating.clear()
+    node.core.leave(ElectionEndRequest(GROUP, "x", **fields), caller)
+    node.step()
+
+
+def release(world, name):
+    token, _ = world.duties.popitem()
+    leave(world, name, token=token)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_released_lock_goes_to_the_next_in_line_without_any_timer(seed):
+    world = joined(backed_by="orders")
+    world.net.random.seed(seed)  # whether the delete or the next one's write is first
+    for name, following in zip("cabcab", "abcabc", strict=True):
+        release(world, name)
+        assert holders(world, 0.06) == following
+        world.nodes[name].join("x")
+        world.run_for(0.01)
+
+
+def test_lock_that_is_released_during_a_renewal_is_free_at_once():
+    for released_at in (1 + step / 1_000 for step in range(12)):
+        world = joined(backed_by="orders")
+        world.run_for(released_at - world.net.now)
+        release(world, "c")
+        assert holders(world, 0.06) == "a"
+
+
+@pytest.mark.parametrize("step", range(12))
+def test_waiter_that_leaves_while_it_gets_the_lock_leaves_it_free(step):
+    world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
+    world.nodes["a"].join("x")
+    world.run_for(step / 1_000)
+    leave(world, "a", not_begun=True)
+    world.run_for(0.05)
+    assert (world.key.value, world.nodes["a"].core.is_releasing(GROUP, "x")) == (None, False)
+    assert world.key.asked == [raft.PUT, raft.DELETE]
+
+
+def test_another_connection_cannot_say_that_a_holder_has_not_begun():
+    world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
+    world.nodes["a"].core.join(ElectionJoinRequest(GROUP, "x", backed_by="orders"), Caller("", "x", "", "gateway:1", "own"), 0)
+    world.nodes["a"].step()
+    world.run_for(0.1)
+    leave(world, "a", not_begun=True, caller=Caller("", "x", "", "gateway:1", "other"))
+    world.run_for(0.1)
+    assert world.key.value.holder == "a/x"
+
+
+def test_next_candidate_waits_for_changes_of_the_key_instead_of_polling():
+    world = joined(backed_by="orders")
+    leave(world, "c")  # without its token, so the key stays
+    world.key.asked.clear()
+    assert holders(world, 2) == "" and len(world.key.asked) < 10
+
+
+def test_lock_of_a_dead_holder_becomes_free_while_no_candidate_waits():
+    world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
+    world.nodes["a"].join("x")
+    world.run_for(0.1)
+    world.nodes["a"].restart()
+    world.run_for(3)
+    world.nodes["b"].join("x")
+    assert holders(world, 0.02) == "b"
 
 
 def test_holder_without_a_lease_yields_when_a_merge_mixes_both_modes():

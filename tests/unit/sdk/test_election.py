@@ -7,13 +7,14 @@ import pytest
 
 from majula.api.sdk.election import Candidate
 from majula.election.operations import CandidateAnswer, ElectionJoinRequest
-from majula.errors import Conflict, ConnectionLost, DeadlineExceeded, NotFound, PermissionDenied, Unavailable
-
-JOINED = None
+from majula.errors import Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, NotFound, PermissionDenied, Unavailable
 
 
 def state(token="", *, valid_s=1_000.0, holder="", problem=""):
     return CandidateAnswer("g", "n/me", "on_duty" if token else "standby", token, valid_s, holder, 100, "", 0, 0, problem)
+
+
+JOINED = state()
 
 
 class FakeNode:
@@ -25,19 +26,21 @@ class FakeNode:
         self.answers = asyncio.Queue(16)
         self.is_silent = asyncio.Event()
         self.asked = []
-        self.left_with = None
+        self.left_with = self.has_not_begun = None
         self.has_left = asyncio.Event()
 
-    def election(self, *answers):
+    def election(self, *answers, wait_s=None):
         for answer in answers:
             self.answers.put_nowait(answer)
-        return Candidate(ElectionJoinRequest("g", "me", 100), ask=self.ask, until_connected=lambda: asyncio.sleep(0)).on_duty()
+        return Candidate(ElectionJoinRequest("g", "me", 100), ask=self.ask, until_connected=lambda: asyncio.sleep(0)).on_duty(
+            wait_s
+        )
 
     async def ask(self, operation, request, *, timeout_s):
         if operation.name == "elections.leave":
             assert not self.has_left.is_set(), "a second leave could remove the next candidate of this name"
             self.has_left.set()
-            self.left_with = request.token
+            self.left_with, self.has_not_begun = request.token, request.not_begun
             self.answers.put_nowait(NotFound())  # for the heartbeat that waits
             return None
         self.asked.append(operation.name.removeprefix("elections."))
@@ -130,7 +133,51 @@ async def test_candidate_that_is_cancelled_on_standby_leaves(node):
     waiting.cancel()
     with pytest.raises(asyncio.CancelledError):
         await waiting
-    assert node.left_with == ""
+    assert (node.left_with, node.has_not_begun) == ("", True)
+
+
+@pytest.mark.parametrize(("answer", "left_with"), [(state(), ""), (Conflict(), None)])
+async def test_candidate_that_is_cancelled_while_it_joins_leaves_only_if_it_has_joined(node, answer, left_with):
+    waiting = asyncio.create_task(node.election().__aenter__())
+    await node.is_silent.wait()
+    waiting.cancel()
+    node.answers.put_nowait(answer)
+    with pytest.raises(asyncio.CancelledError):
+        await waiting
+    assert node.left_with == left_with
+
+
+async def test_try_waits_for_a_duty_that_is_free(node):
+    async with node.election(state(), state(), state("t1", holder="n/me"), wait_s=0) as duty:
+        assert duty.token == "t1"
+
+
+@pytest.mark.parametrize("wait_s", [0, 0.01])
+async def test_bounded_wait_names_the_holder_and_leaves(node, wait_s):
+    with pytest.raises(DeadlineExceeded, match="held by m/other") as raised:
+        await node.election(state(holder="m/other"), wait_s=wait_s).__aenter__()
+    assert (raised.value.detail["holder"], node.has_not_begun) == ("m/other", True)
+
+
+@pytest.mark.parametrize(
+    ("answers", "reason"),
+    [
+        ((state(),), "not known"),
+        ((state(), state(holder="m/other", problem="no majority")), "no majority"),
+        ((ConnectionLost("broken"),), "broken"),
+    ],
+)
+async def test_bounded_wait_without_a_decision_is_unavailable(node, monkeypatch, answers, reason):
+    monkeypatch.setattr("majula.api.sdk.election._TRY_S", 0.02)
+    monkeypatch.setattr("majula.api.sdk.election._LEAVE_S", 0.01)
+    with pytest.raises(Unavailable, match=reason):
+        await node.election(*answers, wait_s=0).__aenter__()
+
+
+@pytest.mark.parametrize("wait_s", [-1, float("nan")])
+async def test_wait_that_is_no_time_is_refused(node, wait_s):
+    with pytest.raises(InvalidRequest, match="wait_s"):
+        await node.election(wait_s=wait_s).__aenter__()
 
 
 async def test_stalled_raft_group_is_logged_once(node, caplog):
@@ -142,7 +189,7 @@ async def test_stalled_raft_group_is_logged_once(node, caplog):
 async def test_candidate_whose_duty_is_lost_leaves_at_once_without_the_token(node, answers):
     async with node.election(JOINED, *answers) as duty:
         await node.has_left.wait()
-        assert (node.left_with, duty.is_valid) == ("", False)
+        assert (node.left_with, node.has_not_begun, duty.is_valid) == ("", False, False)
 
 
 async def test_time_in_suspend_counts(node):
