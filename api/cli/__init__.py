@@ -3,12 +3,13 @@
 Read `main` first: it names the module of each command. `start` runs it, and ends the process on Ctrl-C and write errors.
 `lazy` loads that module, or has `operations` make the command from the declaration of its operation; `commands`, written by
 `make docs`, says where that is. A command gets its common options from `requests`, which also connects to the node and asks
-it. `values` reads arguments, `output` prints answers, `exits` ends the command after an error.
+it. `values` reads arguments, `output` prints answers, `exits` ends the command after an error or a signal.
 
 - `traffic`: pub, sub, call, send, receive. `reply`: a function that a command answers.
 - `monitoring`: clients, topics, services, events, metrics, audit.
 - `mesh`: nodes, links, routes, why. `ping`: ping, trace. `top`. `channels`, `cluster`, `config`, `token`, `debug` (and log).
-- `access`: expose, share, allow, deny. `tunnels`. `raft`, `raft_members`. `election`: elect.
+- `access`: expose, share, allow, deny. `tunnels`. `raft`, `raft_members`. `election`: elect; `job` is the
+  parent process of its command.
 - `ssh`, with `ssh_config` (its settings, `--config`), `ssh_keys` (names of host keys) and `ssh_socket` (its connection).
 - `node`: run, stop, join, forget, init. A process of the runner does the work: this package also works where only the client is
   wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.

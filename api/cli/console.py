@@ -26,7 +26,7 @@ import click
 import majula
 from majula import findings, roles
 from majula.api.cli.output import print_json, printable
-from majula.api.cli.requests import Ending, NodeOptions, connect, node_options
+from majula.api.cli.requests import NodeOptions, connect, node_options, run_stoppable
 from majula.api.console_address import console_url
 from majula.auth import operations as auth
 from majula.config import operations as config
@@ -51,7 +51,7 @@ def console(options: NodeOptions, no_browser: bool) -> None:
 
     Standard output has only the address. It signs in once, within five minutes, and gives all rights for 12 hours.
     """
-    asyncio.run(_console(options, wants_browser=not no_browser))
+    run_stoppable(_console(options, wants_browser=not no_browser))
 
 
 async def _console(options: NodeOptions, *, wants_browser: bool) -> None:
@@ -150,14 +150,12 @@ def how_to_forward(url: str, node: str) -> list[str]:
 
 async def _open_privately(client: majula.Client, url: str, token_id: str) -> bool:
     """Open an address that has a secret. Returns whether its token was used."""
-    ending = Ending()
-    ending.begin()
     with _leading_file(url) as file:
         if not await asyncio.to_thread(webbrowser.open, file.as_uri()):
             return False
         with suppress(TimeoutError):
             async with asyncio.timeout(BROWSER_S):
-                while not ending.has_ended:
+                while True:
                     if (await client.token(token_id)).state == "used":
                         return True
                     await asyncio.sleep(_POLL_S)

@@ -25,7 +25,8 @@ import click
 import majula
 from majula import roles
 from majula.api.cli.control import CONTROL, ask
-from majula.api.cli.exits import exit_on_error
+from majula.api.cli.exits import Stopped, exit_on_error, unfinished
+from majula.api.cli.requests import on_stop_signals
 from majula.api.cli.start import held_interrupts
 from majula.errors import CallRefused, DeadlineExceeded, InternalError, InvalidRequest, Unavailable
 
@@ -42,7 +43,7 @@ _GROUP = "settings"
 @click.option("--keep", is_flag=True, help="Keep the directory of the demo.")
 def demo(keep: bool) -> None:
     """Link two private nodes, show what they do, and stop."""
-    with exit_on_error():
+    with exit_on_error(), unfinished():
         if sys.platform != "linux":
             raise Unavailable(f"a node needs Linux, and this is {sys.platform}; run the demo in a container or WSL 2")
         asyncio.run(_run(click.echo, keep=keep))
@@ -101,10 +102,8 @@ class _Node:
 
 async def _run(echo: Echo, *, keep: bool) -> None:
     """Signals cancel only the show, so that none of them cuts the tidying short."""
-    interrupted = asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) != signal.SIG_IGN:
-            asyncio.get_running_loop().add_signal_handler(number, interrupted.set)
+    interrupted: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+    on_stop_signals(lambda number: None if interrupted.done() else interrupted.set_result(number))
     folder = Path(tempfile.mkdtemp(prefix="majula-demo-"))
     nodes: list[_Node] = []
     try:
@@ -120,18 +119,19 @@ async def _run(echo: Echo, *, keep: bool) -> None:
             echo(f"kept: {folder}")
         else:
             await asyncio.to_thread(shutil.rmtree, folder)
+    if interrupted.done():
+        raise Stopped(interrupted.result())
     _expect("the exit codes of the nodes", codes, [0, 0])
     echo("\nboth nodes have drained and stopped (exit code 0); `majula up` starts one that stays")
 
 
-async def _until(interrupted: asyncio.Event, work: Coroutine[None, None, None]) -> None:
-    tasks = (working := asyncio.create_task(work), asyncio.create_task(interrupted.wait()))
-    await asyncio.wait(tasks, timeout=_PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)
-    if interrupted.is_set():
-        raise KeyboardInterrupt
+async def _until(interrupted: asyncio.Future[int], work: Coroutine[None, None, None]) -> None:
+    working = asyncio.create_task(work)
+    await asyncio.wait((working, interrupted), timeout=_PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
+    working.cancel()
+    await asyncio.gather(working, return_exceptions=True)
+    if interrupted.done():
+        return
     if working.cancelled():
         raise DeadlineExceeded(f"the demo has not finished within {_PATIENCE_S:g} s")
     working.result()

@@ -8,17 +8,27 @@ import shutil
 import signal
 import socket
 import sys
-from collections.abc import Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from majula.api.cli.exits import FAILED, OK
+from majula.api.cli.exits import FAILED, unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import print_json, print_table, printable
-from majula.api.cli.requests import Ending, NodeOptions, ask, connect, mesh_options, node_options, print_answer, show
+from majula.api.cli.requests import (
+    Ending,
+    NodeOptions,
+    ask,
+    connect,
+    mesh_options,
+    node_options,
+    print_answer,
+    run_stoppable,
+    show,
+)
 from majula.election import operations as election
 from majula.election.operations import ElectionEndRequest, ElectionsAnswer, ElectionsRequest
 from majula.errors import InvalidRequest, NotFound
@@ -26,6 +36,8 @@ from majula.wire.headers import check_name
 
 if TYPE_CHECKING:
     import majula
+
+T = TypeVar("T")
 
 _JOB = Path(__file__).with_name("job.py")
 
@@ -85,7 +97,23 @@ def leave(options: NodeOptions, group: str, candidate: str) -> None:
     print_answer(options, {"group": group, "candidate": candidate}, lambda _: click.echo(text))
 
 
-@elect.command("join")
+class JobCommand(click.Command):
+    """A command whose last argument, `command`, is a job. It refuses lines that would end with 0 and never run the job."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not ctx.resilient_parsing:  # the shell completes lines that are not whole yet
+            given, _, used = self.make_parser(ctx).parse_args(list(args))
+            has_job = isinstance(given.get("command"), tuple) and bool(given["command"])
+            following = args[args.index("--") + 1 :] if "--" in args else None
+            # A name that begins with - needs the -- for itself.
+            if following is not None and not has_job and not any(word.startswith("-") for word in following):
+                raise click.UsageError("a name before -- or the command after it is missing; is a variable empty?", ctx)
+            if has_job and self.get_help_option(ctx) in used:
+                raise click.UsageError("-h and --help run no command; write -- before a command that has options", ctx)
+        return super().parse_args(ctx, args)
+
+
+@elect.command("join", cls=JobCommand)
 @click.argument("group")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 @click.option("--candidate", default="", metavar="NAME", help="Name in the group. Default: the client id.")
@@ -105,17 +133,26 @@ def join(options: NodeOptions, group: str, command: tuple[str, ...], **settings:
 
     The command finds the fencing token in MAJULA_DUTY_TOKEN. When it ends, the next candidate takes over, and its exit code
     becomes that of `join`. If the duty is lost before, the command gets SIGTERM, after a second SIGKILL, and the exit code is 1.
-    All processes that it has started end with it.
+    A signal to `join` ends the command in the same way, and the exit code is 128 and the signal's number. All processes that the
+    command has started end with it.
     """
     stand_by(options, group, command, **settings)
 
 
-def stand_by(options: NodeOptions, group: str, command: tuple[str, ...], **settings: Any) -> None:
-    """Do what `join` describes, and exit. settings: of `Client.election`."""
+def stand_by(
+    options: NodeOptions,
+    group: str,
+    command: tuple[str, ...],
+    *,
+    check: Callable[[majula.Client], Awaitable[None]] | None = None,
+    **settings: Any,
+) -> None:
+    """Do what `join` describes, and exit. check: runs before it joins, and may raise. settings: of `Client.election`."""
     if command and os.name != "posix":
         raise InvalidRequest("a command needs the process groups of a POSIX system")
     if command and shutil.which(command[0]) is None:
         raise InvalidRequest(f"there is no command {command[0]!r}")
+    job = _Job(command)
 
     def report(state: str, **fields: str) -> None:
         if options.as_json:
@@ -123,30 +160,49 @@ def stand_by(options: NodeOptions, group: str, command: tuple[str, ...], **setti
         else:
             click.echo(printable("  ".join([state, *fields.values()])), err=bool(command))
 
-    async def until_lost(duty: majula.Duty) -> int:
+    async def until_lost(duty: majula.Duty) -> None:
         report("lost", reason=await duty.lost())
-        return FAILED
 
-    async def take_part(client: majula.Client) -> int:
+    async def run_job(duty: majula.Duty) -> int | None:
+        """The job's exit code; None: the duty was lost."""
+        code = await _first(job.run(duty.token), duty.lost())
+        # `is_valid` reads the clock: after a pause of this process, the job's end may be seen before the loss.
+        if isinstance(code, int) and duty.is_valid:
+            return code
+        await until_lost(duty)
+        if job.has_ended:
+            job.outcome += ", but perhaps after its duty"
+        return None
+
+    async def take_part(client: majula.Client) -> int | None:
+        if check is not None:
+            await check(client)
         while True:
             report("waiting")
             async with client.election(group, **settings) as duty:
                 report("on_duty", token=duty.token)
                 if command:
-                    return await _first(_run(command, duty.token), until_lost(duty))
+                    return await run_job(duty)
                 await until_lost(duty)
 
-    async def until_stopped() -> int:
+    async def until_stopped() -> int | None:
         ending = Ending()
         async with connect(options, on_state=ending.on_state) as client:
-            ending.begin()
             return await _first(take_part(client), ending.wait())
 
-    sys.exit(asyncio.run(until_stopped()))
+    code = None
+    with unfinished(bool(command)):
+        try:
+            code = run_stoppable(until_stopped(), is_endless=not command)
+        finally:
+            if command and (code is None or not job.has_ended):
+                with suppress(OSError):  # the terminal may be closed
+                    click.echo(f"the command {job.outcome}", err=True)
+    sys.exit(FAILED if code is None else code)
 
 
-async def _first(*works: Coroutine[Any, Any, int | None]) -> int:
-    """The exit code of the one that ends first. The others are cancelled, and have ended when this returns."""
+async def _first(*works: Coroutine[Any, Any, T]) -> T:
+    """The result of the one that ends first. The others are cancelled, and have ended when this returns."""
     tasks = [asyncio.create_task(work) for work in works]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -154,30 +210,50 @@ async def _first(*works: Coroutine[Any, Any, int | None]) -> int:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-    return min(done, key=tasks.index).result() or OK
+    return min(done, key=tasks.index).result()
 
 
-async def _run(command: Sequence[str], token: str) -> int:
-    """Run the command; return its exit code as a shell does. Its descendants outlive neither this call nor this process."""
-    ours, theirs = socket.socketpair()
-    with ours:
-        # Shielded, because asyncio kills a process whose start is cancelled, and that one could not end its command then.
-        starting = asyncio.ensure_future(_start_parent(theirs, command, token))
-        try:
-            code = await (await asyncio.shield(starting)).wait()
-        except asyncio.CancelledError:
-            with suppress(ConnectionError):  # it has just ended
-                ours.send(b"\n")
-            await (await starting).wait()
-            raise
-        told = ours.recv(1_024).decode()  # the other end is closed, so this does not wait
-    if not told.isdecimal():
-        raise InvalidRequest(f"{command[0]!r} cannot be started: {told or 'its parent process has ended'}")
-    if code >= 0:
-        return code
-    with suppress(OSError):  # the parent was killed, and the command may have been too
-        os.killpg(int(told), signal.SIGKILL)
-    return 128 - code
+class _Job:
+    """The command of `join`. outcome: how far it has come, in words. has_ended: by itself, and not cut off."""
+
+    def __init__(self, command: Sequence[str]) -> None:
+        self._command = command
+        self.outcome = "has not run"
+        self.has_ended = False
+
+    async def run(self, token: str) -> int:
+        """Run the command; return its exit code as a shell does. Its descendants outlive neither this call nor this process."""
+        ours, theirs = socket.socketpair()
+        with ours:
+            # Shielded, because asyncio kills a process whose start is cancelled, and that one could not end its command then.
+            starting = asyncio.ensure_future(_start_parent(theirs, self._command, token))
+            try:
+                code = await (await asyncio.shield(starting)).wait()
+            except asyncio.CancelledError:
+                with suppress(ConnectionError):  # it has just ended
+                    ours.send(b"\n")
+                self.outcome = "may have run"  # if this is cancelled again
+                self._take_report(ours, await (await starting).wait())
+                raise
+            if problem := self._take_report(ours, code):
+                raise InvalidRequest(f"{self._command[0]!r} cannot be started: {problem}")
+        return code if code >= 0 else 128 - code
+
+    def _take_report(self, parent: socket.socket, code: int) -> str:
+        """Note what the parent process has told before it ended with `code`. Returns why the command has not run, or nothing."""
+        told = ""
+        with suppress(ConnectionError):  # it has ended without a word, and has not read ours
+            told = parent.recv(1_024).decode()  # the other end is closed, so this does not wait
+        pid = told.removesuffix(" ended")
+        if not pid.isdecimal():
+            self.outcome = "has not run"
+            return told or "its parent process has ended"
+        if code < 0:
+            with suppress(OSError):  # the parent was killed, and the command may have been too
+                os.killpg(int(pid), signal.SIGKILL)
+        self.has_ended = told != pid and code >= 0
+        self.outcome = f"has ended with exit code {code}" if self.has_ended else "was cut off"
+        return ""
 
 
 async def _start_parent(theirs: socket.socket, command: Sequence[str], token: str) -> asyncio.subprocess.Process:

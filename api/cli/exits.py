@@ -1,20 +1,25 @@
 """How an error ends a command: a message, a hint, and one exit code for each kind of error.
 
 `majula node run` ends with the exit codes of a node instead.
+
+A command that was cut off is no success. A signal ends it as it ends any program; `requests.run_stoppable` lets it tidy up first.
+A reader that leaves ends it with 0, except in a block that is `unfinished`.
 """
 
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import NoReturn
 
 import click
 from click.core import ParameterSource
 
 from majula.api.cli.output import printable
+from majula.api.cli.start import CLOSED_PIPE, discard_output
 from majula.errors import (
     ConfigError,
     Conflict,
@@ -45,6 +50,7 @@ TOO_LATE = 7
 REMOTE = 8
 INCOMPLETE = 23  # as of rsync
 INTERRUPTED = 130
+TERMINATED = 143
 
 MEANINGS: Mapping[int, str] = {
     OK: "success",
@@ -58,6 +64,8 @@ MEANINGS: Mapping[int, str] = {
     REMOTE: "the called function raised an error",
     INCOMPLETE: "a copy has left out what it names, and the rest has arrived",
     INTERRUPTED: "Ctrl-C",
+    CLOSED_PIPE: "the reader of the output has left, and work was left or had failed",
+    TERMINATED: "SIGTERM; any other signal also gives 128 and its number",
 }
 """For docs/reference/cli.md."""
 
@@ -78,6 +86,25 @@ _CODES: tuple[tuple[type[MajulaError], int], ...] = (
 )
 
 
+class Stopped(SystemExit):
+    """A signal has ended the command, which has tidied up. The exit code is the one that a shell reports."""
+
+    def __init__(self, number: int) -> None:
+        super().__init__(128 + number)
+        self.number = number
+
+    def end_process(self) -> None:
+        """Die of the signal: only then does a shell end its script at Ctrl-C, and systemd see a clean stop.
+
+        It returns on Windows, in the first process of a container, and for SIGQUIT, which would dump core.
+        """
+        if sys.platform != "win32" and self.number != signal.SIGQUIT:
+            signal.signal(self.number, signal.SIG_DFL)
+            with suppress(OSError):  # the terminal may be closed
+                sys.stdout.flush()
+            signal.raise_signal(self.number)
+
+
 def exit_code(error: MajulaError) -> int:
     """The code that `error` ends a command with."""
     return next((code for kind, code in _CODES if isinstance(error, kind)), FAILED)
@@ -91,11 +118,22 @@ def exit_on_error() -> Iterator[None]:
     except MajulaError as error:
         fail(error)
     except KeyboardInterrupt:
-        sys.exit(INTERRUPTED)
+        raise Stopped(signal.SIGINT) from None
+    except BrokenPipeError:  # the reader has left, as in `majula sub ... | head`
+        discard_output(1)
+        sys.exit(OK)
+
+
+@contextmanager
+def unfinished(is_so: bool = True) -> Iterator[None]:
+    """A closed pipe is no success in this block or function: the command has more to do than to print, or has failed."""
+    try:
+        yield
     except BrokenPipeError:
-        # The reader has left, as in `majula sub ... | head`. The exit of Python must not flush into the closed pipe.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        sys.exit(0)
+        if not is_so:
+            raise
+        discard_output(1, 2)
+        sys.exit(CLOSED_PIPE)
 
 
 def fail(error: MajulaError) -> NoReturn:

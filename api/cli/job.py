@@ -3,7 +3,8 @@
 It adopts the command's orphans, so it also finds descendants that have left their process group or session. It ends them all when
 the command ends, when `join` sends a byte, and at once when the socket closes because `join` was killed.
 
-It sends `join` the pid of the command, or why that cannot be started, and exits with the command's code as a shell does.
+It sends `join` the pid of the command, or why that cannot be started, and then ` ended` if the command has ended by itself. It
+exits with the command's code as a shell does; after it has cut the command off, with that of SIGTERM.
 """
 
 from __future__ import annotations
@@ -41,27 +42,30 @@ def main(join: socket.socket, command: list[str]) -> int:
     except OSError as error:
         join.sendall(str(error.strerror).encode())
         return 1
+    has_ended = False
     try:
         with suppress(ConnectionError):  # `join` was killed
             join.sendall(b"%d" % job.pid)
-            _wait(job, join, signals)
+            if has_ended := _wait(job, join, signals):
+                join.sendall(b" ended")
             _terminate(job)
     finally:
         _kill(job)
-    code = 1 if job.returncode is None else job.returncode
+    code = job.returncode if has_ended else -signal.SIGTERM
     return code if code >= 0 else 128 - code
 
 
-def _wait(job: subprocess.Popen[bytes], join: socket.socket, signals: int) -> None:
-    """Return when the job has ended or is to end. Raises ConnectionError if `join` is gone."""
+def _wait(job: subprocess.Popen[bytes], join: socket.socket, signals: int) -> bool:
+    """Return True when the job has ended, False when it is to end. Raises ConnectionError if `join` is gone."""
     while job.returncode is None:
         if join.fileno() in select.select([join.fileno(), signals], [], [])[0]:
             if not join.recv(1):
                 raise ConnectionResetError
-            return
+            return False
         if signal.SIGTERM in os.read(signals, 4_096):
-            return
+            return False
         _reap(job)
+    return True
 
 
 def _terminate(job: subprocess.Popen[bytes]) -> None:

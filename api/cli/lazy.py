@@ -5,6 +5,7 @@ A command that has no module is made from the declaration of its operation (`ope
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Mapping
 from importlib import import_module
 from typing import Any
@@ -12,7 +13,7 @@ from typing import Any
 import click
 
 from majula.api.cli.commands import DECLARED
-from majula.api.cli.exits import INTERRUPTED
+from majula.api.cli.exits import Stopped
 
 
 class LazyGroup(click.Group):
@@ -33,7 +34,7 @@ class LazyGroup(click.Group):
         try:
             return super().invoke(ctx)
         except KeyboardInterrupt:
-            ctx.exit(INTERRUPTED)
+            raise Stopped(signal.SIGINT) from None
         except click.NoSuchOption as error:
             if not error.option_name[1:].isdigit():
                 raise

@@ -7,7 +7,7 @@ from functools import partial
 
 import click
 
-from majula.api.cli.exits import NO_NODE
+from majula.api.cli.exits import NO_NODE, unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import (
     draw,
@@ -205,10 +205,11 @@ def why(options: NodeOptions, names: tuple[str, ...]) -> None:
         raise click.UsageError("give one node or two")
     request = routing.WhyRequest(target=names[-1], source=names[0] if len(names) == 2 else "")
     answer: routing.WhyAnswer = ask(options, routing.WHY, request)
-    if options.as_json:
-        print_json(answer)
-    else:
-        for sentence in answer.words:
-            click.echo(printable(sentence))
+    with unfinished(not answer.is_reachable):
+        if options.as_json:
+            print_json(answer)
+        else:
+            for sentence in answer.words:
+                click.echo(printable(sentence))
     if not answer.is_reachable:
         sys.exit(NO_NODE)

@@ -9,7 +9,16 @@ import click
 
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import named_values, print_json, print_table, rate, size
-from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_options, print_answer, show, warn_of_wildcards
+from majula.api.cli.requests import (
+    Ending,
+    NodeOptions,
+    connect,
+    mesh_options,
+    node_options,
+    print_answer,
+    show,
+    warn_of_wildcards,
+)
 from majula.auth import operations as auth
 from majula.routing import operations as routing
 from majula.rpc import operations as rpc
@@ -132,7 +141,8 @@ def events(options: NodeOptions, name: str, follow: bool, limit: int) -> None:
 
 
 async def _follow(options: NodeOptions, request: telemetry.EventsRequest) -> None:
-    async with connect(options) as client:
+    ending = Ending()
+    async with connect(options, on_state=ending.on_state) as client:
         # Subscribe first: an event that happens meanwhile is printed twice, and never missed.
         subscription = await client.subscribe(f"$SYS.{request.name or '>'}")
         past = await client.ask(telemetry.EVENTS, request, node=options.node, timeout_s=options.timeout_s)
@@ -147,6 +157,7 @@ async def _follow(options: NodeOptions, request: telemetry.EventsRequest) -> Non
                 continue
             print_json({"name": name, "fields": message.payload}, is_line=True)
             sys.stdout.flush()
+        await ending.wait()  # raises why the client has closed
 
 
 def print_events(answer: telemetry.EventsAnswer | telemetry.FlightAnswer) -> None:

@@ -93,7 +93,10 @@ def run_node(config: Path | None) -> NoReturn:
 @RUN_DIR
 @click.option("--now", is_flag=True, help="Do not wait for work in flight.")
 def stop_node(run_dir: Path | None, now: bool) -> None:
-    """Drain and stop a node on this machine. It is the one that MAJULA_ADDRESS names, or the only one that you run."""
+    """Drain and stop a node on this machine. It is the one that MAJULA_ADDRESS names, or the only one that you run.
+
+    The command returns when the node has begun to stop.
+    """
     with exit_on_error():
         socket = control.find_control_socket(run_dir, prefers_up=False)
         if socket is None:

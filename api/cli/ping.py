@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from majula.api.cli.exits import fail
+from majula.api.cli.exits import fail, unfinished
 from majula.api.cli.output import milliseconds, print_json, print_table, printable
 from majula.api.cli.requests import NodeOptions, ask, complete_node, connect, mesh_options
 from majula.api.cli.values import Duration
@@ -63,13 +63,15 @@ def ping(options: NodeOptions, target: str, *, count: int, interval_s: float, wa
     """Ping TARGET and print each round trip, then a summary. The exit code is 7 if no ping was answered."""
     found = PingStatistics()
     try:
-        asyncio.run(_pings(options, routing.PingRequest(target, wait_s), found, count=count, interval_s=interval_s))
+        with unfinished(count > 0):
+            asyncio.run(_pings(options, routing.PingRequest(target, wait_s), found, count=count, interval_s=interval_s))
     except KeyboardInterrupt:
-        if not found.sent:
+        if count or not found.sent:  # without a count, Ctrl-C is the normal end
             raise
     finally:
         if found.sent:
-            _print_summary(options, found)
+            with unfinished(count > 0):
+                _print_summary(options, found)
     if found.error is not None and not found.rtts_ms:
         fail(found.error)
 

@@ -21,12 +21,29 @@ Control characters in texts of others are escaped.
 
 """
 
+_CUT_OFF = """\
+**A command that is cut off is no success.** If it has a job, a count, a file or an answer to finish, then a signal, a timeout, a
+lost connection or a closed pipe ends it with another code than 0. It tidies up and then dies of the signal, so Ctrl-C also ends
+the script around it. A file gets its name when it is whole.
+
+The code is 0 where being stopped is the normal end:
+
+| commands | stopped by |
+|---|---|
+| `reply`, `tunnels open`; `elect join` and `raft lock` without a command | SIGTERM |
+| `top`, `ping --count 0` | Ctrl-C |
+| those that only print, such as `status`, or `sub` without `--count` | a closed pipe, as with `head` |
+
+`majula node run`, `up`, `join`, `restart`, `down`, `backup` and `restore` end with a node's own codes:
+[exit codes](exit-codes.md).
+"""
+
 
 def render() -> str:
     """The whole page, Markdown."""
     lines = [_HEAD, "## Exit codes", "", "| code | when |", "|---|---|"]
     lines += [f"| {code} | {meaning} |" for code, meaning in MEANINGS.items()]
-    lines += ["", "`majula node run` ends with a node's own codes: [exit codes](exit-codes.md).", "", "## Commands", ""]
+    lines += ["", _CUT_OFF, "## Commands", ""]
     for words, command in _commands(main, "majula"):
         lines += _section(words, command)
     return "\n".join(lines).rstrip() + "\n"

@@ -14,7 +14,7 @@ from contextlib import suppress
 import click
 
 from majula.api.cli.output import payload_as_text, printable
-from majula.api.cli.requests import Ending, NodeOptions, connect, node_options
+from majula.api.cli.requests import Ending, NodeOptions, connect, node_options, run_stoppable
 from majula.api.cli.values import read_json
 from majula.errors import InvalidRequest, TooLarge
 
@@ -47,7 +47,8 @@ def reply(
     """
     if shutil.which(command[0]) is None:
         raise InvalidRequest(f"there is no command {command[0]!r}")
-    asyncio.run(_offer(options, function, command, concurrency=concurrency, note=note, raw=raw, client_id=client_id))
+    offering = _offer(options, function, command, concurrency=concurrency, note=note, raw=raw, client_id=client_id)
+    run_stoppable(offering, is_endless=True)  # or the commands in progress would outlive it
 
 
 async def _offer(
@@ -70,7 +71,6 @@ async def _offer(
 
     async with connect(options, client_id=client_id, on_state=ending.on_state) as client:
         await client.register(function, answer, note=note)
-        ending.begin()  # or the commands in progress would outlive it
         click.echo(f"offering {printable(function)} at {client.node_id}", err=True)
         await ending.wait()
 

@@ -10,16 +10,17 @@ import asyncio
 import os
 import signal
 import sys
-from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+import threading
+from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack
 from functools import wraps
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
 
 import click
 import msgspec
 
 from majula.api.cli import control
-from majula.api.cli.exits import TOO_LATE, exit_on_error
+from majula.api.cli.exits import OK, TOO_LATE, Stopped, exit_on_error, unfinished
 from majula.api.cli.output import CLEAR_SCREEN, draw, print_json, printable
 from majula.api.cli.values import read_input
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError
@@ -31,6 +32,9 @@ from majula.wire.outcomes import NOT_APPLIED, default_outcome
 if TYPE_CHECKING:
     from majula.api.sdk.state import State, StateCallback
 
+T = TypeVar("T")
+
+_STOP_SIGNALS = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")
 _TOKEN_BYTES = 4_096
 
 _COMPLETION_S = 1.0
@@ -163,7 +167,7 @@ def connect(options: NodeOptions, *, client_id: str = "", on_state: StateCallbac
 
 
 class Ending:
-    """The end of a command that serves until it is stopped. Pass `on_state` to `connect`."""
+    """The end of the client of a command that runs on. Pass `on_state` to `connect`."""
 
     def __init__(self) -> None:
         self._ended = asyncio.Event()
@@ -175,25 +179,51 @@ class Ending:
             self._lost = ConnectionLost(state.reason, cause=state.code)
             self._ended.set()
 
-    @property
-    def has_ended(self) -> bool:
-        """Whether `wait` would end at once."""
-        return self._ended.is_set()
-
-    def begin(self) -> None:
-        """The command serves now. From here on SIGTERM only ends `wait`, so that the caller can tidy up."""
-        with suppress(NotImplementedError):  # Windows sends no SIGTERM
-            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._ended.set)
-
-    async def wait(self) -> None:
-        """Wait for SIGTERM. Ctrl-C cancels this instead.
-
-        Raises:
-            ConnectionLost: the client has closed.
-        """
+    async def wait(self) -> NoReturn:
+        """Wait until the client has closed, and raise ConnectionLost."""
         await self._ended.wait()
-        if self._lost is not None:
-            raise self._lost
+        assert self._lost is not None
+        raise self._lost
+
+
+def run_stoppable(work: Coroutine[Any, Any, T], *, is_endless: bool = False) -> T:
+    """`asyncio.run` for a command that has to tidy up. The first signal cancels `work`; further ones do not cut that short.
+
+    Args:
+        is_endless: being stopped is the command's normal end, so SIGTERM gives the exit code 0.
+    Raises:
+        Stopped: a signal has come, whatever `work` has returned or raised since.
+    """
+    received: list[int] = []
+
+    async def run() -> T:
+        task = asyncio.current_task()
+
+        def stop(number: int) -> None:
+            if task is not None and not received:
+                received.append(number)
+                task.cancel()
+
+        on_stop_signals(stop)
+        return await work
+
+    try:
+        return asyncio.run(run())
+    finally:
+        if is_endless and received == [signal.SIGTERM]:
+            sys.exit(OK)
+        if received:
+            raise Stopped(received[0])
+
+
+def on_stop_signals(handle: Callable[[int], object]) -> None:
+    """Let the running event loop call `handle` with each signal that would end the process."""
+    if sys.platform == "win32" or threading.current_thread() is not threading.main_thread():
+        return  # there, asyncio handles no signals but Ctrl-C
+    for name in _STOP_SIGNALS:
+        number = signal.Signals[name]
+        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
+            asyncio.get_running_loop().add_signal_handler(number, handle, number)
 
 
 def warn_of_wildcards(pattern: str) -> None:
@@ -206,14 +236,15 @@ def warn_of_wildcards(pattern: str) -> None:
 
 def ask(options: NodeOptions, operation: Operation, request: msgspec.Struct) -> Any:
     """The node's typed answer to one operation; None where it has none."""
+    return asyncio.run(connect_and_ask(options, operation, request))
 
-    async def connect_and_ask() -> Any:
-        async with AsyncExitStack() as stack:
-            with default_outcome(NOT_APPLIED, is_write=operation.name in WRITES):
-                client = await stack.enter_async_context(connect(options))
-            return await client.ask(operation, request, node=options.node, timeout_s=options.timeout_s)
 
-    return asyncio.run(connect_and_ask())
+async def connect_and_ask(options: NodeOptions, operation: Operation, request: msgspec.Struct) -> Any:
+    """`ask` in an event loop."""
+    async with AsyncExitStack() as stack:
+        with default_outcome(NOT_APPLIED, is_write=operation.name in WRITES):
+            client = await stack.enter_async_context(connect(options))
+        return await client.ask(operation, request, node=options.node, timeout_s=options.timeout_s)
 
 
 def show(
@@ -238,9 +269,11 @@ async def _watch(options: NodeOptions, operation: Operation, request: msgspec.St
 
 def print_answer(options: NodeOptions, answer: Any, render: Callable[[Any], None], *, is_line: bool = False) -> None:
     """Print an answer as JSON or by `render`, as `--json` says. A change that is `pending` then ends the command."""
-    if options.as_json:
-        print_json(answer, is_line=is_line)
-    else:
-        render(answer)
-    if isinstance(answer, ConfigChangeAnswer) and any(item.effect == "pending" for item in answer.items):
+    is_pending = isinstance(answer, ConfigChangeAnswer) and any(item.effect == "pending" for item in answer.items)
+    with unfinished(is_pending):
+        if options.as_json:
+            print_json(answer, is_line=is_line)
+        else:
+            render(answer)
+    if is_pending:
         sys.exit(TOO_LATE)

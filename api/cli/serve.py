@@ -15,7 +15,7 @@ import click
 from msgspec.structs import replace
 
 from majula.api.cli.config import print_warnings
-from majula.api.cli.exits import FAILED, TOO_LATE
+from majula.api.cli.exits import FAILED, TOO_LATE, unfinished
 from majula.api.cli.output import printable
 from majula.api.cli.passwords import password_options, read_password, tell_user
 from majula.api.cli.requests import NodeOptions, complete_node, connect, mesh_options, node_options, print_answer
@@ -53,6 +53,7 @@ def _listener(text: str) -> str:
 @click.option("--http", type=_listener, metavar="[IP:]PORT", help="Default: the present one, or 80 of IPv4 and IPv6.")
 @click.option("--https", type=_listener, metavar="[IP:]PORT", help="Default: the present one, or 443 of IPv4 and IPv6.")
 @mesh_options
+@unfinished()
 def enable(options: NodeOptions, http: str | None, https: str | None, acme_ca: str | None, **acme: str | None) -> None:
     """Open the ports for visitors, without a restart.
 
@@ -147,6 +148,7 @@ def _service(text: str) -> str:
     help="How long to wait for the service and the certificate.",
 )
 @node_options
+@unfinished()
 def serve(
     options: NodeOptions, service: str | None, *, at: str, host: str, remove: bool, wait_s: float, asks_password: bool, user: str
 ) -> None:

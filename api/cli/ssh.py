@@ -10,7 +10,6 @@ import hashlib
 import os
 import re
 import shutil
-import signal
 import socket
 import stat
 import sys
@@ -23,8 +22,8 @@ from urllib.parse import unquote
 import click
 
 from majula.api.cli import ssh_socket
-from majula.api.cli.exits import FAILED
-from majula.api.cli.requests import NodeOptions, ask, complete_node, connect, node_options, print_answer
+from majula.api.cli.exits import FAILED, unfinished
+from majula.api.cli.requests import NodeOptions, ask, complete_node, connect, node_options, on_stop_signals, print_answer
 from majula.api.cli.ssh_config import check_node_name, config_text, proxy_command, read_settings, shell_command, ssh_environment
 from majula.api.cli.ssh_keys import DEFAULT_PORT, choose_name, name_of_port, scan_keys
 from majula.api.cli.tunnels import warn_if_unreachable
@@ -134,6 +133,7 @@ class _SshCommand(click.Command):
 )
 @click.option("--proxy", "is_proxy", is_flag=True, help="Hand ssh a connection to NODE:PORT. The lines of --config run this.")
 @node_options
+@unfinished()
 def ssh(options: NodeOptions, words: tuple[str, ...], prints_config: bool, is_proxy: bool) -> None:
     """Log in to another node with ssh. It needs `majula expose 22` there, and a node on this machine.
 
@@ -250,8 +250,6 @@ async def _run(program: str, arguments: Sequence[str]) -> int:
             process.send_signal(number)
 
     # ssh restores the terminal before it ends, and then the tunnel closes.
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
-            asyncio.get_running_loop().add_signal_handler(number, forward, number)
+    on_stop_signals(forward)
     code = await process.wait()
     return code if code >= 0 else 128 - code

@@ -18,6 +18,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TextIO
 
+CLOSED_PIPE = 141
+"""The exit code that a shell reports for SIGPIPE."""
+
 _FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _OUTPUT_FAILURES = (*_FULL, errno.EIO, errno.EBADF, errno.EPIPE)
 
@@ -45,6 +48,7 @@ def main() -> None:
     """`majula`."""
     begin()
     with paused_collector():
+        from majula.api.cli.exits import Stopped  # noqa: PLC0415  # see above
         from majula.api.cli.main import main as run_command  # noqa: PLC0415  # see above
 
     if sys.platform != "win32":
@@ -54,6 +58,9 @@ def main() -> None:
         raise_interrupts()
         try:
             run_command()
+        except Stopped as stopped:
+            stopped.end_process()
+            raise
         finally:
             _end_on_interrupts()
 
@@ -118,22 +125,32 @@ def held_interrupts() -> Iterator[None]:
 @contextmanager
 def output_errors() -> Iterator[None]:
     """End the process where standard output cannot be written: quietly if its reader has left, else (a full disk) with one
-    sentence and exit code 1."""
+    sentence and exit code 1. A block that has reached its end keeps its exit code when the reader has left."""
     try:
         try:
             yield
         finally:
-            sys.stdout.flush()
+            try:
+                sys.stdout.flush()
+            except BrokenPipeError:
+                discard_output(1)
     except OSError as error:
         if error.errno not in _OUTPUT_FAILURES or error.filename is not None:
             raise
-        what = "standard output" if _may_be_of_output(error) else "a file"
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes it once more at the end
         if error.errno == errno.EPIPE:
-            sys.exit(0)
+            discard_output(1, 2)
+            sys.exit(CLOSED_PIPE)
+        what = "standard output" if _may_be_of_output(error) else "a file"
+        discard_output(1)
         with suppress(OSError):
             print(f"Error: {what} cannot be written: {error.strerror}", file=sys.stderr, flush=True)
         sys.exit(1)
+
+
+def discard_output(*descriptors: int) -> None:
+    """Lead streams that cannot be written to /dev/null: Python flushes them once more at its end."""
+    for descriptor in descriptors:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), descriptor)
 
 
 def _may_be_of_output(error: OSError) -> bool:

@@ -15,9 +15,10 @@ import click
 import msgspec
 
 from majula.api.cli.config import DRY_RUN, show_changes
+from majula.api.cli.exits import unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
-from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, show
+from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
 from majula.api.cli.traffic import HEADER, RAW, only
 from majula.api.cli.values import Duration, Size, naming_line, read_lines, read_pairs, read_value
 from majula.config import operations as config
@@ -161,7 +162,8 @@ def append(
                 else:
                     click.echo(sequence)
 
-    asyncio.run(run(payloads))
+    with unfinished(lines):
+        asyncio.run(run(payloads))
 
 
 def _patience_s(options: NodeOptions) -> float:
@@ -216,7 +218,8 @@ def consume(
         if left:
             raise DeadlineExceeded(f"{left} of {count} messages did not arrive within {for_s:g} s")
 
-    asyncio.run(run())
+    with unfinished(count is not None):
+        asyncio.run(run())
 
 
 def _print_message(options: NodeOptions, message: majula.StoredMessage) -> None:
@@ -305,6 +308,7 @@ def _cut(text: str) -> str:
 @click.argument("name", type=_name)
 @click.argument("sequences", type=_SEQUENCE, nargs=-1, metavar="[SEQUENCE]...")
 @mesh_options
+@unfinished()
 def retry(options: NodeOptions, name: str, sequences: tuple[int, ...]) -> None:
     """Move dead letters back to the store NAME.
 
@@ -374,7 +378,7 @@ def backup(options: NodeOptions, name: str, file: str) -> None:
             return await client.backup_store(name, file, node=options.node, timeout_s=_longer_s(options))
 
     print_answer(
-        options, asyncio.run(run()), lambda done: click.echo(f"wrote {size(done.bytes)}, {_counted(done.messages, 'message')}")
+        options, run_stoppable(run()), lambda done: click.echo(f"wrote {size(done.bytes)}, {_counted(done.messages, 'message')}")
     )
 
 

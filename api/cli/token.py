@@ -9,10 +9,19 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from majula.api.cli.exits import TOO_LATE
+from majula.api.cli.exits import TOO_LATE, unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import print_fields, print_json, print_table, printable
-from majula.api.cli.requests import NodeOptions, ask, node_options, print_answer, show, warn_of_wildcards
+from majula.api.cli.requests import (
+    NodeOptions,
+    ask,
+    connect_and_ask,
+    node_options,
+    print_answer,
+    run_stoppable,
+    show,
+    warn_of_wildcards,
+)
 from majula.api.cli.values import Duration
 from majula.auth import operations as auth
 from majula.errors import Conflict, InvalidRequest
@@ -45,6 +54,7 @@ def token() -> None:
     help="Write the secret to this new file, readable only by you.",
 )
 @node_options
+@unfinished()
 def create(
     options: NodeOptions,
     *,
@@ -71,7 +81,7 @@ def create(
         bytes_per_s=bytes_per_s,
     )
     try:
-        answer: auth.TokenCreateAnswer = ask(options, auth.CREATE, request)
+        answer: auth.TokenCreateAnswer = run_stoppable(connect_and_ask(options, auth.CREATE, request))
     except BaseException:
         if file is not None:
             os.close(file)
@@ -137,6 +147,7 @@ def show_token(options: NodeOptions, token: str) -> None:
 @token.command()
 @click.argument("token")
 @node_options
+@unfinished()
 def revoke(options: NodeOptions, token: str) -> None:
     """Revoke the token with the id TOKEN for good.
 

@@ -33,7 +33,8 @@ def top(options: NodeOptions, once: bool, interval_s: float) -> None:
     try:
         asyncio.run(_top(options, once=once, interval_s=interval_s))
     except KeyboardInterrupt:
-        sys.exit(0)  # Ctrl-C is the normal end
+        if once:  # else Ctrl-C is the normal end
+            raise
 
 
 async def _top(options: NodeOptions, *, once: bool, interval_s: float) -> None:

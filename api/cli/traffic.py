@@ -13,11 +13,12 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from majula.api.cli.exits import unfinished
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable
 from majula.api.cli.requests import Ending, NodeOptions, complete_node, connect, node_options
 from majula.api.cli.values import Duration, naming_line, read_arguments, read_lines, read_pairs, read_value
 from majula.api.streams import LONGEST_S
-from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, NoRoute, Overloaded, PermissionDenied
+from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NoRoute, Overloaded, PermissionDenied
 
 HEADER = click.option(
     "--header", "-H", "headers", multiple=True, metavar="NAME=VALUE", help="Header for the application. May be repeated."
@@ -67,9 +68,11 @@ async def _publish(
                 await client.publish(topic, payload, retain=retain, ack=sent == 0, headers=headers)
             sent += 1
         await client.flush()
-        refused = client.statistics().refused
-    if refused:
-        raise Overloaded(f"{refused} of {sent} messages were refused")
+        counted = client.statistics()
+    if counted.refused:
+        raise Overloaded(f"{counted.refused} of {sent} messages were refused")
+    if counted.reconnects and sent > 1:
+        raise ConnectionLost(f"the connection was lost meanwhile, so some of the {sent} messages may not have been published")
     if options.as_json:
         print_json({"topic": topic, "published": sent}, is_line=True)
 
@@ -85,7 +88,8 @@ def sub(
     options: NodeOptions, *, topics: tuple[str, ...], queue: str, retained: bool, count: int | None, for_s: float | None
 ) -> None:
     """Print the messages of TOPICS until Ctrl-C. * matches one level, a last > all further ones."""
-    asyncio.run(_subscribe(options, topics, queue=queue, retained=retained, count=count, for_s=for_s))
+    with unfinished(count is not None):
+        asyncio.run(_subscribe(options, topics, queue=queue, retained=retained, count=count, for_s=for_s))
 
 
 async def _subscribe(
@@ -108,7 +112,7 @@ async def _subscribe(
                 async with asyncio.timeout(for_s):
                     while left is None or left > 0:
                         message = await arrived.get()
-                        if isinstance(message, ConnectionLost):
+                        if isinstance(message, MajulaError):
                             raise message
                         _print_message(options, message)
                         left = None if left is None else left - 1
@@ -120,8 +124,11 @@ async def _subscribe(
 
 
 async def _feed(subscription: AsyncIterator[Any], arrived: asyncio.Queue[Any]) -> None:
-    async for message in subscription:
-        await arrived.put(message)
+    try:
+        async for message in subscription:
+            await arrived.put(message)
+    except MajulaError as error:  # the gateway has withdrawn the subscription
+        await arrived.put(error)
 
 
 async def _feed_loss(ending: Ending, arrived: asyncio.Queue[Any]) -> None:
@@ -147,6 +154,7 @@ def _print_message(options: NodeOptions, message: Any) -> None:
 @click.option("--idempotent", is_flag=True, help="Allow another provider to be tried after a failure.")
 @HEADER
 @node_options
+@unfinished()
 def call(options: NodeOptions, *, function: str, arguments: tuple[str, ...], headers: tuple[str, ...], **more: Any) -> None:
     """Call FUNCTION and print its result, or each item that it streams. ARGUMENTS are name=value pairs or one JSON value.
 
@@ -246,7 +254,8 @@ async def _send(options: NodeOptions, target: str | None, message: object, *, cl
 @node_options
 def receive(options: NodeOptions, client_id: str, count: int | None) -> None:
     """Print the private messages to a client id until Ctrl-C."""
-    asyncio.run(_receive(options, client_id, count))
+    with unfinished(count is not None):
+        asyncio.run(_receive(options, client_id, count))
 
 
 async def _receive(options: NodeOptions, client_id: str, count: int | None) -> None:

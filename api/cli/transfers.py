@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from majula.api.cli.exits import FAILED, exit_code, print_error
+from majula.api.cli.exits import FAILED, exit_code, print_error, unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import draw, print_json, print_table, printable, seconds, size
-from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_options, show
+from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_options, run_stoppable, show
 from majula.errors import Cancelled, Incomplete, InvalidRequest, MajulaError
 from majula.transfer import operations as transfer
 from majula.transfer.operations import FileLine, TransferLine
@@ -46,6 +46,7 @@ _PEER = click.option("--peer", default="", metavar="NODE", help="The other node.
 @click.option("--id", default="", metavar="ID", help="Of the transfer: the same command again follows it. For one SOURCE.")
 @click.option("--recursive", "-r", is_flag=True, expose_value=False, help="Has no effect: folders are always copied whole.")
 @node_options
+@unfinished()
 def cp(options: NodeOptions, sources: tuple[str, ...], target: str, *, outward_links: bool, **how: Any) -> None:
     """Copy files and folders to or from another node.
 
@@ -68,7 +69,7 @@ def cp(options: NodeOptions, sources: tuple[str, ...], target: str, *, outward_l
             starts.append(methodcaller("download", node, path, _absolute(to_path), outward_links=outward_links, **how))
         else:
             starts.append(methodcaller("upload", to_node, _absolute(path), to_path, **how))
-    sys.exit(asyncio.run(_follow_all(options, starts)))
+    sys.exit(run_stoppable(_follow_all(options, starts)))
 
 
 def _split(word: str) -> tuple[str, str]:
@@ -145,15 +146,17 @@ def list_transfers(options: NodeOptions, peer: str) -> None:
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
 @_PEER
 @node_options
+@unfinished()
 def watch(options: NodeOptions, ids: tuple[str, ...], peer: str) -> None:
     """Show the progress of transfers until they end."""
-    sys.exit(asyncio.run(_follow_all(options, [methodcaller("watch_transfer", id, peer) for id in ids])))
+    sys.exit(run_stoppable(_follow_all(options, [methodcaller("watch_transfer", id, peer) for id in ids])))
 
 
 @transfers.command()
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
 @_PEER
 @mesh_options
+@unfinished()
 def cancel(options: NodeOptions, ids: tuple[str, ...], peer: str) -> None:
     """Cancel transfers, and remove their partial files."""
 
@@ -188,7 +191,7 @@ async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], 
                     (waiting if waiting and len(started) < _AHEAD else started).popleft()
                     print_error(error)
                     code = code or (FAILED if isinstance(error, Cancelled) else exit_code(error))
-        except asyncio.CancelledError:  # Ctrl-C
+        except asyncio.CancelledError:  # a signal
             _print_how_to_go_on(options, [line for line, _ in started], len(waiting))
             raise
     return code

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from majula.api.cli.config import DRY_RUN, show_changes
-from majula.api.cli.exits import FAILED
+from majula.api.cli.exits import FAILED, unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import printable
-from majula.api.cli.requests import Ending, NodeOptions, ask, connect, mesh_options, print_answer, show
+from majula.api.cli.requests import Ending, NodeOptions, ask, connect, mesh_options, print_answer, run_stoppable, show
 from majula.errors import InvalidRequest, MajulaError
 from majula.tunnel import operations as tunnel
 
@@ -67,7 +67,8 @@ def check_tunnel(options: NodeOptions, name: str) -> None:
 def _check(options: NodeOptions, name: str, *, says_success: bool = True) -> bool:
     answer: tunnel.TunnelCheckAnswer = ask(options, tunnel.CHECK, tunnel.TunnelCheckRequest(name))
     if answer.error:
-        click.echo(_failure(answer), err=True)
+        with unfinished():
+            click.echo(_failure(answer), err=True)
     elif says_success and not options.as_json:
         is_udp = answer.protocol == "udp"
         click.echo(
@@ -104,7 +105,6 @@ def open_tunnel(options: NodeOptions, target: str, listen: str, keep: bool, **mo
         ending = Ending()
         opening = connect(options, on_state=ending.on_state)
         async with opening as client, client.tunnel(node, service, listen=listen, node=options.node, **more) as address:
-            ending.begin()
             print_answer(options, {"listen": address}, lambda _: click.echo(address), is_line=True)
             warning = asyncio.create_task(warn_if_unreachable(client, options.node, address))
             try:
@@ -112,7 +112,7 @@ def open_tunnel(options: NodeOptions, target: str, listen: str, keep: bool, **mo
             finally:
                 warning.cancel()
 
-    asyncio.run(hold())
+    run_stoppable(hold(), is_endless=True)
 
 
 async def warn_if_unreachable(client: majula.Client, node: str, address: str) -> bool:

@@ -92,5 +92,5 @@ async def test_ctrl_c_ends_the_demo_and_leaves_nothing(tmp_path_factory: pytest.
         await asyncio.sleep(0.01)
     os.killpg(process.pid, signal.SIGINT)
     _, error = await process.communicate()
-    assert (process.returncode, error, list(folder.iterdir())) == (130, b"", [])
+    assert (process.returncode, error, list(folder.iterdir())) == (-signal.SIGINT, b"", [])
     assert not any(map(is_alive, nodes))

@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 
 import majula.sync
-from majula.api.cli.election import _run
+from majula.api.cli.election import _Job
 from majula.election import operations as election
 from majula.testing import Node
 from tests.conformance.seed_client import SeedClient
@@ -156,7 +156,7 @@ async def test_command_gets_the_token_and_gives_the_exit_code(join):
     assert (output[18:], process.returncode) == (b"-n1/me\n", 42)
 
 
-@pytest.mark.parametrize(("cause", "code"), [("giveup", 1), ("SIGINT", 130), ("SIGTERM", 0), ("SIGKILL", -9)])
+@pytest.mark.parametrize(("cause", "code"), [("giveup", 1), ("SIGINT", -2), ("SIGTERM", -15), ("SIGKILL", -9)])
 async def test_command_and_its_children_end_with_the_duty(node, join, cause, code):
     process = await join(
         cause, "--candidate=me", "--", "sh", "-c", "trap '' TERM; sleep 600 & (setsid sh -c 'echo runs; exec sleep 600' &); wait"
@@ -168,7 +168,9 @@ async def test_command_and_its_children_end_with_the_duty(node, join, cause, cod
         process.send_signal(signal.Signals[cause])
     _, errors = await process.communicate()  # `sleep` has the pipes too
     assert process.returncode == code
-    assert [line.split()[0] for line in errors.splitlines()] == [b"waiting", b"on_duty"] + [b"lost"] * (cause == "giveup")
+    lines = errors.splitlines()
+    assert cause == "SIGKILL" or lines.pop() == b"the command was cut off"
+    assert [line.split()[0] for line in lines] == [b"waiting", b"on_duty"] + [b"lost"] * (cause == "giveup")
 
 
 async def test_command_ends_with_a_duty_that_is_lost_while_it_starts(tmp_path, monkeypatch):
@@ -182,7 +184,7 @@ async def test_command_ends_with_a_duty_that_is_lost_while_it_starts(tmp_path, m
             running.cancel()
 
     monkeypatch.setattr(subprocess, "Popen", SlowPopen)
-    running = asyncio.create_task(_run(["sh", "-c", 'echo $$ > "$0"; exec sleep 60', str(fifo)], "token"))
+    running = asyncio.create_task(_Job(["sh", "-c", 'echo $$ > "$0"; exec sleep 60', str(fifo)]).run("token"))
     await asyncio.wait([running])
     assert running.cancelled()
     with pytest.raises(ProcessLookupError):

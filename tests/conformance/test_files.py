@@ -160,7 +160,7 @@ async def test_ctrl_c_leaves_the_transfer_running_and_says_how_to_cancel_it(mesh
     try:
         shown = await asyncio.to_thread(os.read, screen, 4_096)
         process.send_signal(signal.SIGINT)
-        assert await process.wait() == exits.INTERRUPTED
+        assert await process.wait() == -signal.SIGINT
         while b"cancel" not in shown or not shown.endswith(b"\n"):
             shown += await asyncio.to_thread(os.read, screen, 4_096)
         assert b"---]   0%" in shown
