@@ -227,13 +227,16 @@ class _Job:
         with ours:
             # Shielded, because asyncio kills a process whose start is cancelled, and that one could not end its command then.
             starting = asyncio.ensure_future(_start_parent(theirs, self._command, token))
+            code = None
             try:
                 code = await (await asyncio.shield(starting)).wait()
             except asyncio.CancelledError:
                 with suppress(ConnectionError):  # it has just ended
                     ours.send(b"\n")
-                self.outcome = "may have run"  # if this is cancelled again
-                self._take_report(ours, await (await starting).wait())
+                while code is None:
+                    with suppress(asyncio.CancelledError):  # a signal after a loss; the parent ends within two seconds
+                        code = await (await asyncio.shield(starting)).wait()
+                self._take_report(ours, code)
                 raise
             if problem := self._take_report(ours, code):
                 raise InvalidRequest(f"{self._command[0]!r} cannot be started: {problem}")
@@ -246,7 +249,6 @@ class _Job:
             told = parent.recv(1_024).decode()  # the other end is closed, so this does not wait
         pid = told.removesuffix(" ended")
         if not pid.isdecimal():
-            self.outcome = "has not run"
             return told or "its parent process has ended"
         if code < 0:
             with suppress(OSError):  # the parent was killed, and the command may have been too

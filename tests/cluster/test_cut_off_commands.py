@@ -14,6 +14,7 @@ import pytest_asyncio
 from click.testing import CliRunner
 
 from majula.api.cli.main import main
+from majula.election import operations as election
 from majula.testing import Node
 
 from .node_rig import REPOSITORY
@@ -128,6 +129,16 @@ async def test_job_whose_parent_process_is_stopped_is_no_success(start):
     process = await start(*JOIN, "parent", *POLITE_JOB)
     os.kill(int(await process.stdout.readline()), signal.SIGTERM)
     assert await end_of(process) == (143, "the command was cut off")
+
+
+async def test_signal_after_a_loss_still_waits_for_the_end_of_the_job(node, start):
+    job = "trap 'echo ending; read line' TERM; echo; sleep 600 & wait"
+    process = await start(*JOIN, "twice", "--candidate=me", "--", "sh", "-c", job)
+    assert await process.stdout.readline()
+    await (await node.connect()).ask(election.GIVE_UP, election.ElectionEndRequest("twice", "me"))
+    assert await process.stdout.readline() == b"ending\n"
+    process.terminate()
+    assert (await end_of(process))[1] == "the command was cut off"
 
 
 async def test_job_under_nohup_outlasts_a_hangup_and_reads_standard_input(start):
