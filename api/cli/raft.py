@@ -14,11 +14,11 @@ from typing import Any, BinaryIO, NamedTuple, NoReturn
 import click
 
 from majula.api.cli.config import DRY_RUN, show_changes
-from majula.api.cli.election import stand_by
+from majula.api.cli.election import JobCommand, stand_by
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.node import run_runner
 from majula.api.cli.output import payload_as_json, payload_as_text, print_fields, print_json, print_table, printable, size
-from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, show
+from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
 from majula.api.cli.values import Duration, read_value
 from majula.election.operations import OVERTIME_MS, lock_group
 from majula.errors import InvalidRequest, NotFound, NotNow
@@ -185,7 +185,7 @@ def _write(options: NodeOptions, write: Callable[[Any], Awaitable[groups.WriteAn
     print_answer(options, fields, lambda _: print_fields(fields.items()))
 
 
-@raft.command("lock")
+@raft.command("lock", cls=JobCommand)
 @click.argument("group")
 @click.argument("name")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
@@ -198,9 +198,12 @@ def lock(options: NodeOptions, group: str, name: str, command: tuple[str, ...], 
     finds the fencing token in MAJULA_DUTY_TOKEN, and is ended if the lock is lost.
     """
     election = lock_group(group, check_name(name, what="lock"))
-    with suppress(NotNow):
-        ask(options, groups.STATUS, groups.StatusRequest(group))  # a candidate would wait for a misspelt group without end
-    stand_by(options, election, command, base_overtime_ms=base_overtime_ms, backed_by=group)
+
+    async def check_group(client: Any) -> None:
+        with suppress(NotNow):  # a candidate would wait for a misspelt group without end
+            await client.ask(groups.STATUS, groups.StatusRequest(group), timeout_s=options.timeout_s)
+
+    stand_by(options, election, command, check=check_group, base_overtime_ms=base_overtime_ms, backed_by=group)
 
 
 @raft.command("scan")
@@ -275,7 +278,7 @@ def backup(options: NodeOptions, group: str, file: Path) -> None:
         if str(file) == "-" or (file.exists() and not file.is_file()):  # renaming would replace a device or a pipe
             raise InvalidRequest(f"{file} is not a regular file; give the name of one")
         with open(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
-            at = asyncio.run(_write_backup(options, group, out))
+            at = run_stoppable(_write_backup(options, group, out))
             out.flush()
             os.fsync(out.fileno())
         unfinished.replace(target)

@@ -192,7 +192,8 @@ class Session:
             await load(self._addresses)
             slow = loop.call_later(TRYING_S, lambda: _log.warning("connect.trying %s", missing(self._addresses, self._reason)))
             self._step(events.Start())
-            await asyncio.wait_for(asyncio.shield(self._ready), self._timeout_s)
+            async with asyncio.timeout(self._timeout_s):  # `wait_for` loses a cancellation that comes with the result
+                await asyncio.shield(self._ready)
         except TimeoutError:
             text = missing(self._addresses, self._reason, f" within {self._timeout_s:g} s")
             await self.close()

@@ -101,6 +101,8 @@ async def test_closed_pipe_gives_0_only_where_nothing_was_left_or_had_failed(sta
     ("words", "said"),
     [
         ("elect join g -a {address} -- true", "the command has not run"),
+        ("raft lock g L -a {address} -- true", "the command has not run"),
+        ("raft backup g {folder}/copy -a {address}", ""),
         ("token create -s publish:a -a {address} -o {folder}/secret", ""),
         ("store backup jobs {folder}/copy -a {address}", ""),
     ],
@@ -161,9 +163,9 @@ async def test_job_that_ends_with_0_while_join_is_paused_beyond_its_duty_is_no_s
         assert await end_of(process) == (1, "the command has ended with exit code 0, but perhaps after its duty")
 
 
-@pytest.mark.parametrize("words", ["g --", "-- migrate", "g df -h", "g migrate --help"])
+@pytest.mark.parametrize("words", ["elect join g --", "elect join g df -h", "raft lock g L --", "raft lock g -- migrate"])
 async def test_line_that_would_never_run_its_job_is_refused(tmp_path, words):
-    ended = CliRunner().invoke(main, ["elect", "join", "-a", f"unix:{tmp_path}/none", *words.split()])
+    ended = CliRunner().invoke(main, words, env={"MAJULA_ADDRESS": f"unix:{tmp_path}/none"})
     assert (ended.exit_code, "Usage:" in ended.stderr) == (2, True)
 
 
