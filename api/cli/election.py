@@ -8,7 +8,7 @@ import shutil
 import signal
 import socket
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -29,6 +29,7 @@ from majula.api.cli.requests import (
     run_stoppable,
     show,
 )
+from majula.api.cli.values import Duration
 from majula.election import operations as election
 from majula.election.operations import ElectionEndRequest, ElectionsAnswer, ElectionsRequest
 from majula.errors import InvalidRequest, NotFound
@@ -105,12 +106,18 @@ class JobCommand(click.Command):
             given, _, used = self.make_parser(ctx).parse_args(list(args))
             has_job = isinstance(given.get("command"), tuple) and bool(given["command"])
             following = args[args.index("--") + 1 :] if "--" in args else None
-            # A name that begins with - needs the -- for itself.
-            if following is not None and not has_job and not any(word.startswith("-") for word in following):
+            # Before all names, or before one that begins with -, the -- only ends the options.
+            ends_options = following and (following[0] == given.get("group") or any(word.startswith("-") for word in following))
+            if following is not None and not has_job and not ends_options:
                 raise click.UsageError("a name before -- or the command after it is missing; is a variable empty?", ctx)
             if has_job and self.get_help_option(ctx) in used:
                 raise click.UsageError("-h and --help run no command; write -- before a command that has options", ctx)
         return super().parse_args(ctx, args)
+
+
+WAIT = click.option(
+    "--wait", "wait_s", type=Duration(), help="Give up after this time, with exit code 7 if another one has it. 0 only tries."
+)
 
 
 @elect.command("join", cls=JobCommand)
@@ -125,6 +132,7 @@ class JobCommand(click.Command):
     help="Silence after which a candidate is removed; the same for the whole group.",
 )
 @click.option("--backed-by", default="", metavar="RAFT_GROUP", help="Let this Raft group decide, so that duties never overlap.")
+@WAIT
 @node_options
 def join(options: NodeOptions, group: str, command: tuple[str, ...], **settings: Any) -> None:
     """Stand by in GROUP, and run COMMAND when on duty.
@@ -139,15 +147,8 @@ def join(options: NodeOptions, group: str, command: tuple[str, ...], **settings:
     stand_by(options, group, command, **settings)
 
 
-def stand_by(
-    options: NodeOptions,
-    group: str,
-    command: tuple[str, ...],
-    *,
-    check: Callable[[majula.Client], Awaitable[None]] | None = None,
-    **settings: Any,
-) -> None:
-    """Do what `join` describes, and exit. check: runs before it joins, and may raise. settings: of `Client.election`."""
+def stand_by(options: NodeOptions, group: str, command: tuple[str, ...], **settings: Any) -> None:
+    """Do what `join` describes, and exit. settings: of `Client.election`."""
     if command and os.name != "posix":
         raise InvalidRequest("a command needs the process groups of a POSIX system")
     if command and shutil.which(command[0]) is None:
@@ -175,8 +176,6 @@ def stand_by(
         return None
 
     async def take_part(client: majula.Client) -> int | None:
-        if check is not None:
-            await check(client)
         while True:
             report("waiting")
             async with client.election(group, **settings) as duty:

@@ -14,14 +14,14 @@ from typing import Any, BinaryIO, NamedTuple, NoReturn
 import click
 
 from majula.api.cli.config import DRY_RUN, show_changes
-from majula.api.cli.election import JobCommand, stand_by
+from majula.api.cli.election import WAIT, JobCommand, stand_by
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.node import run_runner
 from majula.api.cli.output import payload_as_json, payload_as_text, print_fields, print_json, print_table, printable, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
 from majula.api.cli.values import Duration, read_value
 from majula.election.operations import OVERTIME_MS, lock_group
-from majula.errors import InvalidRequest, NotFound, NotNow
+from majula.errors import InvalidRequest, NotFound
 from majula.raft import operations as groups
 from majula.raft.operations import BackupAnswer, BackupRequest, GroupsAnswer, StatusAnswer
 from majula.wire.backup import START, pack_name, pack_part
@@ -190,20 +190,15 @@ def _write(options: NodeOptions, write: Callable[[Any], Awaitable[groups.WriteAn
 @click.argument("name")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 @click.option("--base-overtime-ms", default=OVERTIME_MS, show_default=True, help="Silence after which a holder loses the lock.")
+@WAIT
 @node_options
-def lock(options: NodeOptions, group: str, name: str, command: tuple[str, ...], base_overtime_ms: int) -> None:
+def lock(options: NodeOptions, group: str, name: str, command: tuple[str, ...], **settings: Any) -> None:
     """Wait for the lock NAME, and hold it while COMMAND runs.
 
     Without a command it holds the lock until Ctrl-C. This is `majula elect join GROUP.lock.NAME --backed-by GROUP`: the command
     finds the fencing token in MAJULA_DUTY_TOKEN, and is ended if the lock is lost.
     """
-    election = lock_group(group, check_name(name, what="lock"))
-
-    async def check_group(client: Any) -> None:
-        with suppress(NotNow):  # a candidate would wait for a misspelt group without end
-            await client.ask(groups.STATUS, groups.StatusRequest(group), timeout_s=options.timeout_s)
-
-    stand_by(options, election, command, check=check_group, base_overtime_ms=base_overtime_ms, backed_by=group)
+    stand_by(options, lock_group(group, check_name(name, what="lock")), command, backed_by=group, **settings)
 
 
 @raft.command("scan")

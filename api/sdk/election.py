@@ -104,7 +104,7 @@ class Candidate:
         self._ask, self._until_connected = ask, until_connected
         # An answer counts from when its request was sent, so the duty has to outlast two waits.
         self._wait_s = min(request.base_overtime_ms / 4_000, 30.0)
-        self._may_have_joined = False
+        self._may_have_joined = self._has_seen_group = False
         self._token = ""
         self._state: CandidateAnswer | None = None  # the last answer
         self._problem = ""  # why it cannot get the duty at the moment, if not for another candidate
@@ -217,9 +217,19 @@ class Candidate:
             else:
                 if found.token and until > _clock():
                     return Duty(found.token, time.monotonic() - _clock() + until, self._request.group)
+                await self._check_group(found)
                 if found.problem and not self._problem:
                     _log.warning("election.stalled group=%s reason=%s", found.group, found.problem)
                 self._problem = found.problem
+
+    async def _check_group(self, found: CandidateAnswer) -> None:
+        """Raise if the Raft group of a lock is unknown or denied. An election waits for it, as does a lock that has seen it."""
+        raft_group = self._request.backed_by
+        self._has_seen_group |= bool(found.holder)
+        if found.problem and not self._has_seen_group and found.group.startswith(election.lock_group(raft_group, "")):
+            with contextlib.suppress(NotNow, ConnectionLost):
+                await self._ask(raft.STATUS, raft.StatusRequest(raft_group), timeout_s=_ASK_S)
+                self._has_seen_group = True
 
     async def _join(self) -> None:
         is_repeated, self._may_have_joined = self._may_have_joined, True

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from random import Random
 from typing import Generic, TypeVar, overload
 
@@ -426,9 +426,6 @@ class RaftGroup:
     async def _locked(self, group: str, base_overtime_ms: int, wait_s: float | None) -> AsyncIterator[Duty]:
         if self._election is None:
             raise InvalidRequest("a lock needs a group that `client.raft` has made")
-        if wait_s is None:
-            with suppress(NotNow):
-                await self.status()  # a candidate would wait for a misspelt group without end
         candidate = secrets.token_hex(8)  # tasks of one client exclude each other too
         async with self._election(
             group, candidate=candidate, base_overtime_ms=base_overtime_ms, backed_by=self._name, wait_s=wait_s

@@ -197,3 +197,9 @@ async def test_lines_that_were_published_across_a_lost_connection_are_no_success
         process.stdin.close()
         code, _ = await end_of(process)
     assert code == 3
+
+
+@pytest.mark.parametrize("words", ["elect join -- g", "raft lock -- g L", "raft lock g -- -L"])
+async def test_dashes_before_the_names_only_end_the_options(tmp_path, words):
+    ended = await asyncio.to_thread(CliRunner().invoke, main, words, env={"MAJULA_ADDRESS": f"unix:{tmp_path}/none"})
+    assert ended.exit_code == 3

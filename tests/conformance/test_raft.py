@@ -368,6 +368,17 @@ async def test_try_fails_exactly_while_the_lock_is_held(mesh: MeshRig) -> None:
                     await trying.lock("try", wait_s=0, **HOUR).__aenter__()
 
 
+@pytest.mark.parametrize("wait", ["0", "50ms"])
+async def test_command_does_not_run_while_the_lock_is_held_beyond_its_wait(
+    mesh: MeshRig, group: majula.RaftGroup, tmp_path: Path, wait: str
+) -> None:
+    words = ("lock", "orders", "job", "--wait", wait, "mkdir", str(tmp_path / "ran"))
+    async with group.lock("job"):
+        refused = await command(mesh, *words)
+    assert (refused.exit_code, "is held by d/" in refused.stderr, "has not run" in refused.stderr) == (7, True, True)
+    assert (await command(mesh, *words)).exit_code == 0 and (tmp_path / "ran").exists()
+
+
 async def test_bounded_wait_gets_a_lock_that_is_released_meanwhile(mesh: MeshRig, group: majula.RaftGroup) -> None:
     client = await mesh.client("a")
     async with asyncio.timeout(PATIENCE_S):
