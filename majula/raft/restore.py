@@ -2,6 +2,8 @@
 
 Only one node needs the result. When it starts and the other members belong to no group, it founds the new one, and they get a
 copy.
+
+No duty outlasts a restore: the backup may record a holder whose successor was lost with the later writes.
 """
 
 from __future__ import annotations
@@ -12,11 +14,14 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from majula.errors import ConfigError
+from majula.messages.base import DECODE_ERRORS
 from majula.raft.effects import Write
 from majula.raft.messages import PREDECESSORS_MAX, Members
-from majula.raft.state import Snapshot, Summary, decode_part, encode_part
+from majula.raft.rows import Row, row_crc
+from majula.raft.state import Part, Snapshot, Summary, decode_part, encode_part
 from majula.raft.store import FILE, Store, read_state
 from majula.storage import sync_directory
 
@@ -25,6 +30,19 @@ from majula.storage import sync_directory
 _EPOCH_S: Final = 1_735_689_600
 # JavaScript counts exactly up to 2^53. This leaves 7 * 10^12 writes.
 _FIRST_MAX: Final = 9 * 10**15
+
+# Elections record their duties in the keys with this prefix.
+_DUTIES: Final = "elect/"
+# No token has this counter. 0 would stand for the revision of the key.
+_NO_COUNTER: Final = -1
+
+
+class _Duty(msgspec.Struct, frozen=True):
+    """The value of such a key."""
+
+    holder: str
+    counter: int
+    overtime_ms: int
 
 
 def first_revision(last: int, *, wall_clock_s: float, above: int | None) -> int:
@@ -85,13 +103,7 @@ def restore(parts: Iterable[bytes], directory: Path, *, group: str, wall_clock_s
 def _write(parts: Iterable[bytes], directory: Path, group: str, wall_clock_s: float, above: int | None) -> Summary:
     store = Store(directory, group=group)
     try:
-        for data in parts:
-            part = decode_part(data)
-            revision = first_revision(part.summary.revision, wall_clock_s=wall_clock_s, above=above)
-            members = Members(predecessors=lineage(part.summary.members))
-            part = msgspec.structs.replace(
-                part, summary=msgspec.structs.replace(part.summary, revision=revision, members=members)
-            )
+        for part in _renewed(list(parts), wall_clock_s, above):
             if not part.position:
                 store.commit(Write(0, part.summary.term, "", ()))
             if store.add_part(encode_part(part)) != part.end:
@@ -103,6 +115,42 @@ def _write(parts: Iterable[bytes], directory: Path, group: str, wall_clock_s: fl
     finally:
         store.close()
     raise ConfigError("the backup is not complete")
+
+
+def _renewed(parts: list[bytes], wall_clock_s: float, above: int | None) -> Iterator[Part]:
+    """The parts as those of the new group. Each has the hash of all rows, so a first pass finds the rows that change."""
+    if not parts:
+        return
+    old = decode_part(parts[0]).summary
+    revision = first_revision(old.revision, wall_clock_s=wall_clock_s, above=above)
+    ended: dict[str, Row] = {}
+    growth = 0
+    for data in parts:
+        for row in decode_part(data).rows:
+            if (new := _without_holder(row, revision)) is not None:
+                ended[row.key] = new
+                growth += row_crc(new) - row_crc(row)
+    for data in parts:
+        part = decode_part(data)
+        if part.summary != old:
+            raise ValueError("its parts are of different copies")
+        summary = replace(old, revision=revision, members=Members(predecessors=lineage(old.members)), hash=old.hash + growth)
+        yield replace(part, summary=summary, rows=tuple(ended.get(row.key, row) for row in part.rows))
+
+
+def _without_holder(row: Row, revision: int) -> Row | None:
+    """The row of a duty that has ended; None: it records no duty.
+
+    The key stays with its timeout, so that the next candidate waits as if the holder had died. The new revision fails the
+    holder's renewal.
+    """
+    if not row.key.startswith(_DUTIES):
+        return None
+    try:
+        duty = msgspec.msgpack.decode(row.value, type=_Duty)
+    except DECODE_ERRORS:
+        return None
+    return replace(row, value=msgspec.msgpack.encode(_Duty("", _NO_COUNTER, duty.overtime_ms)), revision=revision)
 
 
 def read_member(directory: Path) -> tuple[str, Iterator[bytes]]:

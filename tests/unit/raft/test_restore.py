@@ -1,10 +1,17 @@
-"""The first revision and the predecessors of a restored group."""
+"""The first revision, the predecessors and the duties of a restored group."""
 
+from contextlib import closing
+
+import msgspec
 import pytest
 
 from majula.errors import ConfigError
-from majula.raft.messages import PREDECESSORS_MAX, Members
-from majula.raft.restore import first_revision, lineage
+from majula.raft.commands import Check, Command, Put, encode_command
+from majula.raft.messages import COMMAND, PREDECESSORS_MAX, Entry, Members
+from majula.raft.restore import first_revision, lineage, restore
+from majula.raft.state import APPLIED, CONFLICT, OFF_DUTY, PART_BYTES, State, encode_part
+from majula.raft.store import Store, read_state
+from majula.wire.headers import MSGPACK
 
 NOW = 1.8e9
 
@@ -33,3 +40,28 @@ def test_lineage_keeps_the_latest_and_the_oldest_predecessor():
         found = lineage(Members(group, predecessors=found))
     assert (found[0], found[-1], len(found)) == (40, 1, PREDECESSORS_MAX)
     assert lineage(Members(predecessors=found)) == found  # restored, and never started
+
+
+def apply(state, *changes):
+    index = state.revision + 1
+    return state.apply(Entry(index, 1, COMMAND, encode_command(Command(b"%d" % index, changes, 1 << 30))))
+
+
+@pytest.mark.parametrize("counter", [0, 1], ids=["just taken", "renewed"])
+def test_restore_ends_each_duty_and_keeps_its_timeout(tmp_path, counter):
+    old, duty = State(), msgspec.msgpack.encode({"holder": "a/job", "counter": counter, "overtime_ms": 9_000})
+    apply(old, Put("elect/job", duty, MSGPACK), Put("job", duty, MSGPACK), Put("elect/notes", b"text"))
+    apply(old, Put("big", bytes(PART_BYTES)))  # the duty is not in the first part
+    assert apply(old, Check("elect/job", counter=1)).result == APPLIED
+    copy = old.copy()
+    parts = [copy.part_at(0)]
+    while not parts[-1].is_last:
+        parts.append(copy.part_at(parts[-1].end))
+
+    restore(map(encode_part, parts), tmp_path, group="g", wall_clock_s=NOW)
+    with closing(Store(tmp_path)) as store:
+        state = read_state(store)
+    assert apply(state, Check("elect/job", counter=1)).result == OFF_DUTY
+    assert apply(state, Put("elect/job", duty, MSGPACK, expected=1)).result == CONFLICT
+    assert [state.get(key) for key in ("job", "elect/notes")] == [old.get(key) for key in ("job", "elect/notes")]
+    assert msgspec.msgpack.decode(state.get("elect/job").value) == {"holder": "", "counter": -1, "overtime_ms": 9_000}
