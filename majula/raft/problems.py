@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from shlex import quote
 from typing import Literal
 
@@ -18,6 +18,7 @@ Kind = Literal[
     "majority_lost",
     "no_majority",
     "diverged",
+    "split",
     "disk_stalled",
     "disk_full",
     "file",
@@ -39,9 +40,12 @@ def problem_without_leader(member: Member, answers: Mapping[str, HelloAnswer], *
         answers: the recent ones.
         name, path: of the group, and of its directory at this node.
     """
+    if found := _other_group(member, answers, name, path):
+        return found
+    if member.is_bound:  # the log of another group is no copy of this one
+        answers = {node: answer for node, answer in answers.items() if answer.group in (0, member.group)}
     return (
-        _other_group(member, answers, path)
-        or _other_peers(member, answers, name)
+        _other_peers(member, answers, name)
         or _lost_majority(member, answers, name)
         or _all_lost(member, answers, name, path)
         or _absent_members(member, answers, name)
@@ -58,24 +62,32 @@ def start_empty(path: str) -> str:
     return f"stop this node, move {path} away, and start the node again"
 
 
-def _other_group(member: Member, answers: Mapping[str, HelloAnswer], path: str) -> Problem | None:
+def _other_group(member: Member, answers: Mapping[str, HelloAnswer], name: str, path: str) -> Problem | None:
     others = {node: answer for node, answer in answers.items() if answer.group not in (0, member.group)}
     if not others:
         return None
     if member.is_restored:
         return Problem(
             "restored_beside",
-            f"{path} was restored from a backup, but the group still exists at {_listed(others)}. To keep that group,"
+            f"{path} was restored from a backup, but the group still exists at {listed(others)}. To keep that group,"
             f" {start_empty(path)}; to use the backup, stop those nodes and move their directories away",
         )
-    if not member.is_bound:
+    if not member.is_bound or _can_outlive(member, answers, others):
         return None
     node, answer = min(others.items())
     return Problem(
         "mismatch",
         f"{node} is a member of a group that was restored or founded anew ({identity(answer.group)}), and {member.me} of another"
-        f" one ({identity(member.group)}). To join that of {node}, {start_empty(path)}",
+        f" one ({identity(member.group)}). To join that of {node}, {start_empty(path)}. To keep this one, run"
+        f" `majula raft destroy {quote(name)} --node NODE` for the members of the other, and restore the group from {path}",
     )
+
+
+def _can_outlive(member: Member, answers: Mapping[str, HelloAnswer], others: Collection[str]) -> bool:
+    """Whether the own group can go on without these members of another. If so, nobody is told to give up a copy of it."""
+    if member.is_learner:
+        return any(answer.group == member.group for answer in answers.values())
+    return len(set(member.peers).difference(others)) >= member.quorum
 
 
 def _other_peers(member: Member, answers: Mapping[str, HelloAnswer], name: str) -> Problem | None:
@@ -84,7 +96,7 @@ def _other_peers(member: Member, answers: Mapping[str, HelloAnswer], name: str) 
     for node, answer in sorted(answers.items()):
         if not answer.peers or set(answer.peers) == set(member.peers):
             continue
-        sides = f"the peers at {member.me} are {_listed(member.peers)}, but those at {node} are {_listed(answer.peers)}"
+        sides = f"the peers at {member.me} are {listed(member.peers)}, but those at {node} are {listed(answer.peers)}"
         if not answer.group:
             return Problem("mismatch", f"{sides}: the group begins when `peers` is the same in all their files")
         if member.me not in answer.peers:
@@ -108,7 +120,9 @@ def _lost_majority(member: Member, answers: Mapping[str, HelloAnswer], name: str
         lost = [node for node in voters if node not in copies and node in entries and entries[node] <= 0]
     if 2 * len(lost) < len(voters):
         return None
-    return Problem("majority_lost", f"the data of {_listed(lost)} is lost, so no majority is left. {_restore_at(best, name)}")
+    unheard = [node for node in voters if node not in files]
+    advice = _where_to_restore(copies, unheard, name)
+    return Problem("majority_lost", f"the data of {listed(lost)} is lost, so no majority is left. {advice}")
 
 
 def _all_lost(member: Member, answers: Mapping[str, HelloAnswer], name: str, path: str) -> Problem | None:
@@ -129,16 +143,14 @@ def _absent_members(member: Member, answers: Mapping[str, HelloAnswer], name: st
     if not absent:
         return None
     if not member.is_founded and not any(answer.group for answer in answers.values()):
-        return Problem("founding", f"the group begins when all members are here; missing: {_listed(absent)}")
+        return Problem("founding", f"the group begins when all members are here; missing: {listed(absent)}")
     voting = sum(bool(answer.group) for node, answer in answers.items() if node in member.peers) + member.is_listed
     if voting >= member.quorum:
         return None
-    copies = _copies(member, answers)
-    best = max(sorted(copies), key=copies.__getitem__)
     return Problem(
         "no_majority",
-        f"no majority of {_listed(member.peers)} is here; missing: {_listed(absent)}. Only if they are lost for good, take them"
-        f" out of `peers` and restore the group. Of the others, {_restore_at(best, name)}",
+        f"no majority of {listed(member.peers)} is here; missing: {listed(absent)}. Only if they are lost for good, take them"
+        f" out of `peers` and restore the group. {_where_to_restore(_copies(member, answers), absent, name)}",
     )
 
 
@@ -150,12 +162,21 @@ def _copies(member: Member, answers: Mapping[str, HelloAnswer]) -> dict[str, tup
     return copies
 
 
-def _restore_at(node: str, name: str) -> str:
+def _where_to_restore(copies: Mapping[str, tuple[int, int]], unheard: Collection[str], name: str) -> str:
+    """unheard: the voters of whose copies nothing is known."""
+    best = max(sorted(copies), key=copies.__getitem__)
+    steps = (
+        "stop the members, move each one's directory of this group to OLD, and run"
+        f" `majula raft restore {quote(name)} OLD CONFIG` at {best}"
+    )
+    if not unheard:
+        return f"{best} has the newest copy: {steps}"
+    term, index = copies[best]
     return (
-        f"{node} has the newest copy: stop the members, move each one's directory of this group to OLD, and run"
-        f" `majula raft restore {quote(name)} OLD CONFIG` at {node}"
+        f"The copy at {best} ends in term {term} with entry {index}; {listed(unheard)} may have later writes: compare their"
+        f" status. If none with a later term or entry is left, {steps}"
     )
 
 
-def _listed(nodes: Iterable[str]) -> str:
+def listed(nodes: Iterable[str]) -> str:
     return ", ".join(sorted(nodes))
