@@ -297,7 +297,7 @@ PROXY_CERTIFICATE_FAILING: Final = _declare(
 RAFT_NOT_WORKING: Final = _declare(
     "raft_not_working",
     "problem",
-    "A member of a Raft group lacks its majority, its copy or its disk.",
+    "A member of a Raft group lacks its majority, its copy or its disk, or has stopped for another group of its name.",
     "Do what the text says; `majula raft status GROUP` shows all members.",
 )
 RAFT_NO_LEADER: Final = _declare(
@@ -309,8 +309,20 @@ RAFT_NO_LEADER: Final = _declare(
 RAFT_MEMBERS_MISSING: Final = _declare(
     "raft_members_missing",
     "warning",
-    "A member of a Raft group does not reach other voters.",
+    "A member of a Raft group does not reach other voters, or they belong to another group of its name.",
     "Start those nodes, or replace them by `majula raft members`.",
+)
+RAFT_SPLIT: Final = _declare(
+    "raft_split",
+    "problem",
+    "Two Raft groups of one name serve clients, so each lock can be held twice.",
+    "Take the wrong one down by `majula raft destroy GROUP --node NODE`.",
+)
+RAFT_OTHER_GROUP: Final = _declare(
+    "raft_other_group",
+    "warning",
+    "Two Raft groups have one name. One of them has no leader, or the other has no rights for the group at this node.",
+    "Take the wrong one down by `majula raft destroy GROUP --node NODE`.",
 )
 RAFT_PEERS_BEHIND: Final = _declare(
     "raft_peers_behind",

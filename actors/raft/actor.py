@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from math import inf
 
@@ -36,6 +36,7 @@ from majula.raft.groups import MEMBERS, Member, NotLeader, member_entry
 from majula.raft.member_operations import ADD_MEMBER, LEAD, REMOVE_MEMBER, MemberRequest, MembersAnswer
 from majula.raft.problems import Problem, identity
 from majula.raft.settings import RaftGroupSettings, may_have_copy
+from majula.raft.splits import Splits
 from majula.raft.state import Snapshot
 from majula.raft.status import peers_warning
 from majula.raft.store import Damaged
@@ -48,7 +49,7 @@ _BACKUPS = 4
 _BACKUP_S = 60.0
 
 # With these problems the keys of a member are not those of the group.
-_WRONG_COPY = ("mismatch", "restored_beside", "diverged")
+_WRONG_COPY = ("mismatch", "restored_beside", "diverged", "split")
 # These get no `raft.problem`: they have an event of their own, or belong to every start.
 _NOT_REPORTED = ("file", "disk_full", "founding", "no_copy")
 
@@ -71,6 +72,9 @@ class RaftGroupActor(MajulaActor):
         self._file_problem = "the file is being read"
         self._throttle = EventThrottle()
         self._paths: dict[str, tuple[int, int]] = {}
+        self._splits = Splits(self.node_id, config.group)
+        self._must_judge = True
+        """Something has changed that `_splits` goes by."""
         self._keys = RaftKeys(self.loop, settings=lambda: self.settings, active=self._active, local=self._local)
         self._backups: OrderedDict[int, tuple[Snapshot, float]] = OrderedDict()
         self._published: Member | None = None
@@ -89,6 +93,7 @@ class RaftGroupActor(MajulaActor):
             is_voter=lambda node: self._member is not None and self._member.core.trusts(node),
             may_have_copy=self._may_have_copy,
             on_message=self._on_peer_message,
+            on_groups=self._on_groups,
             on_path=self._on_path,
             on_turn=self._on_turn,
             deadline=lambda: self._member.next_deadline() if self._member is not None else inf,
@@ -119,6 +124,8 @@ class RaftGroupActor(MajulaActor):
                     transport=self._transport,
                     on_applied=self._on_applied,
                 )
+                self._splits.lasting = store.claim
+                self._judge(self._member)
                 for node, (life, _) in self._paths.items():
                     self._member.core.path_changed(node, life, self._transport.now)
                 self._transport.wake()
@@ -133,6 +140,7 @@ class RaftGroupActor(MajulaActor):
         self.settings = config
         self._policy = RemotePolicy(config.remote_policy)
         self._transport.policy_changed()
+        self._judge_soon()
 
     def _may_have_copy(self, node: str) -> bool:
         return may_have_copy(node, self.settings.group, self._peers, self._policy)
@@ -200,6 +208,38 @@ class RaftGroupActor(MajulaActor):
         if self._member is not None:
             self._member.core.path_changed(node, life, self._transport.now)
 
+    # --- other groups of this name
+
+    def _on_groups(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> None:
+        self._splits.apply(entries, removed)
+        self._judge_soon()
+
+    def _judge_soon(self) -> None:
+        self._must_judge = True
+        self._transport.wake()
+
+    def _judge(self, member: RaftMember) -> None:
+        """Stop this member, or let it go on."""
+        self._must_judge = False
+        splits, core = self._splits, member.core
+        splits.judge(self._entry(None), has_rights=self._may_have_copy, is_denied=self._is_denied)
+        core.apart = splits.apart
+        if core.is_split != (splits.claim is not None):
+            core.set_split(not core.is_split, self._transport.now)
+        member.store_claim(splits.lasting)
+
+    def _is_denied(self, node: str) -> bool:
+        return bool(self._policy.rights(node).grants.denial("raft", self.settings.group))
+
+    def _other_groups(self) -> Iterator[Finding]:
+        if self._splits.claim is not None:
+            return  # the problem of this member says it
+        own = self._entry(None)
+        has_leader = self._member is not None and bool(self._member.core.leader)
+        for other in self._splits.others:
+            code = findings.RAFT_SPLIT if has_leader and other.is_serving else findings.RAFT_OTHER_GROUP
+            yield code(self._splits.describe(other, own), subject=identity(other.latest.identity))
+
     # --- a turn
 
     def _on_turn(self) -> None:
@@ -207,11 +247,13 @@ class RaftGroupActor(MajulaActor):
         while backups and self._transport.now > next(iter(backups.values()))[1] + _BACKUP_S:
             backups.popitem(last=False)
         if self._member is not None:
+            if self._must_judge:
+                self._judge(self._member)
             self._member.turn()
         self._tell()
 
     def _on_applied(self, before: int) -> None:
-        if self._member is not None and not self._member.core.has_diverged:
+        if self._member is not None and not self._member.core.has_diverged and not self._member.core.is_split:
             self._keys.on_applied(before)
             if self._member.core.leader not in ("", self.node_id):
                 self._has_successor.set()
@@ -225,6 +267,7 @@ class RaftGroupActor(MajulaActor):
         if entry == self._published:
             return
         self._published = entry
+        self._judge_soon()
         if entry.is_leader and self._is_follower.is_set():
             self.event("raft.leader", group=entry.group, term=entry.term)
         elif not entry.is_leader and not self._is_follower.is_set():
@@ -254,6 +297,7 @@ class RaftGroupActor(MajulaActor):
             disk_is_full=self._member.disk_is_full,
             identity=founding.group,
             predecessors=founding.predecessors,
+            is_split=core.is_split,
         )
 
     def _tell_voters(self) -> None:
@@ -285,7 +329,9 @@ class RaftGroupActor(MajulaActor):
 
     def _problem(self) -> Problem | None:
         """What keeps this member from working."""
-        return Problem("file", self._file_problem) if self._member is None else self._member.problem()
+        if self._member is None:
+            return Problem("file", self._file_problem)
+        return self._splits.problem(self.settings.path) or self._member.problem()
 
     def _warning(self) -> str:
         if self._member is None or not self._member.freshness.has_copy:
@@ -309,7 +355,12 @@ class RaftGroupActor(MajulaActor):
         elif member is not None and not member.core.leader:
             yield findings.RAFT_NO_LEADER(f"{self.role} has no leader")
         if member is not None and (missing := member.missing_voters()):
-            yield findings.RAFT_MEMBERS_MISSING(f"{self.role} cannot reach {' '.join(missing)}")
+            if unreachable := [node for node in missing if node not in self._splits.apart]:
+                yield findings.RAFT_MEMBERS_MISSING(f"{self.role} cannot reach {' '.join(unreachable)}")
+            for node in sorted(self._splits.apart.intersection(missing)):
+                text = f"{self.role} lacks the vote of {node}, which belongs to another group of this name"
+                yield findings.RAFT_MEMBERS_MISSING(text, subject=node)
+        yield from self._other_groups()
         if warning := self._warning():
             yield findings.RAFT_PEERS_BEHIND(warning)
 
@@ -320,6 +371,8 @@ class RaftGroupActor(MajulaActor):
             raise NotLeader(self._file_problem)
         if self._member.core.has_diverged:
             raise NotLeader(f"the keys at {self.node_id} differ from those of the group")
+        if self._member.core.is_split:
+            raise NotLeader(f"another group of this name lists {self.node_id} as a voter")
         return self._member
 
     def _local(self) -> tuple[RaftMember, float]:
@@ -407,7 +460,8 @@ class RaftGroupActor(MajulaActor):
             stopped = raft.StatusAnswer(config.group, self.node_id, "stopped", "", 0, 0, 0, 0, config.limit_bytes, "", others)
             return replace(stopped, problem=self._file_problem, problem_kind="file", configured=config.peers)
         core, state = member.core, member.state
-        problem = member.problem()
+        problem = self._problem()
+        warnings = [self._warning(), *(one.text for one in self._other_groups())]
         kind = problem.kind if problem else ""
         text = problem.text if problem else ""
         lines = {node: raft.MemberLine(node, role, behind) for node, (role, behind) in core.members().items()}
@@ -427,7 +481,7 @@ class RaftGroupActor(MajulaActor):
             members=tuple(lines[node] for node in sorted(lines)),
             problem=text,
             problem_kind=kind,
-            warning=self._warning(),
+            warning="; ".join(filter(None, warnings)),
             identity=identity(core.founding.group),
             voters=core.committed_peers,
             configured=config.peers,

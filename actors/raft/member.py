@@ -28,6 +28,7 @@ from majula.raft.messages import decode_message, encode_message
 from majula.raft.problems import Problem
 from majula.raft.settings import RaftGroupSettings
 from majula.raft.snapshots import SnapshotPart, SnapshotSender, SnapshotWanted, decode_transfer, encode_transfer
+from majula.raft.splits import Claim
 from majula.raft.state import Outcome, Snapshot, State, StateWrite
 from majula.raft.store import Store
 from majula.wire.mesh import RAFT_TYPE, SNAPSHOT_TYPE
@@ -82,6 +83,9 @@ class RaftMember:
         self.core.is_outvoted = store.was_outvoted
         self._stored_verdict: bool | None = store.was_outvoted
         """`is_outvoted` as the disk was told it. None: that write has failed."""
+        self._claim = store.claim
+        self._is_claim_stored = True
+        """False: that write has failed."""
         self.disk_is_full = False
         is_of_group = bool(self.core.founding.group) and self.core.role != "joining"
         self.freshness = Freshness(has_copy=is_of_group and state.revision > 0)
@@ -225,6 +229,19 @@ class RaftMember:
         elif error is not None:
             self._actor.crash(error)
 
+    def store_claim(self, claim: Claim | None) -> None:
+        """After a restart, this member would otherwise serve until it sees the other group again."""
+        if claim != self._claim or not self._is_claim_stored:
+            self._claim = claim
+            self._is_claim_stored = True
+            self._disk.run(lambda store: store.set_claim(claim), self._claim_stored)
+
+    def _claim_stored(self, error: Exception | None) -> None:
+        if isinstance(error, OSError):
+            self._is_claim_stored = False  # it holds in memory, and the timer tries again
+        elif error is not None:
+            self._actor.crash(error)
+
     def _make_snapshot(self, node: str) -> tuple[messages.SnapshotHeader, Snapshot]:
         return self.core.snapshot(node), self.state.copy()
 
@@ -305,6 +322,7 @@ class RaftMember:
             self._compare_at = now + INTERVAL_S
             self.state.scans.expire(now)
             self._disk.measure()
+            self.store_claim(self._claim)
             for node, message in self.core.hashes(self._comparison.to_tell((self.state.revision, self.state.hash))):
                 self._transport.send_message(node, encode_message(message))
 

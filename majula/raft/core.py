@@ -91,6 +91,10 @@ class RaftCore:
         """When it has begun to say hello; None: it has a leader."""
         self.is_outvoted = False
         """Set by the actor: the state differs from that of the others, so this member does not campaign."""
+        self.is_split = False
+        """See `set_split`."""
+        self.apart: frozenset[str] = frozenset()
+        """Set by the actor: nodes that count as missing although they can be reached; see `splits`."""
         self.ignored = 0
         """Messages that no member of this group sends."""
         self._handlers: dict[type, Callable[..., None]] = {
@@ -135,14 +139,14 @@ class RaftCore:
         return "follower" if member.leader else "candidate"
 
     def members(self) -> dict[str, tuple[str, int | None]]:
-        """The other members: what each is (`missing`: it cannot be reached), and how many entries it is known to lack."""
+        """The other members: what each is (`missing`: unreachable or `apart`), and how many entries it is known to lack."""
         member = self._member
         known = self._leader.members if self._leader is not None else {}
         found: dict[str, tuple[str, int | None]] = {}
         for node in dict.fromkeys((*member.others, *known)):
             progress = known.get(node)
             role = "follower" if node in member.peers else "learner"
-            if not self._lives.get(node):
+            if not self._lives.get(node) or node in self.apart:
                 role = "missing"
             elif node == member.leader:
                 role = "leader"
@@ -236,8 +240,20 @@ class RaftCore:
             self._elections.heard(now)  # ends a founding that waits for the disk
         self._member.configured = peers
 
+    def set_split(self, is_split: bool, now: float) -> None:
+        """While another group lists this node as a voter, this member is silent: to its own group it is as if it were down."""
+        self._event(now)
+        self.is_split = is_split
+        if is_split:
+            self._end_leadership(now)
+            self._elections.heard(now)  # ends a campaign
+            self._founding.end()
+            self._seeks_since = None
+
     def receive(self, node: str, message: AnyMessage, now: float) -> None:
         """A message from another member. Whatever it contains, this does not raise."""
+        if self.is_split:
+            return
         self._event(now)
         member = self._member
         handle = self._handlers.get(type(message))
@@ -381,12 +397,16 @@ class RaftCore:
 
     def next_deadline(self) -> float:
         """When `on_timer` must be called."""
+        if self.is_split:
+            return inf
         if self._leader is not None:
             return self._leader.deadline
         return self._elections.deadline if self._member.leader else min(self._elections.deadline, self._hello_at)
 
     def on_timer(self, now: float) -> None:
         """Time has passed."""
+        if self.is_split:
+            return
         self._event(now)
         member = self._member
         if self._leader is not None:
@@ -471,7 +491,7 @@ class RaftCore:
         self._event(now)
         member = self._member
         is_ours = self.trusts(node) and (snapshot.group == member.group or not member.is_bound)
-        if self._leader is not None or not is_ours or not self._follower.accepts(snapshot):
+        if self._leader is not None or self.is_split or not is_ours or not self._follower.accepts(snapshot):
             return False
         self._elections.heard(now)
         return True

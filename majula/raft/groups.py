@@ -7,7 +7,8 @@ Each actor of a group publishes one entry, its *member*. There are four tables, 
     mesh.groups   the members at other nodes, by `NODE\\nGROUP`
     groups        all merged by the RPC broker; entries of other nodes have the same keys as in `mesh.groups`
 
-`view` is what a gateway makes of them. An entry changes only with a leadership or the voters, so the tables stay quiet.
+`view` is what a gateway makes of them, `splits` what a member does. An entry changes only with a leadership or the voters, so the
+tables stay quiet.
 """
 
 from __future__ import annotations
@@ -63,6 +64,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
         disk_is_full: it cannot store anything.
         identity: of its group's founding; 0: there was none yet, or the member is of a version that announces none.
         predecessors: the identities from whose backups the group was restored, the latest first.
+        is_split: it has stopped, because another group of this name lists its node as a voter.
     """
 
     group: str
@@ -75,6 +77,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
     disk_is_full: bool = False
     identity: int = 0
     predecessors: tuple[int, ...] = ()
+    is_split: bool = False
 
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -34,10 +34,11 @@ from majula.raft.commands import decode_command
 from majula.raft.effects import Stored, Write
 from majula.raft.messages import COMMAND, Entry
 from majula.raft.rows import Row, row_crc
+from majula.raft.splits import SPLIT, Claim
 from majula.raft.sqlite import SPARE_BYTES, LogTable, free_bytes, placed_crc, shrink
 from majula.raft.state import IDS_KEPT, Remembered, State, StateWrite, Summary, Sweep, decode_part
 from majula.raft.wal import has_lost_commits
-from majula.storage import not_stored, sync_directory
+from majula.storage import not_stored, read_file, sync_directory, write_file
 
 FORMAT: Final = 2
 FILE: Final = "raft.sqlite3"
@@ -126,6 +127,8 @@ class Store:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             os.close(os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))  # SQLite would let others read it
             self.is_returning = (directory / RETURNING).exists()
+            self.claim = _read_claim(directory / SPLIT)
+            """When the file was opened: see `set_claim`."""
             self._connection = sqlite3.connect(self.path, isolation_level=None, timeout=0)
         self._run = self._connection.execute
         self._writes: LogTable[_Write] = LogTable(self._run, "writes", _Write)
@@ -294,6 +297,19 @@ class Store:
             else:
                 self._run("DELETE FROM about WHERE name = 'outvoted'")
 
+    def set_claim(self, claim: Claim | None) -> None:
+        """Record why this member has stopped. It has a file of its own, which the operator can delete.
+
+        Raises:
+            OSError
+        """
+        path = self.path.with_name(SPLIT)
+        if claim is None:
+            path.unlink(missing_ok=True)
+            sync_directory(path.parent)
+        else:
+            write_file(path, msgspec.json.encode(claim))
+
     def _reclaim(self, changed: StateWrite) -> None:
         is_swept = changed.sweep.obsolete == changed.summary.revision
         self.has_old_rows = not is_swept and self._rows.size_bytes > 3 * changed.live_bytes + SPARE_BYTES
@@ -451,6 +467,14 @@ def read_state(store: Store) -> State:
         state.load(rows)
     state.load_changes(store.stored.entries)
     return state
+
+
+def _read_claim(path: Path) -> Claim | None:
+    data = read_file(path)
+    try:
+        return msgspec.json.decode(data, type=Claim) if data else None
+    except DECODE_ERRORS:
+        raise ConfigError(f"{path} is damaged: delete it") from None
 
 
 def _are_plain(entries: Iterable[Entry]) -> bool:

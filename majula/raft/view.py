@@ -2,7 +2,8 @@
 
 Nothing keeps two sets of nodes from founding a group of the same name. A gateway stays with the first one that it knows, also
 while that is away. It goes over only to a group that was restored from the same lineage, when that leads and the former cannot.
-It never goes back.
+It never goes back. It forgets a group that has stopped for another (see `splits`): at once if it has not used it, else when its
+members are gone.
 
 A member of version 1 announces no identity, nor does one without a copy. Such a member is recognized by its peers.
 """
@@ -96,6 +97,8 @@ class Groups:
 
     def nearest(self, group: str) -> Leader:
         """A member that can answer from its copy: that of this node, else the leader, else any; NOBODY: there is none."""
+        if self.view(group).is_split_here:
+            return (0, self._node_id)
         members = self.members(group)
         # Without one that works, another can still say what its problem is.
         works = sorted(node for node, member in members.items() if not member.problem) or sorted(members)
@@ -162,9 +165,17 @@ class GroupView:
         self._known: Member | None = None  # a member of the group, as it was when the gateway chose it
         self._left: deque[int] = deque(maxlen=PREDECESSORS_MAX)
         self._voters_term = -1
+        self._has_stopped = False  # the chosen group, as it was seen last
+
+    @property
+    def is_split_here(self) -> bool:
+        """Whether the member at this node has stopped. The gateway then does not use the other members of its group either."""
+        own = self.members.get(self._node_id)
+        return own is not None and own.is_split
 
     def update(self) -> None:
         """Choose the group, and find its leader and its voters."""
+        self._forget_stopped()
         own = self.announced.get(self._node_id)
         if own is not None and not self.is_used and not self.switches and self._node_id not in (*self.voters, *self.members):
             self._choose(None)  # at a start, the entries of other nodes may come before the own one
@@ -182,7 +193,7 @@ class GroupView:
             self._follow()
 
     def give_up(self) -> None:
-        """Let the next `update` choose anew: all voters of the chosen group are refused."""
+        """Let the next `update` choose anew: the voters of the chosen group are refused, or gone for good."""
         self.switches += 1
         self._choose(None)
 
@@ -209,18 +220,30 @@ class GroupView:
         if not groups:
             return ""
         others = " and ".join(_named(number, nodes) for number, nodes in groups.items())
+        way_out = "`majula raft destroy GROUP --node NODE` for each member of the wrong one"
         if self._known is None:
-            return f"several groups have this name, and {self._node_id} does not use {others}: remove or rename the wrong one"
+            return f"several groups have this name, and {self._node_id} does not use {others}: run {way_out}"
         return (
-            f"two groups have this name: {self._node_id} uses {_named(self._known.identity, self.voters)}, not {others}. Remove"
-            f" or rename the wrong one; if the group was founded anew on purpose, remove its former members and restart node"
-            f" {self._node_id}"
+            f"two groups have this name: {self._node_id} uses {_named(self._known.identity, self.voters)}, not {others}. Run"
+            f" {way_out}; if the group was founded anew on purpose, remove its former members and restart node {self._node_id}"
         )
 
     # --- which group
 
+    def _forget_stopped(self) -> None:
+        if self._known is None:
+            return
+        founded = [one for one in self.announced.values() if one.identity and one.identity == self._known.identity]
+        if founded:
+            self._has_stopped = any(one.is_split for one in founded) and not any(one.is_leader for one in founded)
+        if self._has_stopped and not self.is_used:
+            self._choose(None)
+        elif self._has_stopped and not founded:
+            self.give_up()
+
     def _choose(self, member: Member | None) -> None:
         self._known = member
+        self._has_stopped = member is not None and member.is_split
         self.leader = NOBODY
         self.voters = tuple(sorted(member.peers)) if member else ()
         self._voters_term = -1
@@ -234,6 +257,8 @@ class GroupView:
         if own is not None:
             founded = [one for one in founded if _overlap(one.peers, own.peers)]
         founded = [one for one in founded if not one.is_learner] or founded  # a learner may be left over from a former group
+        stopped = {one.identity for one in founded if one.is_split} - {one.identity for one in founded if one.is_leader}
+        founded = [one for one in founded if one.identity not in stopped] or founded
         first = max(founded, key=lambda one: (one.is_leader, -len(one.predecessors)), default=None)
         return first if first is not None and all(_are_related(first, one) for one in founded) else None
 
@@ -288,6 +313,8 @@ class GroupView:
 
     def _may_lead(self, node: str) -> bool:
         """Any node can claim to lead a group. A working voter knows better: it lists the leader, or one of its peers does."""
+        if self.is_split_here:
+            return False
         own = self.members.get(self._node_id)
         if own is None or node in own.peers or node == self.leader[1]:  # a leader that removes itself leads until that is done
             return True

@@ -176,7 +176,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "is_leader": Metric("1: this member leads."),
         "has_leader": Metric("0: this member knows no leader."),
         "members": Metric("Nodes that vote."),
-        "members_missing": Metric("Nodes that vote, and that this member cannot reach."),
+        "members_missing": Metric("Nodes that vote, and that are unreachable or belong to another group of this name."),
         "sync_seconds": Metric("The longest of the last three writes to disk and the one under way."),
         "file_bytes": Metric("Size of the group's files at this node."),
         "is_working": Metric("0: this member has a problem, which `raft.status` names."),

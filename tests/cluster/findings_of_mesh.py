@@ -275,3 +275,16 @@ async def file_is_restored_from_before_a_change_of_members(stage):
     await start_again(a)
     yield
     await run_named_command(a, findings.RAFT_PEERS_BEHIND)
+
+
+@scene(
+    Expected(findings.RAFT_SPLIT, GROUP, "two groups have the name orders"),
+    Expected(findings.RAFT_OTHER_GROUP, "raft_group:stock", "two groups have the name stock"),
+)
+async def two_nodes_found_groups_of_the_same_names(stage):
+    policy = {"remote_policy": [{"nodes": ["b"], "allow": ["raft:orders"]}]}
+    _, b = await stage.pair({"raft": [{"group": name, "peers": ["a"]} for name in ("orders", "stock")], "mesh": policy})
+    yield
+    await (await b.connect()).change_config({"raft": [{"group": name, "peers": ["b"]} for name in ("orders", "stock")]})
+    yield
+    await b.stop()

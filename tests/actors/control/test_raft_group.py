@@ -1,11 +1,13 @@
 """The actors of two Raft groups, which share a process."""
 
 import msgspec
+import pytest
 
-from majula.errors import MajulaError
+from majula.errors import MajulaError, Unavailable
 from majula.messages.supervision import ChildSpec
 from majula.raft import operations as raft
 from majula.raft.settings import RaftGroupSettings
+from majula.raft.splits import SPLIT, Claim
 
 from .rig import ControlRig
 
@@ -39,3 +41,19 @@ async def test_exception_restarts_that_group_only(tmp_path):
         assert (await rig.perform(STOCK, raft.GET, raft.GetRequest("stock", "k"))).value == 2
         assert (await at_leader(rig, ORDERS, raft.GET, raft.GetRequest("orders", "k"))).value == 1
         assert (rig.roles[STOCK], rig.roles[ORDERS].pid) == (other, other.pid)
+
+
+async def test_member_with_a_stored_claim_serves_nothing_from_its_start(tmp_path):
+    async with ControlRig(tmp_path / "r", child(ORDERS, tmp_path)) as rig:
+        await rig.ready()
+        await at_leader(rig, ORDERS, raft.PUT, raft.PutRequest("orders", "k", 1, id="one"))
+        own = int((await rig.perform(ORDERS, raft.STATUS, raft.StatusRequest("orders"))).identity, 16)
+        (tmp_path / "orders" / SPLIT).write_bytes(msgspec.json.encode(Claim(own, own + 1, ("a", "b"))))
+        await rig.recovered(ORDERS, rig.harm(ORDERS, "exception in handler"))
+        while (kind := (await rig.perform(ORDERS, raft.STATUS, raft.StatusRequest("orders"))).problem_kind) == "file":
+            pass  # each turn is one question and its answer
+        assert kind == "split"
+        with pytest.raises(Unavailable, match="lists n1 as a voter"):
+            await rig.perform(ORDERS, raft.CHANGES, raft.ChangesRequest("orders", 0, local=True))
+        with pytest.raises(MajulaError, match="lists n1 as a voter"):
+            await rig.perform(ORDERS, raft.PUT, raft.PutRequest("orders", "k", 2, id="two"))

@@ -1,6 +1,7 @@
 """Which group of a name a gateway uses, and who leads it. Node names are single letters."""
 
 import pytest
+from msgspec.structs import replace
 
 from majula.raft.groups import Member, member_entry
 from majula.raft.view import Groups, GroupView
@@ -114,3 +115,23 @@ def test_voters_use_each_other_whatever_is_denied():
     assert not groups.names()
     groups.apply({"": table("nx", 1, leader="x")[""]}, ())
     assert groups.leader("g")[1] == "x"
+
+
+def stop(view, node):
+    view.announced[node] = replace(view.announced[node], is_leader=False, is_split=True, problem="split")
+    view.update()
+    return view.leader[1]
+
+
+@pytest.mark.parametrize(("is_used", "leader"), [(False, "a"), (True, "")])
+def test_group_that_has_stopped_for_another_is_forgotten_but_not_under_its_users(view, is_used, leader):
+    announce(view, "c", 2, leader="c")
+    view.is_used = is_used
+    announce(view, "ab", 1, peers="abc", leader="a")
+    assert stop(view, "c") == leader
+    assert lose(view, "c") == "a"
+
+
+def test_gateway_beside_a_stopped_member_does_not_use_the_rest_of_its_group(view):
+    assert announce(view, "nde", 2, leader="d") == "d"
+    assert stop(view, "n") == ""

@@ -1,0 +1,180 @@
+"""Several groups of one name, as a member sees them in the table `groups`: what it reports, and when it stops.
+
+Each group gives out the same locks. A voter stops if another group lists its node as a voter too, because that group was there
+first: it got the node's consent when the node had other files. The exceptions:
+
+- The own group was restored from the other, or both from a common predecessor.
+- No voter of the other group has rights for the group at this node.
+- The other group has no leader, so it may be what is left of a dead one. That stops a group of one only, and only while it is in
+  sight.
+- Each group lists a node of the other. Only the one with fewer reachable voters stops, so that one is left.
+
+A stop for a group with a leader is stored. It ends when a leader of that group does not list this node any more, when its voters
+lose their rights, or when the operator deletes the file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from shlex import quote
+from typing import Final
+
+import msgspec
+
+from majula.raft.groups import Member
+from majula.raft.problems import Problem, identity, listed
+from majula.tables.mesh import split_mesh_key
+
+SPLIT: Final = "split"
+"""The file in the directory of a group that holds a `Claim`."""
+
+_decode = msgspec.msgpack.Decoder(Member).decode
+
+
+class Claim(msgspec.Struct, frozen=True):
+    """Another group lists this node as a voter.
+
+    own, other: the identities of both groups. voters: of the other one, without this node.
+    """
+
+    own: int
+    other: int
+    voters: tuple[str, ...]
+
+
+class OtherGroup(msgspec.Struct, frozen=True):
+    """Another group of the same name.
+
+    latest: its leader, or else its member with the latest term. Others may announce former voters.
+    nodes: its reachable voters. active: those that have not stopped, and that have rights for the group at this node.
+    """
+
+    latest: Member
+    nodes: tuple[str, ...]
+    active: tuple[str, ...]
+
+    @property
+    def is_serving(self) -> bool:
+        return self.latest.is_leader and bool(self.active)
+
+
+class Splits:
+    """What one member knows of the other groups of its name. After a change, call `judge`.
+
+    Attributes:
+        others: the groups in sight.
+        apart: the nodes whose members are of no use to this group: they belong to another one, or have stopped.
+        claim: why this member has stopped; None: it has not.
+        lasting: the same, if it outlasts a restart.
+    """
+
+    def __init__(self, node_id: str, group: str) -> None:
+        self._node_id, self._group = node_id, group
+        self._announced: dict[str, Member] = {}
+        self.others: list[OtherGroup] = []
+        self.apart: frozenset[str] = frozenset()
+        self.claim: Claim | None = None
+        self.lasting: Claim | None = None
+
+    def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> None:
+        """The table `groups` has changed."""
+        suffix = f"\n{self._group}"
+        for key in removed:
+            if key.endswith(suffix):
+                self._announced.pop(split_mesh_key(key)[0], None)
+        for key, value in entries.items():
+            if key.endswith(suffix):
+                self._announced[split_mesh_key(key)[0]] = _decode(value)
+
+    def judge(self, own: Member, *, has_rights: Callable[[str], bool], is_denied: Callable[[str], bool]) -> None:
+        """Find the other groups, and whether this member stops.
+
+        Args:
+            has_rights, is_denied: whether `mesh.remote_policy` allows a node the group, or denies it. Neither may be so.
+        """
+        if not own.identity:
+            return
+        founded = {node: one for node, one in self._announced.items() if one.identity}
+        self.apart = frozenset(node for node, one in founded.items() if one.identity != own.identity or one.is_split)
+        groups: dict[int, dict[str, Member]] = {}
+        for node, one in sorted(founded.items()):
+            if not one.is_learner and (has_rights(node) or not is_denied(node)):
+                groups.setdefault(one.identity, {})[node] = one
+        own_size = 1 + len(groups.pop(own.identity, {}))
+        self.others = [_other_group(members, has_rights) for members in groups.values()]
+
+        if self.lasting is not None and not self._lasts(self.lasting, own, has_rights):
+            self.lasting = None
+        passing = None
+        for other in self.others:
+            if self._yields_to(other, own, own_size):
+                voters = tuple(node for node in other.latest.peers if node != self._node_id)
+                passing = Claim(own.identity, other.latest.identity, voters)
+                if other.is_serving:
+                    self.lasting = passing
+        self.claim = self.lasting or passing
+
+    def _yields_to(self, other: OtherGroup, own: Member, own_size: int) -> bool:
+        latest = other.latest
+        if own.is_learner or self._node_id not in latest.peers or not other.active:
+            return False
+        is_related = not {own.identity, *own.predecessors}.isdisjoint((latest.identity, *latest.predecessors))
+        if is_related and own.identity not in latest.predecessors:
+            return False
+        if not other.is_serving:
+            return len(own.peers) == 1
+        if set(own.peers).isdisjoint(other.nodes):
+            return True
+        return (len(other.nodes), latest.identity) > (own_size, own.identity)
+
+    def _lasts(self, claim: Claim, own: Member, has_rights: Callable[[str], bool]) -> bool:
+        if claim.own != own.identity or not any(map(has_rights, claim.voters)):
+            return False
+        for other in self.others:
+            latest = other.latest
+            if other.is_serving and claim.other in (latest.identity, *latest.predecessors):
+                return self._node_id in latest.peers
+        return True
+
+    def problem(self, path: str) -> Problem | None:
+        """Why this member has stopped, and both ways out. path: its directory."""
+        claim = self.claim
+        if claim is None:
+            return None
+        group, node, voters = quote(self._group), quote(self._node_id), listed(claim.voters)
+        cause = (
+            f"two groups have the name {self._group}: that of {voters} ({identity(claim.other)}) lists {self._node_id} as a"
+            f" voter, so {self._node_id} serves nothing of its own one ({identity(claim.own)}). To keep the other group, run"
+            f" `majula raft destroy {group} --node {node}`"
+        )
+        if self.lasting is None:
+            return Problem(
+                "split",
+                f"{cause}, and then follow `majula raft status {group}` at a member of it. To keep this one, run"
+                f" `majula raft destroy {group} --node NODE` for the members of the other, or stop them",
+            )
+        return Problem(
+            "split",
+            f"{cause}, and then `majula raft members add {group} {node}` at a member of it. To keep this one, take the other"
+            f" down, delete the file {path}/{SPLIT}, and restart {self._node_id}",
+        )
+
+    def describe(self, other: OtherGroup, own: Member) -> str:
+        """Names both groups and the way out."""
+        group = quote(self._group)
+        effect = "serves clients" if other.latest.is_leader else "has no leader"
+        text = (
+            f"two groups have the name {self._group}: this one of {listed(own.peers)} ({identity(own.identity)}), and another at"
+            f" {listed(other.nodes)} ({identity(other.latest.identity)}), which {effect}. Run"
+            f" `majula raft destroy {group} --node NODE` for each member of the wrong one"
+        )
+        if not set(own.peers).isdisjoint(other.nodes) or self._node_id in other.latest.peers:
+            text += f", and then `majula raft members add {group} NODE` at the right one for each voter that it misses"
+        return text
+
+
+def _other_group(members: Mapping[str, Member], has_rights: Callable[[str], bool]) -> OtherGroup:
+    active = [node for node, one in members.items() if has_rights(node) and not one.is_split]
+    # A node without rights must not speak for a group that has others.
+    latest = max((members[node] for node in active or members), key=lambda one: (one.is_leader, one.term))
+    return OtherGroup(latest, tuple(members), tuple(active))
