@@ -2,7 +2,7 @@
 
 It is not involved in calls. It merges the gateways' local parts `registrations` and the functions of other nodes into the
 table `services`, by which every gateway chooses providers itself. The router exchanges the functions with other nodes.
-In the same way it tells the gateways where the members of Raft groups are, and which ones lead (the table `groups`).
+In the same way it tells gateways and members where the members of Raft groups are, and which ones lead (the table `groups`).
 While the broker is away, the gateways use their copies. When it is back, it gathers the local parts again. The rules are in
 `majula.tables` and `majula.rpc`.
 """
@@ -31,7 +31,7 @@ class RpcBrokerActor(MajulaActor):
         self._tables.gather_with_nodes(REGISTRATIONS, of=roles.GATEWAYS, into=SERVICES, merge=self._services, mesh="services")
         self._groups = GroupMerge()
         self._tables.gather_with_nodes(
-            MEMBERS, of=roles.RAFT_GROUPS, into=GROUPS, merge=self._groups, mesh="groups", to=roles.GATEWAYS
+            MEMBERS, of=roles.RAFT_GROUPS, into=GROUPS, merge=self._groups, mesh="groups", to=(roles.GATEWAYS, roles.RAFT_GROUPS)
         )
         self._arm()
 
