@@ -12,10 +12,9 @@ from majula.errors import Compacted, MajulaError
 from majula.raft import operations as raft
 from majula.raft import requests
 from majula.raft.commands import Command, check_command
-from majula.raft.groups import NotLeader
 from majula.raft.settings import RaftGroupSettings
 from majula.raft.state import Outcome
-from majula.raft.watching import Watchers
+from majula.raft.watching import Watch, Watches
 from majula.wire.outcomes import NOT_APPLIED, with_outcome
 
 # The largest message that a gateway can be configured to accept.
@@ -42,10 +41,10 @@ class RaftKeys:
         self._settings = settings
         self._active = active
         self._local = local
-        self._watchers: Watchers[_Watch] = Watchers()
+        self._watches = Watches()
 
     def statistics(self) -> dict[str, int]:
-        return {"watching": len(self._watchers)}
+        return {"watching": len(self._watches)}
 
     def get(self, request: raft.GetRequest) -> raft.GetAnswer | Later[raft.GetAnswer]:
         if request.local:
@@ -100,80 +99,34 @@ class RaftKeys:
 
     def changes(self, request: raft.ChangesRequest) -> Later[raft.ChangesAnswer]:
         later: Later[raft.ChangesAnswer] = Later()
-        watch = _Watch(request, later)
         if request.local:
-            self._loop.call_soon(self._watch, self._local()[0], watch)
+            self._loop.call_soon(self._watch, self._local()[0], request, later)
         else:
             member = self._active()
-            member.read(lambda error: later.answer(error) if error else self._watch(member, watch))
+            member.read(lambda error: later.answer(error) if error else self._watch(member, request, later))
         return later
 
-    def _watch(self, member: RaftMember, watch: _Watch) -> None:
+    def _watch(self, member: RaftMember, request: raft.ChangesRequest, later: Later[raft.ChangesAnswer]) -> None:
         """Answer a request for changes, or let it wait for one."""
-        request = watch.request
-        if not request.wait_s or watch.has_changes(member):
-            watch.answer(member)
-            return
+        timer: asyncio.TimerHandle | None = None
 
-        def expire() -> None:
-            self._watchers.remove(request.prefix, watch)
-            watch.answer(member, member.state.revision)
+        def end(answer: raft.ChangesAnswer | MajulaError) -> None:
+            if timer is not None:
+                timer.cancel()
+            later.answer(answer)
 
-        watch.timer = self._loop.call_later(request.wait_s, expire)
-        self._watchers.add(request.prefix, watch)
+        watch = Watch(request, end)
+        if self._watches.begin(member.state, watch):
+            timer = self._loop.call_later(request.wait_s, lambda: self._watches.expire(member.state, watch))
 
     def on_applied(self, before: int) -> None:
         """The state has changed since this revision: answer those that wait for it."""
-        if not self._watchers:
-            return
-        member = self._active()
-        try:
-            changed = [change.key for change in member.state.changes(before, limit=1 << 30)]
-        except Compacted:
-            woken = self._watchers.take_all()
-        else:
-            woken = self._watchers.take(changed)
-        for watch in woken:
-            watch.answer(member, before)
+        self._watches.on_applied(self._active().state, before)
 
     def on_step_down(self) -> None:
         """This member does not lead any more, so others learn of changes earlier."""
-        for watch in self._watchers.take_all():
-            if watch.request.local:
-                self._watchers.add(watch.request.prefix, watch)
-            else:
-                watch.end(NotLeader("the leader has changed"))
+        self._watches.on_step_down()
 
     def end_watches(self, error: MajulaError) -> None:
         """This member has no valid copy any more."""
-        for watch in self._watchers.take_all():
-            watch.end(error)
-
-
-class _Watch:
-    """A request for changes that may wait for them."""
-
-    __slots__ = ("later", "request", "timer")
-
-    def __init__(self, request: raft.ChangesRequest, later: Later[raft.ChangesAnswer]) -> None:
-        self.request, self.later = request, later
-        self.timer: asyncio.TimerHandle | None = None
-
-    def has_changes(self, member: RaftMember) -> bool:
-        """Whether there is an answer at once: changes, or an error."""
-        try:
-            return bool(member.state.changes(self.request.after, self.request.prefix, 1))
-        except Compacted:
-            return True
-
-    def answer(self, member: RaftMember, unchanged_until: int = 0) -> None:
-        """Answer with the changes until now."""
-        try:
-            self.end(requests.changes(member.state, self.request, unchanged_until=unchanged_until))
-        except Compacted as error:
-            self.end(error)
-
-    def end(self, answer: raft.ChangesAnswer | MajulaError) -> None:
-        if self.timer is not None:
-            self.timer.cancel()
-        self.later.answer(answer)
+        self._watches.end_all(error)

@@ -182,7 +182,8 @@ class ChangeLine(msgspec.Struct, frozen=True):
 
 
 class ChangesAnswer(msgspec.Struct, frozen=True):
-    """In their order. All changes of one write are in one answer. at: the revision after which to continue."""
+    """In their order. All changes of one write are in one answer. at: the revision after which to continue, also if there are
+    no changes."""
 
     changes: tuple[ChangeLine, ...]
     at: int

@@ -2,10 +2,86 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from majula.errors import Compacted, MajulaError
+from majula.raft import requests
+from majula.raft.groups import NotLeader
+from majula.raft.operations import ChangesAnswer, ChangesRequest
+from majula.raft.state import State
+
 T = TypeVar("T")
+
+
+@dataclass(eq=False, slots=True)
+class Watch:
+    """A request for changes. end: called once, with its answer."""
+
+    request: ChangesRequest
+    end: Callable[[ChangesAnswer | MajulaError], None]
+
+
+class Watches:
+    """The requests that wait at one member. A write costs nothing for those whose keys it leaves alone."""
+
+    def __init__(self) -> None:
+        self._waiting: Watchers[Watch] = Watchers()
+        self._unchanged_until = 0
+        """Up to this revision there is no change for any request that waits."""
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def begin(self, state: State, watch: Watch) -> bool:
+        """Answer a request, or let it wait. True: it waits; call `expire` after its `wait_s`, unless it has ended."""
+        return self._answer_or_wait(state, watch, 0)
+
+    def expire(self, state: State, watch: Watch) -> None:
+        """A request has waited long enough."""
+        self._waiting.remove(watch.request.prefix, watch)
+        watch.end(ChangesAnswer((), max(watch.request.after, state.revision)))
+
+    def on_applied(self, state: State, before: int) -> None:
+        """The state has changed since this revision: answer those that wait for it."""
+        self._unchanged_until = state.revision
+        if not self._waiting:
+            return
+        try:
+            woken = self._waiting.take(change.key for change in state.changes(before, limit=1 << 30))
+        except Compacted:
+            woken = self._waiting.take_all()
+        for watch in woken:
+            self._answer_or_wait(state, watch, before)
+
+    def on_step_down(self) -> None:
+        """This member does not lead any more, so others learn of changes earlier.
+
+        The gateway asks the next leader only for what follows `unchanged_until`: that one may lack the changes before it.
+        """
+        for watch in self._waiting.take_all():
+            if watch.request.local:
+                self._waiting.add(watch.request.prefix, watch)
+            else:
+                watch.end(NotLeader("the leader has changed", unchanged_until=self._unchanged_until))
+
+    def end_all(self, error: MajulaError) -> None:
+        """This member has no valid copy any more."""
+        for watch in self._waiting.take_all():
+            watch.end(error)
+
+    def _answer_or_wait(self, state: State, watch: Watch, unchanged_until: int) -> bool:
+        try:
+            answer = requests.changes(state, watch.request, unchanged_until=unchanged_until)
+        except Compacted as error:
+            watch.end(error)
+            return False
+        if answer.changes or not watch.request.wait_s:
+            watch.end(answer)
+            return False
+        self._waiting.add(watch.request.prefix, watch)
+        return True
 
 
 class Watchers(Generic[T]):

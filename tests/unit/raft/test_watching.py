@@ -1,8 +1,23 @@
-"""Who is woken by a change of a key."""
+"""Who is woken by a change of a key, and which watches may go on when the changes since their revision are not kept."""
 
 from __future__ import annotations
 
-from majula.raft.watching import Watchers
+from unittest.mock import patch
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from majula.errors import Compacted, MajulaError
+from majula.raft import forgotten
+from majula.raft.commands import Command, Delete, DeletePrefix, Put, Step, encode_command
+from majula.raft.forgotten import ForgottenChanges
+from majula.raft.messages import COMMAND, Entry
+from majula.raft.operations import ChangesAnswer, ChangesRequest
+from majula.raft.state import CHANGES_KEPT, State
+from majula.raft.watching import Watch, Watchers, Watches
+
+from .test_state import write
 
 
 def test_change_wakes_those_that_wait_for_a_prefix_of_its_key_and_each_once() -> None:
@@ -29,3 +44,79 @@ def test_longer_prefix_than_the_key_is_no_match() -> None:
     watchers: Watchers[int] = Watchers()
     watchers.add("abc", 1)
     assert watchers.take(["ab", "x"]) == [] and len(watchers) == 1
+
+
+def burst(state: State, name: str = "busy/{}", count: int = CHANGES_KEPT + 1_000) -> None:
+    for first in range(0, count, 1_000):
+        write(state, *(Put(name.format(number), b"") for number in range(first, first + 1_000)), limit_bytes=1 << 30)
+
+
+def waiting(watches: Watches, state: State, prefix: str) -> list[ChangesAnswer | MajulaError]:
+    """The answers that a request for the next changes gets."""
+    answers: list[ChangesAnswer | MajulaError] = []
+    assert watches.begin(state, Watch(ChangesRequest("g", state.revision, prefix, wait_s=30), answers.append))
+    return answers
+
+
+@pytest.mark.parametrize(("prefix", "count"), [("job/500-quiet/", 30_000), ("settings/", 90_000)])
+def test_any_member_knows_that_a_prefix_was_quiet_while_many_other_keys_changed(prefix: str, count: int) -> None:
+    state = State()
+    write(state, Put(prefix + "x", b""), Put("a", b""))
+    write(state, Delete("a"), Put("z", b""))
+    burst(state, "job/{}/", count)
+    last = write(state, Delete(prefix + "x")).revision
+    assert [change.revision for change in state.changes(1, prefix)] == [last]
+    for after, missed in ((0, prefix), (1, "a"), (1, "job/1/"), (1, "")):
+        with pytest.raises(Compacted):
+            state.changes(after, missed)
+
+
+@given(st.lists(st.text("ab/é", min_size=1, max_size=4), max_size=40), st.text("ab/é", max_size=3), st.integers(0, 40))
+def test_changed_key_never_counts_as_unchanged(keys: list[str], prefix: str, after: int) -> None:
+    changes = ForgottenChanges(0)
+    with patch.multiple(forgotten, BATCHES=2, BATCH_BYTES=250, RANGES=3):
+        for revision, key in enumerate(keys, 1):
+            changes.add(key, revision)
+    assert changes.may_have_change(prefix, after) or not any(key.startswith(prefix) for key in keys[after:])
+
+
+def reopened(*steps: Step, remembered: int) -> State:
+    """A state from a disk that has all entries, and the outcomes of the last ones."""
+    entries = [Entry(at, 1, COMMAND, encode_command(Command(b"%d" % at, (step,), 99))) for at, step in enumerate(steps, 1)]
+    state = State()
+    ids = [(b"%d" % entry.index, state.apply(entry)) for entry in entries]
+    state = State(state.summary, ids[-remembered:])
+    state.load_changes(entries)
+    return state
+
+
+def test_deleted_prefix_ends_only_the_watches_of_its_keys_after_a_restart() -> None:
+    state = reopened(Put("a/b/c", b""), Put("quiet", b""), DeletePrefix("a/b"), remembered=3)
+    assert [change.key for change in state.changes(0, "quiet")] == ["quiet"]
+    for prefix in ("a", "a/b/c"):
+        with pytest.raises(Compacted):
+            state.changes(1, prefix)
+
+
+def test_entry_whose_outcome_is_forgotten_leaves_no_hole_after_a_restart() -> None:
+    state = reopened(Put("a", b""), Put("b", b""), remembered=1)
+    assert len(state.changes(1)) == 1
+    with pytest.raises(Compacted):
+        state.changes(0)
+
+
+def test_more_changes_in_one_turn_than_are_kept_end_only_the_watches_that_miss_some() -> None:
+    state, watches = State(), Watches()
+    quiet, busy = waiting(watches, state, "quiet"), waiting(watches, state, "busy")
+    burst(state)
+    watches.on_applied(state, 0)
+    assert (quiet, [type(answer) for answer in busy], len(watches)) == ([], [Compacted], 1)
+
+
+def test_leader_that_steps_down_says_how_far_a_watch_has_come() -> None:
+    state, watches = State(), Watches()
+    answers = waiting(watches, state, "quiet")
+    write(state, Put("busy", b""))
+    watches.on_applied(state, 0)
+    watches.on_step_down()
+    assert [error.detail for error in answers] == [{"unchanged_until": 1}]
