@@ -17,14 +17,16 @@ from majula.api.sdk.payloads import PayloadType, T
 from majula.api.sdk.raft_members import CHANGE_S, MemberChange, Membership
 from majula.api.sdk.requests import ASK_S, Ask
 from majula.election.operations import OVERTIME_MS, duty_key, lock_group
-from majula.errors import Compacted, InvalidRequest, MajulaError, NotFound, NotNow, from_code
+from majula.errors import Compacted, ConnectionLost, InvalidRequest, MajulaError, NotFound, NotNow, from_code
 from majula.raft import operations as raft
 from majula.raft.operations import Change, ChangeLine, GetAnswer, KeyLine, ScanAnswer, StatusAnswer, WriteAnswer
 from majula.wire.headers import check_name
 from majula.wire.outcomes import NOT_APPLIED, with_outcome
 
-_WATCH_S = 30.0
-"""How long one request waits for changes."""
+# How long one request waits for changes: at first, and at most. The time doubles while none come. A request that is lost
+# unnoticed delays the watch by its wait, and each answer moves the watch on to the group's present revision.
+_FIRST_WAIT_S = 1.0
+_LONGEST_WAIT_S = 10.0
 _AWAY_S = 0.5
 """The pause of a watch whose group is away."""
 _RETRY = Retry(attempts=1 << 30)
@@ -298,9 +300,9 @@ class RaftGroup:
             after: begin with the first change after this revision, in place of the present values, and leave none out.
             type: as in `get`. The value of a deleted key is None.
         Raises:
-            Compacted: only with `after`: the next changes are not kept any more.
+            Compacted: only with `after`: keys with the prefix may have had changes that are not kept any more.
             NotFound: there is no such group when the watch begins.
-            ConnectionLost: the client was closed.
+            ConnectionLost: the client was closed, or has no connection when the watch begins.
             InvalidRequest: a value does not fit `type`; `revision` in the detail is the one of its write.
         """
         wanted = None if type is None else PayloadType(type)
@@ -308,27 +310,30 @@ class RaftGroup:
         at = after
         has_begun = False
         attempt = 0
+        wait_s = _FIRST_WAIT_S
         while True:
             try:
                 if at is None:
                     changes, known, at = await self._compare(prefix, known, is_first=not has_begun and not present)
                 else:
-                    request = raft.ChangesRequest(self._name, at, prefix, wait_s=_WATCH_S if has_begun else 0.0)
-                    found: raft.ChangesAnswer = await self._ask(raft.CHANGES, request, timeout_s=_WATCH_S + ASK_S)
+                    request = raft.ChangesRequest(self._name, at, prefix, wait_s=wait_s if has_begun else 0.0)
+                    found: raft.ChangesAnswer = await self._ask(raft.CHANGES, request, timeout_s=wait_s + ASK_S)
                     changes, at = list(found.changes), found.at
             except Compacted:
                 if after is not None:
                     raise
                 at = None
                 continue
-            except (NotNow, NotFound) as error:
-                if isinstance(error, NotFound) and not has_begun:
+            except (NotNow, NotFound, ConnectionLost) as error:
+                is_closed = isinstance(error, ConnectionLost) and "cause" in error.detail  # else the client still reconnects
+                if is_closed or not (has_begun or isinstance(error, NotNow)):
                     raise
                 attempt += 1
                 await asyncio.sleep(_RETRY.pause_s(min(attempt, 32), error, self._random) or _AWAY_S)
                 continue
             has_begun = True
             attempt = 0
+            wait_s = _FIRST_WAIT_S if changes else min(2 * wait_s, _LONGEST_WAIT_S)
             for change in changes:
                 if after is not None or _note(change, known):
                     yield change if change.deleted else _typed(change, change.key, wanted)

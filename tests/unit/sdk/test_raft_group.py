@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from majula.api.sdk.raft_group import RaftGroup
-from majula.errors import Compacted, NotFound
+from majula.errors import Compacted, ConnectionLost, NotFound
 from majula.operations import Operation
 from majula.raft import operations as raft
 
@@ -49,6 +49,29 @@ async def test_watch_waits_for_a_group_that_is_away_but_not_for_an_unknown_one()
     assert await anext(answering(raft.ScanAnswer((), False, 4), away, raft.ChangesAnswer((change,), 5)).watch()) == change
     with pytest.raises(NotFound):
         await anext(answering(away).watch())
+
+
+async def test_watch_outlasts_a_long_loss_of_its_connection_but_not_the_end_of_its_client() -> None:
+    change, closed = raft.ChangeLine("k", 1, 5), ConnectionLost("the client is closed", cause="")
+    answers = raft.ChangesAnswer((), 4), ConnectionLost("the connection broke"), raft.ChangesAnswer((change,), 5), closed
+    changes = answering(*answers).watch(after=3)
+    assert await anext(changes) == change
+    with pytest.raises(ConnectionLost, match="closed"):
+        await anext(changes)
+
+
+async def test_watch_waits_briefly_after_changes_and_longer_while_there_are_none() -> None:
+    waits = []
+
+    async def ask(operation: Operation, request: raft.ChangesRequest, *, node: str = "", timeout_s: float) -> Any:
+        waits.append(request.wait_s)
+        return raft.ChangesAnswer((raft.ChangeLine("k", 1, 5),) if len(waits) > 5 else (), 5)
+
+    changes = RaftGroup("orders", ask).watch(after=3)
+    await anext(changes)
+    await anext(changes)
+    await changes.aclose()
+    assert waits == [0, 2, 4, 8, 10, 10, 1]
 
 
 async def test_watch_from_a_revision_fails_rather_than_leave_changes_out() -> None:
