@@ -1,12 +1,12 @@
-"""Clients that read and write the same few keys of a Raft group, and the history of what they were told."""
+"""Clients that read and write the same few keys of a Raft group, the history of what they were told, and their watches."""
 
 from __future__ import annotations
 
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from random import Random
 from types import TracebackType
 from typing import Self
@@ -14,6 +14,7 @@ from typing import Self
 import majula
 from majula.api.sdk.raft_group import RaftGroup
 from majula.errors import Conflict, DeadlineExceeded, MajulaError, Unavailable
+from majula.raft.operations import ChangeLine
 from tests.cluster.mesh_rig import MeshRig
 from tests.cluster.node_rig import PATIENCE_S
 from tests.linearizability.checker import check
@@ -44,6 +45,8 @@ class RaftLoad:
         self._prefix = secrets.token_hex(4)  # keys that do not exist yet
         self.history = History()
         self.errors: Counter[str] = Counter()
+        self._written: list[ChangeLine] = []
+        self._watched: dict[asyncio.Task[None], list[ChangeLine]] = {}
         self._is_over = False
         self._news = asyncio.Event()
 
@@ -74,6 +77,48 @@ class RaftLoad:
             while done() < writes:
                 self._news.clear()
                 await self._news.wait()
+
+    # --- watches
+
+    @asynccontextmanager
+    async def watched(self) -> AsyncIterator[None]:
+        """Within the block, one watch at each node follows the keys. Each must get every acknowledged write, once and in order.
+        The nodes must keep their addresses."""
+        await self.goes_on(1)
+        after = self._written[-1].revision
+        async with AsyncExitStack() as clients:
+            try:
+                for name in self._names:
+                    client = await clients.enter_async_context(majula.connect(self._mesh.nodes[name].address()))
+                    changes: list[ChangeLine] = []
+                    self._watched[asyncio.create_task(self._watch(client.raft(GROUP), after, changes))] = changes
+                yield
+                end = await self.watches_catch_up()
+            finally:
+                for task in self._watched:
+                    task.cancel()
+                await asyncio.gather(*self._watched, return_exceptions=True)
+        first, *others = ([change for change in changes if change.revision <= end] for changes in self._watched.values())
+        revisions = [change.revision for change in first]
+        assert revisions == sorted(set(revisions))
+        assert {change for change in self._written if after < change.revision <= end} - set(first) == set()
+        assert all(changes == first for changes in others)  # also in the writes that got no answer
+
+    async def watches_catch_up(self) -> int:
+        """Wait until all watches have the last acknowledged write. Returns its revision."""
+        last = max(change.revision for change in self._written)
+        async with asyncio.timeout(PATIENCE_S):
+            for task, changes in self._watched.items():
+                while not changes or changes[-1].revision < last:
+                    assert not task.done(), task.exception()
+                    self._news.clear()
+                    await self._news.wait()
+        return last
+
+    async def _watch(self, group: RaftGroup, after: int, changes: list[ChangeLine]) -> None:
+        async for change in group.watch(self._prefix, after=after):
+            changes.append(change)
+            self._news.set()
 
     # --- one client
 
@@ -116,10 +161,11 @@ class RaftLoad:
         with self.history.record(Operation(kind="write", key=key, value=value, expected=condition)) as operation:
             try:
                 if value is None:
-                    await group.delete(key, expected=revision, timeout_s=_TIMEOUT_S)
+                    written = await group.delete(key, expected=revision, timeout_s=_TIMEOUT_S)
                 else:
-                    await group.put(key, value, expected=revision, timeout_s=_TIMEOUT_S)
+                    written = await group.put(key, value, expected=revision, timeout_s=_TIMEOUT_S)
                 operation.outcome = "done"
+                self._written.append(ChangeLine(key, value, written.revision, deleted=value is None))
             except Conflict:
                 operation.outcome = "refused"
         self._news.set()

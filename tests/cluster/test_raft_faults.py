@@ -1,5 +1,5 @@
 """Members of a Raft group that die, hang, are cut off, have a full disk or a damaged file, under load: no acknowledged write is
-lost, and what all clients have seen stays linearizable.
+lost, and what all clients have seen stays linearizable. Watches get every change.
 
 The long run: python -m pytest tests/cluster/test_raft_faults.py -m long; with -rP the tests show their figures.
 """
@@ -12,7 +12,7 @@ import signal
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from itertools import combinations
+from itertools import combinations, product
 from pathlib import Path
 from random import Random
 
@@ -20,7 +20,7 @@ import pytest
 import pytest_asyncio
 
 import majula
-from majula.errors import DeadlineExceeded, DiskFull, MajulaError, Unavailable
+from majula.errors import Compacted, DeadlineExceeded, DiskFull, MajulaError, Unavailable
 from majula.raft.operations import StatusAnswer
 from majula.testing.processes import send
 from tests import small_disk
@@ -32,6 +32,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 ROLE = f"raft_group:{GROUP}"
 DISK_KIB = 256 << 10
+PROCESSES = ("gateway", "link", "router", "raft_group")
 
 
 def votes(status: StatusAnswer) -> bool:
@@ -215,6 +216,43 @@ async def test_history_is_linearizable_when_the_leader_fails(three: Group, harm:
     await three.until_equal()
 
 
+async def kill_under_load(group: Group, load: RaftLoad, name: str, kind: str) -> None:
+    """Kill a process of a node, and wait until writes and watches go on."""
+    node = group.mesh.nodes[name]
+    await node.kill(next(one["role"] for one in (await node.status())["roles"] if one["role"].partition(":")[0] == kind))
+    await node.wait_ready()
+    await load.goes_on()
+    await load.watches_catch_up()
+
+
+async def test_watches_have_every_change_when_single_processes_of_the_leader_are_killed(three: Group) -> None:
+    async with RaftLoad(three.mesh, "abc") as load, load.watched():
+        for kind in PROCESSES:
+            await kill_under_load(three, load, await three.leader(), kind)
+
+
+async def test_quiet_watches_go_on_when_the_leader_moves_after_many_other_changes(three: Group) -> None:
+    async with majula.connect(three.mesh.nodes["a"].address()) as client:
+        group = client.raft(GROUP)
+        start = (await group.write({"quiet/x": 0, "busy/0": 0})).revision
+        changes = group.watch("quiet/", after=start)
+        for value in ("handed over", "killed"):
+            waiting = asyncio.ensure_future(anext(changes))
+            for turn in range(11):
+                await group.write({f"busy/{number}": turn for number in range(1_000)}, timeout_s=PATIENCE_S)
+            leader = await three.leader()
+            if value == "killed":
+                await three.mesh.nodes[leader].kill(ROLE)
+            else:
+                await group.lead(next(name for name in three.names if name != leader))
+            await three.leader()
+            await group.put("quiet/x", value)
+            assert (await asyncio.wait_for(waiting, PATIENCE_S)).value == value
+        await changes.aclose()
+        with pytest.raises(Compacted):
+            await anext(group.watch("busy/", after=start))
+
+
 async def test_group_whose_disks_are_full_says_so_and_goes_on_when_there_is_room(three: Group) -> None:
     async with majula.connect(three.mesh.nodes["a"].address()) as client:
         group = client.raft(GROUP)
@@ -230,6 +268,18 @@ async def test_group_whose_disks_are_full_says_so_and_goes_on_when_there_is_room
             await three.status(name, lambda status: bool(status.leader) and not status.problem)
         await group.put("full", "after")
         assert (await group.get("full")).value == "after"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1_200)
+@pytest.mark.parametrize("seed", range(2))
+async def test_watches_have_every_change_while_single_processes_are_killed_again_and_again(tmp_path: Path, seed: int) -> None:
+    kills = [*product("abc", PROCESSES)] * 3  # more would use up the restarts that a supervisor allows
+    Random(seed).shuffle(kills)
+    async with started(tmp_path, "abc", seed=seed) as group, RaftLoad(group.mesh, "abc", seed=seed) as load, load.watched():
+        for name, kind in kills:
+            await load.goes_on(200)
+            await kill_under_load(group, load, name, kind)
 
 
 @pytest.mark.long

@@ -2,12 +2,12 @@
 
 Messages are lost, doubled, delayed and overtaken; pairs are cut off, also in one direction; processes die with unsynced
 writes, are stopped, and come back; disks are slow, stall, are lost, and are replaced by an older one; members are added and
-removed. Clients write with ids, repeat what was not answered, and read. `raft_history` says what must hold at every step; in
-the end the network heals, and
+removed. Clients write with ids, repeat what was not answered, read and watch. `raft_history` and `raft_watchers` say what must
+hold at every step; in the end the network heals, and
 
 - requests are answered again, and no term ends;
 - a leader whose disk stalls says so, and is replaced if the other disks are a majority;
-- every key with a TTL expires;
+- every key with a TTL expires, and every watcher has all changes;
 - all members and learners have the same state, none reports a problem, and every disk counts.
 """
 
@@ -18,16 +18,17 @@ from functools import partial
 from typing import NoReturn
 from unittest.mock import patch
 
-from majula.raft import log
+from majula.raft import forgotten, log, state
 from majula.raft.commands import Command, Put, encode_command
 from majula.raft.messages import AnyMessage, decode_message, encode_message
 from tests.simulation.network import Faults, Network, SimulationFailure
 from tests.simulation.node import Plan
-from tests.simulation.raft_clients import Client
+from tests.simulation.raft_clients import KEYS, Client
 from tests.simulation.raft_disk import Disk
 from tests.simulation.raft_history import History, majority
 from tests.simulation.raft_member import Member, Request
 from tests.simulation.raft_operator import Operator
+from tests.simulation.raft_watchers import Watcher
 
 FAULT_S = 12.0
 """The longest fault."""
@@ -99,6 +100,7 @@ class World:
         if not self.operator.changes_members:
             self.faults[self.lose_disks] = 10
         self.clients = [Client(self, number) for number in range(CLIENTS)]
+        self.watchers = [Watcher(self, ""), Watcher(self, random.choice(KEYS), is_local=random.random() < 0.3)]
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -313,6 +315,7 @@ class World:
             changes=history.changes,
             stalls=self.stalls,
             expired=history.model.expired,
+            watched=sum(watcher.watched for watcher in self.watchers),
         )
 
     def check_alone(self, member: Member, term: int | None) -> None:
@@ -384,6 +387,8 @@ class World:
                 self.fail(f"{member.title} reports {member.problem()}, though nothing is wrong")
             if name in self.voters and history.members[name] != member.disk.member:
                 self.fail(f"{member.title} has not been readmitted")
+        for watcher in self.watchers:
+            watcher.check_complete()
         if history.model.leases:
             self.fail(f"the keys {sorted(history.model.leases)} do not expire")
         if len({member.state.hash for member in self.members.values()}) > 1 or len(member.state) != len(history.model):
@@ -413,6 +418,7 @@ class Count:
     changes: int = 0
     stalls: int = 0
     expired: int = 0
+    watched: int = 0
 
     def __add__(self, other: Count) -> Count:
         return Count(*(getattr(self, field.name) + getattr(other, field.name) for field in fields(self)))
@@ -422,7 +428,7 @@ class Count:
             f"{self.steps:,} steps in {self.seconds / 60:,.0f} simulated minutes, {self.answers:,} requests answered, "
             f"{self.entries:,} entries committed by {self.terms:,} leaders, {self.crashes:,} crashes, "
             f"{self.disks:,} disks replaced, {self.snapshots:,} snapshots, {self.changes:,} changes of members, "
-            f"{self.stalls:,} stalled disks, {self.expired:,} keys expired"
+            f"{self.stalls:,} stalled disks, {self.expired:,} keys expired, {self.watched:,} changes watched"
         )
 
 
@@ -433,8 +439,12 @@ def run(plan: Plan, *, until: int | None = None, trace: bool = False) -> Count:
         SimulationFailure: an invariant does not hold.
     """
     net = Network(seed=plan.seed, faults=Faults(loss=plan.loss), trace=print if trace else None)
-    # So few that members that are behind need snapshots.
-    with patch.object(log, "KEEP_ENTRIES", net.random.choice((5, 50, 50_000))):
+    # So few that members that are behind need snapshots, and that watchers are behind the kept changes.
+    with (
+        patch.object(log, "KEEP_ENTRIES", net.random.choice((5, 50, 50_000))),
+        patch.multiple(state, CHANGES_KEPT=net.random.choice((2, 10, 10_000)), _SEARCHED=3),
+        patch.multiple(forgotten, BATCHES=2, BATCH_BYTES=net.random.choice((200, 1_000)), RANGES=3),
+    ):
         world = World(plan, net)
         _go_through(world, until)
     return world.count()

@@ -13,10 +13,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
+from majula.raft import requests
 from majula.raft.core import RaftCore
 from majula.raft.elections import Elections
 from majula.raft.expiry import Expiry
 from majula.raft.follower import Follower
+from majula.raft.forgotten import ForgottenChanges
 from majula.raft.leader import Leader
 from majula.raft.member import Member
 from majula.raft.members import Roster
@@ -25,6 +27,7 @@ from majula.raft.progress import Progress, reached
 from majula.raft.reads import Reads
 from majula.raft.state import State, Summary, _unmet
 from majula.raft.syncs import Syncs
+from majula.raft.watching import Watches
 from tests.simulation import raft
 from tests.simulation.network import SimulationFailure
 from tests.simulation.node import Plan
@@ -91,6 +94,13 @@ BUGS = {
     "expiry ends a lease that was renewed meanwhile": Bug(_unmet, " or lease.renewed != change.renewed", ""),
     "new leader leaves no time for renewals": Bug(Expiry._expired, "if now < spared_until:", "if False:"),
     "keys from the disk have no timer": Bug(State.load, "self.untimed[row.key] = row.form", "pass"),
+    # Watches
+    "page of changes ends within a write": Bug(State.changes, " and change.revision != found[-1].revision", ""),
+    "full page of changes skips the rest": Bug(requests.changes, " if is_all else found[-1].revision", ""),
+    "dropped changes leave no trace": Bug(State._keep, "self._forgotten.add(oldest.key, oldest.revision)", "pass"),
+    "snapshot counts as no change": Bug(ForgottenChanges.may_have_change, "after < self.unknown_until", "False"),
+    "other keys end a watch": Bug(State.changes, " and self._forgotten.may_have_change(prefix, after)", ""),
+    "many changes at once wake no watch": Bug(Watches.on_applied, "self._waiting.take_all()", "[]"),
     # State and snapshots
     "repeated write is applied twice": Bug(State.apply, "if outcome is None:", "if True:"),
     "snapshot lacks the ids of writes": Bug(Summary.length.fget, "self.rows + self.ids", "self.rows"),

@@ -9,11 +9,13 @@ from math import inf
 from random import Random
 from typing import TYPE_CHECKING
 
+from majula.errors import Unavailable
 from majula.raft.commands import encode_command
 from majula.raft.core import NotLeader, RaftCore, Ready, Timing, Write
 from majula.raft.expiry import Expiry
 from majula.raft.messages import MEMBERS, SnapshotHeader
 from majula.raft.state import Outcome, Part, Row
+from majula.raft.watching import Watch, Watches
 from tests.simulation.network import SimulationFailure
 from tests.simulation.raft_disk import Disk, Log
 
@@ -58,6 +60,9 @@ class Member:
             now=self.now(),
         )
         self._expiry = Expiry()
+        self.watches = Watches()
+        self.knows_after = self.log.first_index - 1
+        """It has seen all entries after this one."""
         self._led_term = 0
         self._elected_at = inf
         self._requests: dict[int, Request] = {}
@@ -113,9 +118,21 @@ class Member:
         except NotLeader:
             request.refuse()
 
+    def watch(self, watch: Watch) -> None:
+        """A request for changes. It waits without a timer, so that a watch that is not woken shows."""
+        if watch.request.local:
+            self.watches.begin(self.state, watch)
+        else:
+            self.request(Request(lambda *_: self.watches.begin(self.state, watch), lambda: watch.end(Unavailable()), "", b""))
+
     def turn(self) -> None:
+        before = self.state.revision
         while (ready := self.core.take()) is not None:
             self._carry_out(ready)
+        if self.state.revision != before:
+            self.watches.on_applied(self.state, before)
+        if not self.core.is_leader:
+            self.watches.on_step_down()
         if self._expire():
             self.turn()
         if self.core.has_diverged:
@@ -275,5 +292,8 @@ class Member:
 
     def _take_snapshot(self, snapshot: SnapshotHeader) -> None:
         self.log = Log(snapshot.index + 1, snapshot.index_term)
+        self.knows_after = snapshot.index
+        before = self.state.revision
         _, self.state = self.disk.load()
+        self.watches.on_applied(self.state, before)
         self.core.installed(snapshot, self.now())

@@ -64,5 +64,14 @@ class Model:
         revision, value = versions[at - 1] if at else (0, None)
         return (0, b"") if value is None else (revision, value)
 
+    def changes(self, prefix: str, after: int, until: int) -> list[tuple[int, str, bytes | None]]:
+        """Revision, key and value of the changes between two entries, in order. The value of a delete is None."""
+        found = []
+        for key, versions in self._versions.items():
+            if key.startswith(prefix):
+                first = bisect_right(versions, after, key=lambda version: version[0])
+                found += [(revision, key, value) for revision, value in versions[first:] if revision <= until]
+        return sorted(found)
+
     def __len__(self) -> int:
         return sum(versions[-1][1] is not None for versions in self._versions.values())

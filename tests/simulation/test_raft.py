@@ -17,8 +17,10 @@ QUICK = (
     "vote for an incomplete log",
     "entries are acknowledged before they are stored",
     "own entries count before they are stored",
+    "page of changes ends within a write",
+    "dropped changes leave no trace",
 )
-SEEDS_A_BUG = 100
+SEEDS_A_BUG = 200
 
 
 @pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 200))])
