@@ -197,7 +197,7 @@ def _requested(operation: Operation) -> RestHandler:
         asked = WireRequest(0, operation.name, JSON, _node_of(http, request))
         async with attached(context, http) as asker:
             with default_outcome(UNKNOWN, is_write=operation.name in WRITES):
-                header, body = await asker.ask(asked, msgspec.json.encode(request))
+                header, body = await asker.ask(asked, msgspec.json.encode(request), wait_s=operation.wait_s(request))
         if operation.answer is None or not isinstance(header, Reply):
             return web.Response(status=204)
         return json_answer(msgspec.Raw(body), operation.status, location=location_of(operation, body))

@@ -10,6 +10,8 @@ If the path to the leader breaks, it is not known whether a write was carried ou
 an id, and a group applies an id once. An answer can take another path, whose loss only the leader's node notices. So a request to
 another node is also sent again when its answer is 4 s late.
 
+A repeated request for changes waits only for the rest of its time, and begins where a leader that stepped down has left it.
+
 Only the gateway of the client repeats. The gateway at the leader's node passes `not_leader` back.
 
 A write that fails was not applied if each attempt was refused before it reached a log. Else its outcome is unknown, and it is not
@@ -127,6 +129,7 @@ class _Asked(msgspec.Struct):
         wait_until: when it stops to wait for a leader.
         repeat_at: when it is sent again, if another node has it.
         attempts: how often it was sent and not refused. switches: of the `GroupView`, when it was sent last.
+        unchanged_until: a former leader had no changes for it up to this revision.
     """
 
     number: int
@@ -146,6 +149,7 @@ class _Asked(msgspec.Struct):
     repeat_at: float = inf
     attempts: int = 0
     switches: int = 0
+    unchanged_until: int = 0
 
 
 _Pending = PendingCall[Endpoint, str]
@@ -154,6 +158,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _decode_json = msgspec.json.Decoder().decode
 _address = msgspec.msgpack.Decoder(_Address, strict=False).decode
+_changes_request = msgspec.msgpack.Decoder(raft.ChangesRequest, strict=False).decode
 
 
 class GroupRequests:
@@ -486,7 +491,8 @@ class GroupRequests:
         if node == self._node_id and roles.RAFT_GROUPS + group in self._here:
             session = pending.origin
             assert isinstance(session, Session)
-            self._perform(pending, asked, asked.parameters, Caller(session.who, session.client_id, session.identity.address))
+            caller = Caller(session.who, session.client_id, session.identity.address)
+            self._perform(pending, asked, _parameters(asked, now), caller)
         elif node != self._node_id and (ingress := self._mesh.ingress(node)) is not None:
             if not self._ask_node(ingress, pending, asked, now):
                 self._refuse(pending, Overloaded(f"the queue to node {node!r} is full", retry_after_s=0.25), now)
@@ -502,12 +508,12 @@ class GroupRequests:
     def _ask_node(self, ingress: RemoteGateway, pending: _Pending, asked: _Asked, now: float) -> bool:
         """Send a request to another node. False: the queue to it is full."""
         assert isinstance(pending.origin, Session)
-        asked.repeat_at = now + asked.within_s - ANSWER_S + _SILENCE_S
+        asked.repeat_at = now + _left_s(asked, now) + _SILENCE_S
         if asked.repeat_at < self._repeat_at:
             self._chores.are_due = True
             self._repeat_at = asked.repeat_at
         ask = Ask(pending.id + NUMBERS, asked.operation, MSGPACK, pending.origin.client_id)
-        is_sent = self._egress.call(ingress, encode_frame(ask, asked.parameters), now)
+        is_sent = self._egress.call(ingress, encode_frame(ask, _parameters(asked, now)), now)
         asked.attempts += is_sent
         return is_sent
 
@@ -572,6 +578,8 @@ class GroupRequests:
             return
         self._repeated += 1
         asked.tried = asked.sent_to
+        if isinstance(revision := error.detail.get("unchanged_until"), int):
+            asked.unchanged_until = max(asked.unchanged_until, revision)
         term, leader = error.detail.get("term"), error.detail.get("leader")
         if isinstance(term, int) and isinstance(leader, str) and leader:
             self.groups.view(pending.target).learn((term, leader))
@@ -627,6 +635,23 @@ def _asked(pending: _Pending) -> _Asked:
     asked = pending.context
     assert isinstance(asked, _Asked)
     return asked
+
+
+def _left_s(asked: _Asked, now: float) -> float:
+    """What is left of the request's `wait_s`."""
+    return max(0.0, asked.within_s - ANSWER_S - (now - asked.began_at))
+
+
+def _parameters(asked: _Asked, now: float) -> bytes:
+    """The parameters for this attempt."""
+    if asked.operation != raft.CHANGES.name or (now == asked.began_at and not asked.unchanged_until):
+        return asked.parameters
+    try:
+        request = _changes_request(asked.parameters)
+    except DECODE_ERRORS:
+        return asked.parameters  # the member says what is wrong
+    after = max(request.after, asked.unchanged_until)
+    return _encode(msgspec.structs.replace(request, after=after, wait_s=min(request.wait_s, _left_s(asked, now))))
 
 
 def _require(grants: Grants, operation: Operation, group: str) -> None:

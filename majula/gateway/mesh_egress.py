@@ -358,7 +358,8 @@ class MeshEgress:
             for remote in (*remotes.values(), self._ingresses[node]):
                 if len(remote.outbox):
                     self.ready(remote)
-        if old is not None and hop.losses > old.losses and old.boot_epoch == hop.boot_epoch:
+        # While a node has no gateway, frames for its ingress are dropped there.
+        if old is not None and (hop.losses > old.losses or not old.gateways) and old.boot_epoch == hop.boot_epoch:
             changes.lost += remotes.values()
         if old is None or hop.losses > old.losses:
             self._counts.path_lost(node, now)

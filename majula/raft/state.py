@@ -20,6 +20,7 @@ from sortedcontainers import SortedList
 from majula.errors import Compacted
 from majula.messages.base import DECODE_ERRORS
 from majula.raft.commands import Check, Command, Delete, DeletePrefix, Expire, Put, PutLeased, Renew, Step, decode_command
+from majula.raft.forgotten import ForgottenChanges, KeyRevisions
 from majula.raft.messages import COMMAND, MEMBERS, Count, Entry, Members, decode_members
 from majula.raft.rows import ROW_BYTES, Leased, Removed, Row, fencing_counter, row_crc, size_of
 from majula.raft.scans import OpenScans
@@ -30,6 +31,8 @@ IDS_KEPT: Final = 100_000
 CHANGES_KEPT: Final = 10_000
 CHANGES_BYTES: Final = 64 << 20
 """The values of the changes that are kept for `State.changes` take at most this: old values would else be without limit."""
+# Before a search through more changes than this, an index tells whether the prefix has any.
+_SEARCHED: Final = 1_000
 
 PART_BYTES: Final = 256 << 10
 """About the size of one part of a snapshot."""
@@ -148,6 +151,8 @@ class State:
         self._changes: deque[Change] = deque()
         self._changes_bytes = 0
         self._compacted = summary.revision  # the last change that is not in `_changes`
+        self._forgotten = ForgottenChanges(summary.revision)
+        self._index: KeyRevisions | None = None  # of `_changes`, made when needed
         self._unsaved_keys: set[str] = set()
         self._unsaved_ids = 0
         self._sweep = sweep or Sweep(since=summary.revision)
@@ -272,11 +277,13 @@ class State:
     def _keep(self, change: Change) -> None:
         changes = self._changes
         changes.append(change)
+        self._index = None
         if type(change) is Row:
             self._changes_bytes += len(change.value)
         while len(changes) > CHANGES_KEPT or self._changes_bytes > CHANGES_BYTES:
             oldest = changes.popleft()
             self._compacted = max(self._compacted, oldest.revision)
+            self._forgotten.add(oldest.key, oldest.revision)
             if type(oldest) is Row:
                 self._changes_bytes -= len(oldest.value)
 
@@ -322,10 +329,15 @@ class State:
         Raises:
             Compacted: they are not all kept.
         """
-        if after < self._compacted:
+        if after < self._compacted and self._forgotten.may_have_change(prefix, after):
             raise Compacted(f"the changes after revision {after} are not kept any more, only those after {self._compacted}")
         found: list[Change] = []
         start = bisect_right(self._changes, after, key=attrgetter("revision"))
+        if prefix and len(self._changes) - start > _SEARCHED:  # after an election, all quiet watches ask at once
+            if self._index is None:
+                self._index = KeyRevisions({change.key: change.revision for change in self._changes})
+            if not self._index.has_change(prefix, after):
+                return found
         for change in islice(self._changes, start, None):
             if len(found) >= limit and change.revision != found[-1].revision:
                 break
@@ -388,13 +400,18 @@ class State:
             if entry.index > self.revision:
                 break
             self._compacted = min(self._compacted, entry.index - 1)
+            self._forgotten.unknown_until = min(self._forgotten.unknown_until, entry.index - 1)
             if entry.kind == COMMAND:
                 command = decode_command(entry.data)
                 outcome = self._ids.get(command.id)
-                if outcome is None or outcome.revision != entry.index:
+                if outcome is None or outcome.revision > entry.index:  # its outcome is not remembered any more
+                    self._compacted = self._forgotten.unknown_until = entry.index
+                elif outcome.revision < entry.index:
                     continue  # it was repeated
-                if outcome.result == CLEARED and outcome.present:
+                elif outcome.result == CLEARED and outcome.present:
                     self._compacted = entry.index  # the entry does not say which keys it has deleted
+                    prefix = next(change.key for change in command.changes if type(change) is DeletePrefix)
+                    self._forgotten.add_prefix(prefix, entry.index)
                 elif outcome.result == APPLIED:
                     for change in command.changes:
                         if (made := _made_by(change, entry.index)) is not None:

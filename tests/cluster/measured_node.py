@@ -49,6 +49,7 @@ LOWERED = {
     "link.admission": {"ADDRESSES": 1},
     "nats.order": {"REMEMBERED": 1},
     "raft.view": {"_FORGOTTEN": 1},
+    "raft.forgotten": {"BATCHES": 1, "BATCH_BYTES": 1, "RANGES": 1},
     "raft.log": {"KEEP_ENTRIES": 1},
     "raft.state": {"IDS_KEPT": 4, "CHANGES_KEPT": 4},
     "routing.neighbours": {"CHANNELS": 4},

@@ -428,6 +428,28 @@ def test_slow_write_is_answered_once() -> None:
     assert isinstance(client.only()[0], Reply)
 
 
+@pytest.mark.parametrize("node", ["b", "d"])
+def test_next_leader_is_asked_for_the_changes_after_those_of_the_former_and_for_the_rest_of_the_wait(node: str) -> None:
+    cluster = Cluster(leader="a")
+    cluster[node].client().send(Request(1, "raft.changes", JSON), b'{"group":"orders","after":"3","prefix":"p","wait_s":30}')
+    cluster.advance(20)
+    cluster.answer("a", *cluster.asked("a"), NotLeader(unchanged_until=70))
+    cluster.publish("b", term=2, is_leader=True)
+    request = msgspec.msgpack.decode(cluster.asked("b")[0].parameters, type=raft.ChangesRequest)
+    assert (request.after, request.prefix, round(request.wait_s)) == (70, "p", 10)
+
+
+def test_request_for_changes_is_repeated_when_the_leaders_node_has_a_gateway_again() -> None:
+    cluster = Cluster(leader="a")
+    gateways = cluster.hops["b", "a"].gateways
+    cluster.connect("b", "a", gateways={})
+    cluster["b"].client().send(Request(1, "raft.changes", JSON), b'{"group":"orders","after":3,"wait_s":30}')
+    cluster.asked("a")  # nobody has got it
+    cluster.connect("b", "a", gateways=gateways)
+    cluster.settle()
+    assert len(cluster.asked("a")) == 1
+
+
 def test_silence_repeats_no_large_local_or_waiting_request() -> None:
     cluster = Cluster(leader="a")
     put(cluster["b"].client(), value=bytes(500_000))

@@ -227,6 +227,12 @@ async def test_a_retained_message_that_nobody_confirms_is_503(web: aiohttp.Clien
     assert (status, body["code"]) == (503, "unavailable")
 
 
+async def test_long_poll_gets_its_wait_beside_the_usual_time(web: aiohttp.ClientSession, monkeypatch: Any) -> None:
+    monkeypatch.setattr("majula.api.http.request_session.ANSWER_S", 0.01)  # here is no group that answers
+    _, body = await answer(web.get("/majula/v1/raft/orders/changes?after=1&wait_s=0.05"))
+    assert "within 0.06 s" in body["error"]
+
+
 async def test_services_are_listed_with_their_metadata(web: aiohttp.ClientSession) -> None:
     status, body = await answer(web.get("/majula/v1/services?provider=init&function=add"))
     assert status == 200 and [(one["name"], one["provider"], one["node"]) for one in body["services"]] == [("add", "init", "n1")]
