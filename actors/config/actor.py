@@ -62,7 +62,7 @@ from majula.messages.link import TrustApplied, TrustChanged
 from majula.messages.operations import Caller
 from majula.operations import ConfigChangeAnswer, Operation
 from majula.raft import operations as raft
-from majula.raft.member_operations import CONFIGURE, ConfigureRequest
+from majula.raft.member_operations import CONFIGURE, DESTROY, ConfigureRequest, DestroyAnswer, DestroyRequest
 from majula.tunnel import operations as tunnel
 
 _log = logging.getLogger(__name__)
@@ -359,6 +359,13 @@ class ConfigActor(MajulaActor):
     @serves(CONFIGURE, bound=CHANGING)
     async def configure_raft_group(self, request: ConfigureRequest, caller: Caller) -> ConfigChangeAnswer:
         return await self._change(CONFIGURE, caller.who, partial(self._live.configure_group, request), is_dry=request.dry_run)
+
+    @serves(DESTROY, bound=CHANGING)
+    async def destroy_raft_group(self, request: DestroyRequest, caller: Caller) -> DestroyAnswer:
+        from majula.actors.config.raft_groups import GroupDestroyer  # noqa: PLC0415 - only this operation needs SQLite
+
+        groups = GroupDestroyer(self, self._live, changing=self._changing, change=self._change, audit=self._tokens.write_audit)
+        return await groups.destroy(request, caller.who)
 
     @serves(tunnel.OPEN, bound=CHANGING)
     async def open_tunnel(self, request: tunnel.TunnelOpenRequest, caller: Caller) -> tunnel.TunnelOpenAnswer:

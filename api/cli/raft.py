@@ -7,13 +7,11 @@ import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, NoReturn
 
 import click
 
-from majula.api.cli.config import DRY_RUN, show_changes
 from majula.api.cli.election import WAIT, JobCommand, stand_by
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.node import run_runner
@@ -39,8 +37,10 @@ _IF = click.option(
 _DUTY = click.option("--duty", type=(str, str), metavar="ELECTION TOKEN", help="Only during this duty of an election or lock.")
 _LOCAL = click.option("--local", is_flag=True, help="Answer from the nearest member, which may be behind.")
 
+_CHANGES = ("configure", "create", "destroy", "join", "lead", "leave", "members")
 
-@click.group(cls=LazyGroup, words="raft", modules=dict.fromkeys(("configure", "create", "lead", "members"), "raft_members"))
+
+@click.group(cls=LazyGroup, words="raft", modules=dict.fromkeys(_CHANGES, "raft_members"))
 def raft() -> None:
     """Read and write keys and values on which several nodes agree."""
 
@@ -235,30 +235,6 @@ async def _print_lines(options: NodeOptions, lines_of: Any) -> None:
                 print_json(found | ({"deleted": True} if is_deleted else {}), is_line=True)
             else:
                 click.echo(printable(line.key) + ("" if is_deleted else f"  {printable(payload_as_text(line.value))}"))
-
-
-@raft.command("join")
-@click.argument("group")
-@click.option("--dbpath", default="", metavar="PATH", help="Directory below the node's data_dir. Default: raft/GROUP.")
-@DRY_RUN
-@mesh_options
-def join(options: NodeOptions, group: str, dbpath: str, dry_run: bool) -> None:
-    """Make the node a learner of GROUP.
-
-    It gets a copy, but does not vote. The node's file is changed, too.
-    """
-    request = groups.JoinRequest(group, dbpath, dry_run=dry_run)
-    show(options, groups.JOIN, request, partial(show_changes, about=f"group {group} "))
-
-
-@raft.command("leave")
-@click.argument("group")
-@DRY_RUN
-@mesh_options
-def leave(options: NodeOptions, group: str, dry_run: bool) -> None:
-    """Remove the node as a learner of GROUP. Its copy stays on disk."""
-    request = groups.LeaveRequest(group, dry_run=dry_run)
-    show(options, groups.LEAVE, request, partial(show_changes, about=f"group {group} "))
 
 
 @raft.command("backup")

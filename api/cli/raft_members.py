@@ -1,25 +1,34 @@
-"""`majula raft create`, `members`, `lead` and `configure`: who belongs to a Raft group."""
+"""`majula raft create`, `members`, `lead`, `configure`, `join`, `leave` and `destroy`: who belongs to a Raft group."""
 
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
+from msgspec.structs import asdict
 
-from majula.api.cli.config import DRY_RUN, show_changes
-from majula.api.cli.output import printable
-from majula.api.cli.requests import NodeOptions, complete_node, connect, mesh_options, node_options, print_answer, show
-from majula.raft.member_operations import CONFIGURE, ConfigureRequest
+from majula.api.cli.config import DRY_RUN, print_warnings, show_changes
+from majula.api.cli.exits import TOO_LATE
+from majula.api.cli.output import print_json, printable
+from majula.api.cli.requests import NodeOptions, complete_node, connect, mesh_options, node_options, print_answer
+from majula.errors import InvalidRequest
+from majula.raft.member_operations import ConfigureRequest
+from majula.raft.operations import JOIN, LEAVE, JoinRequest, LeaveRequest
 
 if TYPE_CHECKING:
+    from majula.api.sdk.raft_destroy import Destruction
     from majula.api.sdk.raft_group import RaftGroup
-    from majula.api.sdk.raft_members import Membership
+    from majula.api.sdk.raft_members import MemberChange, Membership
+    from majula.operations import ConfigChangeAnswer
 
 _NODE = click.argument("node", shell_complete=complete_node)
 _PATIENT = {"default_map": {"timeout_s": 60.0}}
+# Warnings about single nodes: by default no node of a mesh grants `admin:raft` to another.
+_NAMED = 8
 
 
 @click.command(context_settings=_PATIENT)
@@ -49,9 +58,10 @@ def members() -> None:
 def add(options: NodeOptions, group: str, node: str) -> None:
     """Make NODE a member of GROUP.
 
-    It gets a copy first, and votes after that. If the command is interrupted, repeat it.
+    It gets a copy first, and votes after that. This also repairs a member whose machine was set up anew. If
+    the command is interrupted, repeat it.
     """
-    _change(options, group, lambda raft: raft.add_member(node, timeout_s=options.timeout_s))
+    _change(options, group, lambda raft: raft.add_member(node, timeout_s=options.timeout_s), node)
 
 
 @members.command(context_settings=_PATIENT)
@@ -63,7 +73,7 @@ def remove(options: NodeOptions, group: str, node: str) -> None:
 
     Its copy stays on disk. If the command is interrupted, repeat it.
     """
-    _change(options, group, lambda raft: raft.remove_member(node, timeout_s=options.timeout_s))
+    _change(options, group, lambda raft: raft.remove_member(node, timeout_s=options.timeout_s), node)
 
 
 @click.command()
@@ -72,36 +82,155 @@ def remove(options: NodeOptions, group: str, node: str) -> None:
 @node_options
 def lead(options: NodeOptions, group: str, node: str) -> None:
     """Let NODE lead GROUP, until the next election."""
-    _change(options, group, lambda raft: raft.lead(node, timeout_s=options.timeout_s))
+    _change(options, group, lambda raft: raft.lead(node, timeout_s=options.timeout_s), node)
 
 
-@click.command()
+@click.command(context_settings=_PATIENT)
 @click.argument("group")
 @click.argument("peers", metavar="[PEER]...", nargs=-1, shell_complete=complete_node)
 @click.option("--remove", is_flag=True, help="Delete the entry, after `members remove`. The copy stays on disk.")
 @click.option("--limit-bytes", type=int, help="Set `limit_bytes`.")
 @click.option("--heartbeat", "heartbeat_s", type=float, help="Set `heartbeat_s`.")
 @click.option("--election", "election_s", type=float, help="Set `election_s`.")
+@click.option("--new", is_flag=True, help="Refuse if the node has files of a former group of this name.")
 @DRY_RUN
 @mesh_options
-def configure(options: NodeOptions, group: str, **fields: Any) -> None:
+def configure(options: NodeOptions, group: str, *, new: bool, **fields: Any) -> None:
     """Write GROUP into the file of one node.
 
     Without PEER, its `peers` become the present members. `create` and `members` do this at each node that allows it.
     """
-    show(options, CONFIGURE, ConfigureRequest(group, **fields), partial(show_changes, about=f"group {group} "))
+    request = ConfigureRequest(group, **fields)
+    _change_entry(
+        options,
+        group,
+        lambda client, steps: steps.configure(request, options.node, is_new=new),
+        lambda steps: steps.left(options.node) if request.remove else steps.configured(options.node, request.peers),
+    )
 
 
-def _change(options: NodeOptions, group: str, change: Callable[[RaftGroup], Awaitable[Membership]]) -> None:
+@click.command(context_settings=_PATIENT)
+@click.argument("group")
+@click.option("--dbpath", default="", metavar="PATH", help="Directory below the node's data_dir. Default: raft/GROUP.")
+@DRY_RUN
+@mesh_options
+def join(options: NodeOptions, group: str, dbpath: str, dry_run: bool) -> None:
+    """Make the node a learner of GROUP.
+
+    It gets a copy, but does not vote. The node's file is changed, too.
+    """
+    request = JoinRequest(group, dbpath, dry_run=dry_run)
+    _change_entry(
+        options,
+        group,
+        lambda client, steps: client.ask(JOIN, request, node=options.node, timeout_s=options.timeout_s),
+        lambda steps: steps.joined(options.node),
+    )
+
+
+@click.command()
+@click.argument("group")
+@DRY_RUN
+@mesh_options
+def leave(options: NodeOptions, group: str, dry_run: bool) -> None:
+    """Remove the node as a learner of GROUP. Its copy stays on disk."""
+    request = LeaveRequest(group, dry_run=dry_run)
+    _change_entry(
+        options,
+        group,
+        lambda client, steps: client.ask(LEAVE, request, node=options.node, timeout_s=options.timeout_s),
+        lambda steps: steps.left(options.node),
+    )
+
+
+@click.command(context_settings=_PATIENT)
+@click.argument("group")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@DRY_RUN
+@mesh_options
+def destroy(options: NodeOptions, group: str, *, yes: bool, dry_run: bool) -> None:
+    """Take GROUP down at all nodes, or only at --node.
+
+    Its entries are deleted. Its files are put aside, and `majula raft restore` can read them. It needs no majority. For a member
+    that is away or refuses, the command to run there is printed. It can be repeated.
+    """
+
+    async def run(*, is_dry: bool) -> Destruction:
+        async with connect(options) as client:
+            found: Destruction = await client.raft(group).destroy(node=options.node, dry_run=is_dry, timeout_s=options.timeout_s)
+            return found
+
+    if not yes and not dry_run:
+        nodes = ", ".join(one.node for one in asyncio.run(run(is_dry=True)).nodes) or "no node that answers"
+        effect = printable(f"this takes the group {group!r} down at {nodes}, with all its keys and locks")
+        if not (sys.stdin.isatty() and sys.stderr.isatty()):
+            raise InvalidRequest(f"{effect}; without a terminal to ask at, only --yes does it")
+        click.confirm(f"{effect}. Go on?", abort=True, err=True)
+    print_answer(options, asyncio.run(run(is_dry=dry_run)), partial(_print_destruction, is_dry=dry_run))
+
+
+def _print_destruction(answer: Destruction, *, is_dry: bool) -> None:
+    for one in answer.nodes:
+        done = ["the entry would be deleted" if is_dry else "the entry is deleted"] if one.has_entry else []
+        if is_dry:
+            done += [f"the files in {path} would be put aside" for path in one.copies]
+        done += [f"the files are now in {path}" for path in one.aside]
+        if not done:
+            done = ["no entry and no files", *(f"those of a former group are in {path}" for path in one.earlier[-1:])]
+        click.echo(printable(f"{one.node}: {'; '.join(done)}"))
+    for file in answer.pending[:_NAMED]:
+        text = f"{file.node} could not be asked; if it has or had the group, run `{file.command}` there ({file.reason})"
+        print_warnings((text,))
+    if len(answer.pending) > _NAMED:
+        print_warnings((f"nor could {len(answer.pending) - _NAMED} other nodes be asked; --json lists them",))
+    print_warnings(answer.warnings)
+
+
+def _change(options: NodeOptions, group: str, change: Callable[[RaftGroup], Awaitable[Membership]], node: str = "") -> None:
+    """node: its state is printed too."""
+
     async def run() -> Membership:
         async with connect(options) as client:
             return await change(client.raft(group))
 
-    print_answer(options, asyncio.run(run()), _print_membership)
+    print_answer(options, asyncio.run(run()), partial(_print_membership, node=node))
 
 
-def _print_membership(answer: Membership) -> None:
-    click.echo(printable(f"members  {' '.join(answer.members)}"))
-    click.echo(printable(f"leader   {answer.leader}"))
+def _change_entry(
+    options: NodeOptions,
+    group: str,
+    change: Callable[[Any, MemberChange], Awaitable[ConfigChangeAnswer]],
+    read: Callable[[MemberChange], Awaitable[Membership]],
+) -> None:
+    """Change the file of one node, print that, and then read and print the group. `change` gets the client."""
+    from majula.api.sdk.raft_members import MemberChange  # noqa: PLC0415  # `--help` loads no client
+
+    async def run() -> tuple[ConfigChangeAnswer, Membership | None]:
+        async with connect(options) as client:
+            steps = MemberChange(group, client.ask, options.timeout_s)
+            answer = await change(client, steps)
+            if not options.as_json:  # also if the reading fails: the file has changed
+                show_changes(answer, about=f"group {group} ")
+            return answer, None if answer.dry_run else await read(steps)
+
+    answer, found = asyncio.run(run())
+    if options.as_json:
+        print_json(asdict(answer) | (asdict(found) if found else {}))
+    elif found is not None:
+        _print_membership(found, node=found.states[0].node)
+    if any(item.effect == "pending" for item in answer.items):
+        sys.exit(TOO_LATE)
+
+
+def _print_membership(answer: Membership, *, node: str) -> None:
+    if answer.members:
+        click.echo(printable(f"members  {' '.join(answer.members)}"))
+        click.echo(printable(f"leader   {answer.leader or '(none)'}"))
+    for line in answer.states:
+        text = f"{line.node or 'this node'} is {line.state}" + (f": {line.problem}" if line.problem else "")
+        if line.node == node:
+            click.echo(printable(f"state    {text}"))
+        else:
+            print_warnings((text,))
     for file in answer.pending:
-        click.echo(printable(f"warning: the file of {file.node} is behind; run `{file.command}` there ({file.reason})"), err=True)
+        print_warnings((f"the file of {file.node} is behind; run `{file.command}` there ({file.reason})",))

@@ -1,4 +1,4 @@
-"""Declare the operations that change the members of a Raft group. `majula.api.sdk.raft_members` puts them in order."""
+"""Declare the operations that change or destroy a Raft group. `majula.api.sdk.raft_members` puts them in order."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ import msgspec
 from majula import roles
 from majula.errors import ConfigError, Conflict, DiskFull, LimitReached, NotFound, Unavailable
 from majula.operations import ConfigChangeAnswer, FunctionName, Operation, Seconds
+
+BEING_READ = "the file is being read"
+"""The problem that each member has for a moment after its start."""
 
 
 class MemberRequest(msgspec.Struct, frozen=True):
@@ -42,6 +45,33 @@ class ConfigureRequest(msgspec.Struct, frozen=True):
     dry_run: bool = False
 
 
+class DestroyRequest(msgspec.Struct, frozen=True):
+    """Delete the entry of a group in this node's file, and put its files aside. Nothing is deleted from the disk.
+
+    group: name of the group. dry_run: show what the node has of it without changing anything.
+    """
+
+    group: FunctionName
+    dry_run: bool = False
+
+
+class DestroyAnswer(msgspec.Struct, frozen=True):
+    """What a node had of a group before the request, and where that is now.
+
+    node: its id. has_entry: its file named the group. copies: the directories with the group's files. identities: of those
+    copies that no member had open. members: the voters by a copy, else the `peers` of the last entry. aside: the folders into
+    which the files were moved; `majula raft restore` reads them. earlier: those of earlier requests.
+    """
+
+    node: str
+    has_entry: bool = False
+    copies: tuple[str, ...] = ()
+    identities: tuple[str, ...] = ()
+    members: tuple[str, ...] = ()
+    aside: tuple[str, ...] = ()
+    earlier: tuple[str, ...] = ()
+
+
 CONFIGURE = Operation(
     name="raft.configure",
     summary="Write a Raft group into a node's file, or bring its `peers` there up to date.",
@@ -50,6 +80,17 @@ CONFIGURE = Operation(
     path="/raft/{group}/configuration",
     method="PUT",
     errors=(NotFound, Conflict, ConfigError, DiskFull),
+    role=roles.CONFIG,
+)
+
+DESTROY = Operation(
+    name="raft.destroy",
+    summary="Take a Raft group down at one node: delete its entry, and put its files aside.",
+    request=DestroyRequest,
+    answer=DestroyAnswer,
+    path="/raft/{group}",
+    method="DELETE",
+    errors=(Conflict, ConfigError, DiskFull, Unavailable),
     role=roles.CONFIG,
 )
 

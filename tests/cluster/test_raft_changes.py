@@ -18,7 +18,7 @@ from benchmarks.before import unpack
 from benchmarks.raftfailover import HANGING_DISK
 from majula.api.cli.status import render
 from majula.errors import ConfigError, Conflict, NoSuchNode, NotFound, Unavailable
-from majula.raft.member_operations import ADD_MEMBER, MemberRequest
+from majula.raft.member_operations import ADD_MEMBER, CONFIGURE, ConfigureRequest, MemberRequest
 from majula.raft.operations import CHANGES, ChangesRequest
 from majula.raft.rows import Row, row_crc
 from majula.raft.store import Store, read_state
@@ -219,14 +219,14 @@ async def test_member_with_other_keys_ends_its_watches_and_is_not_added_again(tm
         plant_key(mesh.nodes["b"].data_dir / "raft" / GROUP)
         await mesh.restart("b")
         await mesh.until_linked()
-        await run(mesh.nodes["b"], "majula raft configure orders a")
+        await (await mesh.client("b")).ask(CONFIGURE, ConfigureRequest(GROUP, ("a",)))
         status = await group.status("b", lambda status: bool(status.leader) and status.problem_kind != "no_copy")
         watch = ChangesRequest(GROUP, status.at, wait_s=30, local=True)
         with pytest.raises(Unavailable, match="differ"):
             await (await mesh.client("b")).ask(CHANGES, watch, node="b", timeout_s=PATIENCE_S)
 
         await orders.remove_member("b")
-        await run(mesh.nodes["b"], "majula raft configure orders a")
+        assert "differ" in await run(mesh.nodes["b"], "majula raft configure orders a", fails=True)
         assert (await group.status("b", lambda status: status.problem_kind != "file")).problem_kind == "diverged"
         await group.status("a", lambda status: "differ" in status.members[-1].problem)
         with pytest.raises(Unavailable, match="not ready"):
