@@ -23,7 +23,8 @@ from majula.api.cli import control
 from majula.api.local_sockets import LOCK, find_sockets, holder_of, locks_of, run_roots
 from majula.config import NodeConfig
 from majula.errors import Unavailable
-from majula.findings import Finding
+from majula.findings import RAFT_NO_LEADER, RAFT_NOT_WORKING, Finding
+from majula.raft.member_operations import BEING_READ
 from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
 from majula.runner.machine_file import CHANNEL
@@ -33,6 +34,9 @@ from majula.telemetry.operations import COMMAND_AGENT
 READY_S = 120.0
 STOPPED_S = 120.0
 _POLL_S = 0.1
+# For a Raft group to read a large file, and to elect a leader with the default `election_s`.
+_READING_S = 10.0
+_ELECTING_S = 3.0
 
 
 def node_command(file: Path) -> list[str]:
@@ -112,6 +116,21 @@ def until_ready(config: NodeConfig, check_alive: Callable[[], None] | None = Non
                 raise NodeExit(NOT_READY, f"{config.node_id} runs, but is {status['state']}: `majula status` says why")
             raise NodeExit(NOT_READY, f"{config.node_id} runs, but does not answer: run `majula restart`")
         time.sleep(_POLL_S)
+    return status
+
+
+def until_groups_settle(config: NodeConfig, status: dict[str, Any]) -> dict[str, Any]:
+    """The status of a node that has just started, once its Raft groups have read their files and found their leaders.
+
+    Args:
+        status: the latest one. Problems that last are still in the result.
+    """
+    began_at = time.monotonic()
+    while problems := [one.text for one in findings_of(status) if one.code in (RAFT_NOT_WORKING.name, RAFT_NO_LEADER.name)]:
+        if time.monotonic() - began_at > (_READING_S if BEING_READ in problems else _ELECTING_S):
+            break
+        time.sleep(_POLL_S)
+        status = status_of(config) or status
     return status
 
 

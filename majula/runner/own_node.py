@@ -161,7 +161,7 @@ class OwnNode:
         else:
             words = "is up" if self._change(pid, text, store, restarts=restarts) else "is up already"
         self.stored, self.config = text, self._read(text)
-        self._say(words, background.until_ready(self.config))
+        self._say(words, background.until_groups_settle(self.config, background.until_ready(self.config)))
 
     def _store(self, text: bytes, store_keys: Callable[[], object] | None) -> None:
         """Ctrl-C waits until both keys and file are stored."""
