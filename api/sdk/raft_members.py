@@ -222,7 +222,7 @@ class MemberChange(GroupSteps):
                     f" `{self._destroy_command()}` takes the group down",
                     members=list(status.voters),
                 )
-            return _membership(status, node)
+            return await self._in_use(status)
 
         return await self._after_entry(read, node)
 
@@ -230,7 +230,7 @@ class MemberChange(GroupSteps):
         """The group, once the learner has its copy."""
 
         async def read(node: str) -> Membership:
-            return _membership(await self._working(node), node)
+            return await self._in_use(await self._working(node))
 
         return await self._after_entry(read, node)
 
@@ -312,6 +312,16 @@ class MemberChange(GroupSteps):
             raise Unavailable(f"{text}. {advice}", node=node, state=status.state, is_busy=is_busy)
         way_out = f"`{self._destroy_command(node)}` puts its files aside"
         raise Conflict(f"{text}. {way_out}", node=node, problem_kind=status.problem_kind)
+
+    async def _in_use(self, status: raft.StatusAnswer) -> Membership:
+        """The group by this member, if it is the one that the client's gateway uses."""
+        line = await self._line()
+        if status.node in line.problems or not line.leader or line.leader in line.problems:
+            why = line.problems.get(status.node) or line.problems.get(line.leader) or "the gateway knows no leader"
+            raise Unavailable(
+                f"{status.node} has its entry, but the group {self._group!r} cannot be used: {why}", node=status.node
+            )
+        return _membership(status, status.node)
 
     async def _until(self, node: str, states: Collection[str]) -> Membership:
         """The group by its leader, once the node has one of these states there."""
