@@ -15,6 +15,7 @@ from math import inf
 from majula import roles
 from majula.actorsystem.actor import MajulaActor, NoConfig
 from majula.messages.base import Address, Message, Role
+from majula.messages.config import GroupDestroyed
 from majula.raft.groups import GROUPS, MEMBERS, GroupMerge
 from majula.rpc.services import REGISTRATIONS, SERVICES, ServiceMerge
 from majula.tables import Effect, TableExchange
@@ -39,7 +40,11 @@ class RpcBrokerActor(MajulaActor):
         self._step(self._tables.role_changed(role, address, incarnation, self.loop.time()))
 
     def on_message(self, message: Message, sender: Address) -> None:
-        self._step(self._tables.receive(message, sender, self.loop.time()) or [])
+        if isinstance(message, GroupDestroyed):
+            changes = self._groups.destroy(message.group, message.identities)
+            self._step(self._tables.change_gathered(MEMBERS, changes, self.loop.time()))
+        else:
+            self._step(self._tables.receive(message, sender, self.loop.time()) or [])
 
     def on_writable(self, target: Address) -> None:
         self._step(self._tables.writable(target, self.loop.time()))

@@ -33,7 +33,7 @@ from majula.messages.operations import Caller
 from majula.raft import operations as raft
 from majula.raft import requests
 from majula.raft.groups import MEMBERS, Member, NotLeader, member_entry
-from majula.raft.member_operations import ADD_MEMBER, LEAD, REMOVE_MEMBER, MemberRequest, MembersAnswer
+from majula.raft.member_operations import ADD_MEMBER, BEING_READ, LEAD, REMOVE_MEMBER, MemberRequest, MembersAnswer
 from majula.raft.problems import Problem, identity
 from majula.raft.settings import RaftGroupSettings, may_have_copy
 from majula.raft.splits import Splits
@@ -69,7 +69,7 @@ class RaftGroupActor(MajulaActor):
         self.settings = config
         self._policy = RemotePolicy(config.remote_policy)
         self._member: RaftMember | None = None
-        self._file_problem = "the file is being read"
+        self._file_problem = BEING_READ
         self._throttle = EventThrottle()
         self._paths: dict[str, tuple[int, int]] = {}
         self._splits = Splits(self.node_id, config.group)

@@ -3,7 +3,7 @@
 `client` has `connect` and the class `Client`, which joins the methods of four modules:
 
 - `topics`: publish and subscribe. `rpc`: call functions and offer them. `private_messages`: messages to one client.
-- `raft_members`: the steps that found a Raft group or change its members.
+- `raft_members`: the steps that found a Raft group or change its members. `raft_destroy`: those that take it down.
 - `raft_group`: keys and values of a Raft group, `client.raft(name)`. `election`: the duty in an election group.
 - `store`: messages on disk, `client.store(name)`. `consumer`: a worker that fetches and settles them.
 - `store_operations`: the steps of a retry of dead letters, and of a backup.

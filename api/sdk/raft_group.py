@@ -14,6 +14,7 @@ import msgspec
 from majula.api.sdk.calls import Retry
 from majula.api.sdk.election import Duty, Fence
 from majula.api.sdk.payloads import PayloadType, T
+from majula.api.sdk.raft_destroy import Destruction, GroupDestruction
 from majula.api.sdk.raft_members import CHANGE_S, MemberChange, Membership
 from majula.api.sdk.requests import ASK_S, Ask
 from majula.election.operations import OVERTIME_MS, duty_key, lock_group
@@ -351,13 +352,13 @@ class RaftGroup:
         return found
 
     async def create(self, nodes: Iterable[str], *, timeout_s: float = CHANGE_S) -> Membership:
-        """Found the group: write it into the file of each node, and wait for its first leader. It can be repeated.
+        """Found the group: write it into the file of each node, and wait until all of them vote. It can be repeated.
 
         Args:
             nodes: its members.
             timeout_s: seconds to wait for the leader.
         Raises:
-            Conflict: the group exists with other members.
+            Conflict: the group exists with other members, or a node has files of a former one: see `destroy`.
             NoSuchNode: a node cannot be reached; no file was changed.
             PermissionDenied: some nodes do not grant `admin:raft`; run `command` of the detail at these `nodes`.
         """
@@ -367,7 +368,7 @@ class RaftGroup:
         """Give a node a copy, let it vote, and update the files of all members. It can be repeated.
 
         Args:
-            node: the new member.
+            node: the new member, or a member whose machine was set up anew.
             timeout_s: seconds to wait until it has caught up.
         Returns:
             `leader`, `members`, and as `pending` each `node` whose file is behind, with the `command` to run there.
@@ -402,20 +403,22 @@ class RaftGroup:
         """
         return await MemberChange(self._name, self._ask, timeout_s).lead(node)
 
-    async def join(self, *, dbpath: str = "", node: str = "", timeout_s: float = ASK_S) -> None:
-        """Make a node a learner of the group: it gets a copy, but does not vote. Its file is changed, too.
+    async def join(self, *, dbpath: str = "", node: str = "", timeout_s: float = ASK_S) -> Membership:
+        """Make a node a learner of the group, and wait until it has its copy. It does not vote. Its file is changed, too.
 
         Args:
             dbpath: directory of the copy, below the `data_dir` of the node; empty: `raft/` and the name of the group.
             node: the new learner; empty: the client's node.
-            timeout_s: seconds to wait for the answer.
+            timeout_s: seconds to wait for the copy.
         Raises:
             NotFound: there is no such group.
-            Conflict: the node votes in the group.
+            Conflict: the node votes in the group, or its member cannot work.
+            Unavailable: it has no copy yet. It stays a learner.
         """
         await self._ask(raft.JOIN, raft.JoinRequest(self._name, dbpath), node=node, timeout_s=timeout_s)
+        return await MemberChange(self._name, self._ask, timeout_s).joined(node)
 
-    async def leave(self, *, node: str = "", timeout_s: float = ASK_S) -> None:
+    async def leave(self, *, node: str = "", timeout_s: float = ASK_S) -> Membership:
         """Remove a node as a learner of the group. Its copy stays on disk.
 
         Args:
@@ -426,6 +429,24 @@ class RaftGroup:
             Conflict: the node votes in the group.
         """
         await self._ask(raft.LEAVE, raft.LeaveRequest(self._name), node=node, timeout_s=timeout_s)
+        return await MemberChange(self._name, self._ask, timeout_s).left(node)
+
+    async def destroy(self, *, node: str = "", dry_run: bool = False, timeout_s: float = CHANGE_S) -> Destruction:
+        """Take the group down at all nodes, also without a majority: delete its entries, and put its files aside.
+        It can be repeated.
+
+        Args:
+            node: only at this one.
+            dry_run: only find out what each node has.
+            timeout_s: seconds to wait for the nodes.
+        Returns:
+            as `nodes`, what each `node` had, and the folders `aside`. As `pending`, those that could not be asked.
+        Raises:
+            NotFound: no node has or had such a group.
+            Conflict: a member is of an older version; nothing was changed.
+            PermissionDenied, Unavailable: some members refuse or are away; run each of `commands` in the detail at its node.
+        """
+        return await GroupDestruction(self._name, self._ask, timeout_s).destroy(node, is_dry=dry_run)
 
     @asynccontextmanager
     async def _locked(self, group: str, base_overtime_ms: int, wait_s: float | None) -> AsyncIterator[Duty]:

@@ -11,6 +11,7 @@ from typing import overload
 from majula.api.sdk import raft_group as asynchronous
 from majula.api.sdk.election import Fence
 from majula.api.sdk.payloads import T
+from majula.api.sdk.raft_destroy import Destruction
 from majula.api.sdk.raft_group import TypedAnswer, TypedChange, TypedKey
 from majula.api.sdk.raft_members import CHANGE_S, Membership
 from majula.api.sdk.requests import ASK_S
@@ -227,9 +228,9 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
             after: begin with the first change after this revision, in place of the present values, and leave none out.
             type: as in `get`. The value of a deleted key is None.
         Raises:
-            Compacted: only with `after`: the next changes are not kept any more.
+            Compacted: only with `after`: keys with the prefix may have had changes that are not kept any more.
             NotFound: there is no such group when the watch begins.
-            ConnectionLost: the client was closed.
+            ConnectionLost: the client was closed, or has no connection when the watch begins.
             InvalidRequest: a value does not fit `type`; `revision` in the detail is the one of its write.
         """
         return self._iterated(self._async.watch(prefix, present=present, after=after, type=type))
@@ -246,13 +247,13 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         return self._thread.wait(self._async.status(node=node, timeout_s=timeout_s))
 
     def create(self, nodes: Iterable[str], *, timeout_s: float = CHANGE_S) -> Membership:
-        """Found the group: write it into the file of each node, and wait for its first leader. It can be repeated.
+        """Found the group: write it into the file of each node, and wait until all of them vote. It can be repeated.
 
         Args:
             nodes: its members.
             timeout_s: seconds to wait for the leader.
         Raises:
-            Conflict: the group exists with other members.
+            Conflict: the group exists with other members, or a node has files of a former one: see `destroy`.
             NoSuchNode: a node cannot be reached; no file was changed.
             PermissionDenied: some nodes do not grant `admin:raft`; run `command` of the detail at these `nodes`.
         """
@@ -262,7 +263,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         """Give a node a copy, let it vote, and update the files of all members. It can be repeated.
 
         Args:
-            node: the new member.
+            node: the new member, or a member whose machine was set up anew.
             timeout_s: seconds to wait until it has caught up.
         Returns:
             `leader`, `members`, and as `pending` each `node` whose file is behind, with the `command` to run there.
@@ -297,20 +298,21 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         """
         return self._thread.wait(self._async.lead(node, timeout_s=timeout_s))
 
-    def join(self, *, dbpath: str = "", node: str = "", timeout_s: float = ASK_S) -> None:
-        """Make a node a learner of the group: it gets a copy, but does not vote. Its file is changed, too.
+    def join(self, *, dbpath: str = "", node: str = "", timeout_s: float = ASK_S) -> Membership:
+        """Make a node a learner of the group, and wait until it has its copy. It does not vote. Its file is changed, too.
 
         Args:
             dbpath: directory of the copy, below the `data_dir` of the node; empty: `raft/` and the name of the group.
             node: the new learner; empty: the client's node.
-            timeout_s: seconds to wait for the answer.
+            timeout_s: seconds to wait for the copy.
         Raises:
             NotFound: there is no such group.
-            Conflict: the node votes in the group.
+            Conflict: the node votes in the group, or its member cannot work.
+            Unavailable: it has no copy yet. It stays a learner.
         """
-        self._thread.wait(self._async.join(dbpath=dbpath, node=node, timeout_s=timeout_s))
+        return self._thread.wait(self._async.join(dbpath=dbpath, node=node, timeout_s=timeout_s))
 
-    def leave(self, *, node: str = "", timeout_s: float = ASK_S) -> None:
+    def leave(self, *, node: str = "", timeout_s: float = ASK_S) -> Membership:
         """Remove a node as a learner of the group. Its copy stays on disk.
 
         Args:
@@ -320,4 +322,21 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
             NotFound: the node is no learner of the group.
             Conflict: the node votes in the group.
         """
-        self._thread.wait(self._async.leave(node=node, timeout_s=timeout_s))
+        return self._thread.wait(self._async.leave(node=node, timeout_s=timeout_s))
+
+    def destroy(self, *, node: str = "", dry_run: bool = False, timeout_s: float = CHANGE_S) -> Destruction:
+        """Take the group down at all nodes, also without a majority: delete its entries, and put its files aside.
+        It can be repeated.
+
+        Args:
+            node: only at this one.
+            dry_run: only find out what each node has.
+            timeout_s: seconds to wait for the nodes.
+        Returns:
+            as `nodes`, what each `node` had, and the folders `aside`. As `pending`, those that could not be asked.
+        Raises:
+            NotFound: no node has or had such a group.
+            Conflict: a member is of an older version; nothing was changed.
+            PermissionDenied, Unavailable: some members refuse or are away; run each of `commands` in the detail at its node.
+        """
+        return self._thread.wait(self._async.destroy(node=node, dry_run=dry_run, timeout_s=timeout_s))

@@ -38,10 +38,14 @@ def learner_change(request: JoinRequest | LeaveRequest, text: bytes, *, data_dir
     return ConfigChangeRequest(change={"raft": change}, dry_run=request.dry_run)
 
 
+def default_directory(group: str, data_dir: str) -> str:
+    """Where a learner stores its copy, unless the client names a directory."""
+    return normpath(join(data_dir, "raft", re.sub(r"[^A-Za-z0-9_-]+", "-", group)))
+
+
 def _directory(request: JoinRequest, data_dir: str) -> str:
     """Where the copy is stored. A client chooses it, so it must not lie anywhere else on this machine."""
-    wanted = request.dbpath or join("raft", re.sub(r"[^A-Za-z0-9_-]+", "-", request.group))
-    found = normpath(join(data_dir, wanted))
+    found = normpath(join(data_dir, request.dbpath)) if request.dbpath else default_directory(request.group, data_dir)
     if not found.startswith(f"{normpath(data_dir)}/"):
         raise InvalidRequest(f"{request.dbpath!r} is not below the node's data_dir", dbpath=request.dbpath)
     return found

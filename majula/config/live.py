@@ -276,6 +276,17 @@ class LiveConfiguration:
         """Carry out `raft.configure`. Raises as `entry_change` and `change`."""
         return self.change(entry_change(request, self._newest.config, self._voters_of), who=who, at=at)
 
+    def former_group(self, name: str) -> RaftGroup | None:
+        """The last entry of a Raft group in the stored revisions; None: none has it."""
+        for _, text in self._store.newest_first():
+            if b"raft" not in text:
+                continue  # saves the parsing
+            with suppress(ConfigError):  # written for another version, or a secret is missing
+                for entry in self._read(text).config.raft:
+                    if entry.group == name:
+                        return entry
+        return None
+
     def _voters_of(self, entry: RaftGroup) -> tuple[str, ...] | None:
         path = next((active.dbpath for active in self.config.raft if active.group == entry.group), entry.dbpath)
         report = self.voters.get(entry.group)

@@ -121,6 +121,13 @@ class Voters(Message, frozen=True, array_like=True, tag="config.Voters"):
     nodes: tuple[str, ...]
 
 
+class GroupDestroyed(Message, frozen=True, array_like=True, tag="config.GroupDestroyed"):
+    """To the RPC broker: `raft.destroy` has left this node without a copy of the group. identities: of those that it had."""
+
+    group: str
+    identities: tuple[int, ...]
+
+
 class CountWaiting(Message, frozen=True, array_like=True, tag="config.CountWaiting"):
     """To a store whose engine is to change: how many messages wait in it? number: chosen by the sender."""
 

@@ -14,6 +14,7 @@ import msgspec
 
 from majula.errors import ConfigError, DiskFull
 from majula.raft.messages import MEMBERS, decode_members
+from majula.raft.splits import SPLIT
 from majula.raft.store import FILE, RETURNING, Damaged, Store
 from majula.storage import sync_directory
 
@@ -69,7 +70,7 @@ def put_aside(directory: Path, stamp: str) -> Path:
     aside = next(path for path in names if not path.exists())
     aside.mkdir(mode=0o700)
     # The database is the last: as long as it is here, a repeated command finds the directory.
-    for path in (directory / RETURNING, *directory.glob(f"{FILE}-*"), directory / FILE):
+    for path in (directory / RETURNING, directory / SPLIT, *directory.glob(f"{FILE}-*"), directory / FILE):
         if path.exists():
             path.rename(aside / path.name)
     sync_directory(aside)

@@ -9,6 +9,9 @@ Each actor of a group publishes one entry, its *member*. There are four tables, 
 
 `view` is what a gateway makes of them, `splits` what a member does. An entry changes only with a leadership or the voters, so the
 tables stay quiet.
+
+After `raft.destroy`, the broker of that node adds a `Tombstone` to the last three tables, under the group's name with `TOMBSTONE`
+behind it. It lives in the broker's memory. A node of an older version ignores it as malformed.
 """
 
 from __future__ import annotations
@@ -32,7 +35,12 @@ MESH_GROUPS = "mesh.groups"
 PROVIDER = "raft"
 """Client id of the functions `put`, `get` and `delete`, by which programs of the Go API use groups."""
 
+TOMBSTONE = "\tdestroyed"
+"""The end of the key of a `Tombstone`. No group has a control character in its name."""
+
 _MEMBER_BYTES = 16 * 1024
+# Of one node, and identities in one of them. The oldest is forgotten.
+_TOMBSTONES = 32
 
 
 class NotLeader(NotNow):
@@ -80,6 +88,17 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
     is_split: bool = False
 
 
+class Tombstone(msgspec.Struct, frozen=True):
+    """An operator has destroyed a group at one node.
+
+    identities: of the copies that were put aside, the latest first. 0 among them: the node has had no member since.
+    """
+
+    identities: tuple[int, ...]
+
+
+decode_tombstone = msgspec.msgpack.Decoder(Tombstone).decode
+
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Member).decode
 
@@ -96,7 +115,30 @@ class GroupMerge:
         self.unreadable = 0
         """Entries that are malformed. They are ignored."""
         self._members: dict[str, bytes] = {}
+        self._tombstones: dict[str, tuple[int, ...]] = {}
         self._mesh: set[str] = set()
+
+    def destroy(self, group: str, identities: Iterable[int]) -> Changes:
+        """The group was destroyed at this node, which had copies with these identities."""
+        key = group + TOMBSTONE
+        found = dict.fromkeys((0, *identities, *self._tombstones.pop(key, ())))
+        self._tombstones[key] = tuple(found)[:_TOMBSTONES]
+        changes: Changes = {key: self.for_mesh(key)}
+        if len(self._tombstones) > _TOMBSTONES:
+            oldest = next(iter(self._tombstones))
+            del self._tombstones[oldest]
+            changes[oldest] = None
+        return changes
+
+    def _revive(self, member: Member) -> Changes:
+        """The node has a member again, so its tombstone is true only of other identities."""
+        key = member.group + TOMBSTONE
+        before = self._tombstones.get(key, ())
+        after = tuple(identity for identity in before if identity not in (0, member.identity))
+        if after == before:
+            return {}
+        self._tombstones[key] = after
+        return {key: self.for_mesh(key)}
 
     def apply(self, owner: Role, entries: Mapping[str, bytes], removed: Iterable[str]) -> Changes:
         group = owner.removeprefix(roles.RAFT_GROUPS)
@@ -105,10 +147,12 @@ class GroupMerge:
             changes[group] = None
         value = entries.get(group)
         if value is not None:
-            if _read(value, group) is None:
+            member = _read(value, group)
+            if member is None:
                 self.unreadable += 1
                 return changes
             changes[group] = self._members[group] = value
+            changes |= self._revive(member)
         return changes
 
     def owner_lost(self, owner: Role) -> Changes:
@@ -119,8 +163,12 @@ class GroupMerge:
         changes: Changes = {}
         for key, value in entries.items():
             node, group = split_mesh_key(key)
+            if group.endswith(TOMBSTONE) and _is_tombstone(value):
+                self._mesh.add(key)
+                changes[key] = value
+                continue
             member = _read(value, group)
-            if member is None:
+            if member is None or group.endswith(TOMBSTONE):
                 self.unreadable += 1
                 removed = (*removed, key)
                 continue
@@ -133,7 +181,16 @@ class GroupMerge:
         return changes
 
     def for_mesh(self, key: str) -> bytes | None:
+        if key in self._tombstones:
+            return _encode(Tombstone(self._tombstones[key]))
         return self._members.get(key)
+
+
+def _is_tombstone(value: bytes) -> bool:
+    try:
+        return len(value) <= _MEMBER_BYTES and len(decode_tombstone(value).identities) <= _TOMBSTONES
+    except DECODE_ERRORS:
+        return False
 
 
 def _read(value: bytes, group: str) -> Member | None:

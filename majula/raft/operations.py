@@ -13,7 +13,7 @@ import msgspec
 from majula import roles
 from majula.errors import Compacted, ConfigError, Conflict, DiskFull, LimitReached, NotFound, TooLarge, Unavailable
 from majula.operations import ConfigChangeAnswer, FunctionName, Operation
-from majula.raft.member_operations import ADD_MEMBER, CONFIGURE, LEAD, REMOVE_MEMBER
+from majula.raft.member_operations import ADD_MEMBER, CONFIGURE, DESTROY, LEAD, REMOVE_MEMBER
 
 KEY_BYTES = 1_024
 
@@ -478,6 +478,7 @@ OPERATIONS = (
     LEAVE,
     BACKUP,
     CONFIGURE,
+    DESTROY,
     ADD_MEMBER,
     REMOVE_MEMBER,
     LEAD,

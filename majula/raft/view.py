@@ -3,7 +3,7 @@
 Nothing keeps two sets of nodes from founding a group of the same name. A gateway stays with the first one that it knows, also
 while that is away. It goes over only to a group that was restored from the same lineage, when that leads and the former cannot.
 It never goes back. It forgets a group that has stopped for another (see `splits`): at once if it has not used it, else when its
-members are gone.
+members are gone. It also forgets one that an operator has destroyed at so many voters that no majority is left.
 
 A member of version 1 announces no identity, nor does one without a copy. Such a member is recognized by its peers.
 """
@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 import msgspec
 
-from majula.raft.groups import NOBODY, Leader, Member
+from majula.raft.groups import NOBODY, TOMBSTONE, Leader, Member, decode_tombstone
 from majula.raft.messages import PREDECESSORS_MAX
 from majula.raft.operations import GroupLine
 from majula.raft.problems import identity
@@ -53,11 +53,20 @@ class Groups:
         """The table `groups` has changed. Returns the names of the changed groups."""
         changed: set[str] = set()
         for key in removed:
-            node, group = split_mesh_key(key) if "\n" in key else (self._node_id, key)
+            node, group = self._split(key)
+            if group.endswith(TOMBSTONE):
+                self.view(group.removesuffix(TOMBSTONE)).tombstones.pop(node, None)
+                continue
             self.view(group).refused.pop(node, None)
             if self.view(group).announced.pop(node, None) is not None:
                 changed.add(group)
-        for value in entries.values():
+        for key, value in entries.items():
+            if key.endswith(TOMBSTONE):
+                node, group = self._split(key.removesuffix(TOMBSTONE))
+                view = self._views[group] = self.view(group)
+                view.tombstones[node] = decode_tombstone(value).identities
+                changed.add(group)
+                continue
             member = _decode(value)
             view = self._views[member.group] = self.view(member.group)
             view.refused.pop(member.node, None)
@@ -71,6 +80,9 @@ class Groups:
             for name in away[:-_FORGOTTEN]:
                 del self._views[name]
         return changed
+
+    def _split(self, key: str) -> tuple[str, str]:
+        return split_mesh_key(key) if "\n" in key else (self._node_id, key)
 
     def _sort_out(self, group: str) -> bool:
         """Move members between `announced` and `refused`. Returns whether any has moved."""
@@ -115,7 +127,8 @@ class Groups:
 
     def is_known(self, group: str) -> bool:
         """Whether there is such a group, even if none of its members can be reached at the moment."""
-        return group in self._views
+        view = self.view(group)
+        return bool(view.announced or view.refused or view.voters)
 
     def is_member(self, group: str, node: str) -> bool:
         """Whether this node's own member lists `node` as a voting member of the group."""
@@ -147,6 +160,7 @@ class GroupView:
     Attributes:
         announced: all reachable members of this name, by node, except
         refused: those that `mesh.remote_policy` keeps out.
+        tombstones: by node, the identities of its `Tombstone`.
         members: those of the group that the gateway uses.
         voters: of that group, as last known.
         switches: how often the gateway has gone over to another group.
@@ -157,6 +171,7 @@ class GroupView:
         self._node_id = node_id
         self.announced: dict[str, Member] = {}
         self.refused: dict[str, Member] = {}
+        self.tombstones: dict[str, tuple[int, ...]] = {}
         self.members: dict[str, Member] = {}
         self.leader = NOBODY
         self.voters: tuple[str, ...] = ()
@@ -176,6 +191,8 @@ class GroupView:
     def update(self) -> None:
         """Choose the group, and find its leader and its voters."""
         self._forget_stopped()
+        if self._is_destroyed(self._known.identity if self._known else 0, self.voters):
+            self.give_up()
         own = self.announced.get(self._node_id)
         if own is not None and not self.is_used and not self.switches and self._node_id not in (*self.voters, *self.members):
             self._choose(None)  # at a start, the entries of other nodes may come before the own one
@@ -256,11 +273,16 @@ class GroupView:
         founded = [one for one in self.announced.values() if one.identity or one.is_leader]
         if own is not None:
             founded = [one for one in founded if _overlap(one.peers, own.peers)]
+        founded = [one for one in founded if not self._is_destroyed(one.identity, one.peers)] or founded
         founded = [one for one in founded if not one.is_learner] or founded  # a learner may be left over from a former group
         stopped = {one.identity for one in founded if one.is_split} - {one.identity for one in founded if one.is_leader}
         founded = [one for one in founded if one.identity not in stopped] or founded
         first = max(founded, key=lambda one: (one.is_leader, -len(one.predecessors)), default=None)
         return first if first is not None and all(_are_related(first, one) for one in founded) else None
+
+    def _is_destroyed(self, identity: int, voters: Collection[str]) -> bool:
+        gone = [node for node in voters if _overlap(self.tombstones.get(node, ()), (0, identity))]
+        return bool(gone) and 2 * len(gone) >= len(voters)
 
     def _belongs(self, member: Member) -> bool:
         if self._known is None:

@@ -24,7 +24,7 @@ from majula import roles
 from majula.messages.base import Address, Message, Role
 from majula.messages.tables import Acknowledgement, Ask, Delta, Snapshot
 from majula.tables.effects import Changed, CompleteVersion, Effect, News, Send
-from majula.tables.gathering import GATHER_S, GatheredTable, Merge, MeshMerge, RemotePart
+from majula.tables.gathering import GATHER_S, Changes, GatheredTable, Merge, MeshMerge, RemotePart
 from majula.tables.holder import TableHolder
 from majula.tables.publisher import LIMITS, Limits, TablePublisher
 
@@ -187,6 +187,10 @@ class TableExchange:
     def flush(self, table: str, now: float) -> list[Effect]:
         """Send the changes of a published table at once."""
         return self._publishers[table][0].flush(now)
+
+    def change_gathered(self, table: str, changes: Changes, now: float) -> list[Effect]:
+        """Publish changes that the merge of a gathered table has made by itself."""
+        return self._gatherings[table][0].change(changes, now)
 
     def confirm(self, table: str, token: int, now: float, *, timeout_s: float = 2.0) -> list[Effect]:
         """Send the changes of a published table at once. `Acknowledged(token)` follows when all its holders have acknowledged

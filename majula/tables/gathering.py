@@ -220,6 +220,14 @@ class GatheredTable:
                 effects += node.flush(now)
         return effects + self._settle(now)
 
+    def change(self, changes: Changes, now: float) -> list[Effect]:
+        """The merge has changed entries of this node for another reason than an owner's message. They are sent at once."""
+        self._publish(changes, now, of_node=True)
+        effects = self.publisher.flush(now)
+        if self.remote is not None:
+            effects += self.remote.publisher.flush(now)
+        return effects
+
     def settle(self, now: float) -> list[Effect]:
         """A holder of a published table has acknowledged something, or is gone."""
         return self._settle(now)

@@ -124,6 +124,7 @@ async def test_each_declared_change_gets_one_entry_that_names_it(nodes: dict[str
     await change("raft.add_member", "n1", group="stock", member="n1")
     await change("raft.remove_member", "n2", group="stock", member="n2")
     await change("raft.lead", "n1", group="stock", member="n1")
+    await change("raft.destroy", "stock", group="stock")
     for verb in ("join", "giveup", "leave"):
         await change(f"elections.{verb}", "jobs", group="jobs")
     for verb in ("start", "stop"):

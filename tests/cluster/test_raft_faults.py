@@ -297,7 +297,7 @@ async def test_learner_a_million_keys_behind_catches_up_under_load(tmp_path: Pat
             await load.goes_on()
             before, began = await keys.status(), time.monotonic()
             async with majula.connect(mesh.nodes["d"].address()) as learner:
-                await learner.raft(GROUP).join()
+                await learner.raft(GROUP).join(timeout_s=600)
             await group.status("d", lambda status: status.at > before.at, timeout_s=600)
             took_s, after = time.monotonic() - began, await keys.status()
             print(f"caught up in {took_s:.1f} s, beside {after.at - before.at} writes and {after.term - before.term} elections")

@@ -459,7 +459,8 @@ async def test_node_gets_no_copy_that_the_policy_of_the_members_forbids(mesh: Me
     with pytest.raises(PermissionDenied, match="raft:orders to clients of node 'd'"):
         await group.get("k")
     await (await mesh.client("a")).raft("orders").put("k", "from a member")
-    await group.join()
+    with pytest.raises(Unavailable, match="allows it raft:orders"):
+        await group.join(timeout_s=2)
     leader = (await (await mesh.client("a")).raft_groups()).groups[0].leader
     assert (await mesh.nodes[leader].until_said("raft.stranger"))["id"] == "d"
     assert not (await group.status(node="d")).at
