@@ -20,7 +20,7 @@ from majula.actorsystem.serving import Bound, serves
 from majula.auth.withdrawal import Withdrawals
 from majula.election import operations
 from majula.election.core import Elections, ElectionSettings
-from majula.election.effects import AskRaft, Confirm, Effect, Hurry, Put, ReportEvent, Wake
+from majula.election.effects import Announce, Ask, Confirm, Effect, Put, ReportEvent, Wake
 from majula.election.operations import (
     CandidateAnswer,
     ElectionEndRequest,
@@ -28,6 +28,7 @@ from majula.election.operations import (
     ElectionsAnswer,
     ElectionsRequest,
     ElectionStatusRequest,
+    PassRequest,
 )
 from majula.election.rows import CANDIDATES, CLOCK, HANDOVER_S
 from majula.errors import Draining, NotFound
@@ -58,9 +59,10 @@ class ElectionGroupActor(MajulaActor):
         self._core: Elections | None = None  # until the gateways have returned the rows
         self._is_recovered = asyncio.Event()
         self._mesh_changes: dict[str, bytes | None] = {}
+        self._unannounced: dict[str, bytes | None] = {}
         self._waiting: dict[tuple[str, str], asyncio.Event] = {}
         self._gateways: set[Role] = set()
-        self._raft_gateway: Role = ""
+        self._way_out: Role = ""
         self._alert: Alert | None = None  # as the links know it
         self._is_draining = False
         self._has_handed_over = asyncio.Event()
@@ -82,8 +84,8 @@ class ElectionGroupActor(MajulaActor):
             self.send(address, self._alert)
         if self._core is not None and has_ended:
             self._core.sessions_ended(role)
-            if role == self._raft_gateway:
-                self._core.raft_requests_lost(now)
+            if role == self._way_out:
+                self._core.requests_lost(now)
         self._step(self._tables.role_changed(role, address, incarnation, now))
 
     def on_message(self, message: Message, sender: Address) -> None:
@@ -93,7 +95,7 @@ class ElectionGroupActor(MajulaActor):
             self.spawn(self._end_session(message), name="election.session_ended")
         elif isinstance(message, OperationResponse) and self._core is not None:
             answer = None if message.code else message.answer
-            self._core.raft_answered(message.number, answer, now, code=message.code, message=message.message)
+            self._core.answered(message.number, answer, now, code=message.code, message=message.message)
         self._step(self._tables.receive(message, sender, now) or [])
 
     def on_writable(self, target: Address) -> None:
@@ -170,6 +172,11 @@ class ElectionGroupActor(MajulaActor):
             async with asyncio.timeout(_RELEASE_S):
                 while elections.is_releasing(*name):
                     await self._waiting.setdefault(name, asyncio.Event()).wait()
+
+    @serves(operations.PASS)
+    async def take_over(self, request: PassRequest, caller: Caller) -> None:
+        (await self._recovered()).take_over(request)
+        self._step([])
 
     @serves(operations.LIST)
     async def list_candidates(self, request: ElectionsRequest, caller: Caller) -> ElectionsAnswer:
@@ -250,14 +257,15 @@ class ElectionGroupActor(MajulaActor):
     def _carry_out(self, effect: Effect, now: float) -> list[TableEffect]:
         match effect:
             case Put(key=key, value=value):
-                for table in (self._backup, self._shared):
-                    table.apply({key: value}, now)
-            case Hurry():
-                return self._tables.flush(_OWN, now)
+                self._backup.apply({key: value}, now)
+                self._unannounced[key] = value
+            case Announce():
+                self._shared.apply(self._unannounced, now)
+                self._unannounced = {}
             case Confirm(number=number, within_s=within_s):
                 return self._tables.confirm(_OWN, number, now, timeout_s=within_s)
-            case AskRaft():
-                self._ask_raft(effect)
+            case Ask():
+                self._ask(effect)
             case Wake(group=group, name=name):
                 if waiting := self._waiting.pop((group, name), None):
                     waiting.set()
@@ -267,10 +275,12 @@ class ElectionGroupActor(MajulaActor):
                 assert_never(effect)
         return []
 
-    def _ask_raft(self, effect: AskRaft) -> None:
-        """Gateways know the way to the leaders."""
-        if self._raft_gateway not in self._gateways:
-            self._raft_gateway = min(self._gateways, default="")
-        request = NodeRequest(effect.number, self.role, "", effect.operation.name, msgspec.msgpack.encode(effect.request))
-        if not self.send_role(self._raft_gateway, request):
+    def _ask(self, effect: Ask) -> None:
+        """Gateways know the way to the leaders and to other nodes."""
+        if self._way_out not in self._gateways:
+            self._way_out = min(self._gateways, default="")
+        request = NodeRequest(
+            effect.number, self.role, effect.node, effect.operation.name, msgspec.msgpack.encode(effect.request)
+        )
+        if not self.send_role(self._way_out, request):
             self.send(self.address, OperationResponse(effect.number, code="unavailable", message="no gateway runs"))

@@ -1,13 +1,13 @@
 """Election groups: of the programs that have joined a group, one is on duty.
 
-There is no protocol between the candidates. Each is a row in a table that all nodes share, and each node applies the same rules
-to these rows, for its own candidates only. A group may be backed by a Raft group; then duty is a key there.
+Each candidate is a row in a table that all nodes share, and each node applies the same rules to these rows, for its own
+candidates only. A group may be backed by a Raft group; then duty is a key there, and nodes pass it on directly.
 
 Read in this order:
 
 - `operations`: what clients can ask for.
 - `rows`: what nodes know of each other's candidates, and the form of tokens.
 - `core`: who is on duty. `effects`: what it asks its actor to do.
-- `lease`: duty as a key of a Raft group.
+- `lease`: duty as a key of a Raft group. `handover`: who gets it next.
 - `hidden`: candidates that `mesh.remote_policy` keeps out.
 """

@@ -19,6 +19,7 @@ A node that is itself the candidate, as in the Go API, pauses for one timeout af
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import count
 from math import inf
 from typing import Final
@@ -29,28 +30,37 @@ from sortedcontainers import SortedList
 
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.auth.withdrawal import Withdrawals
-from majula.election.effects import AskRaft, Confirm, Effect, Hurry, Put, ReportEvent, Wake
+from majula.election.effects import Announce, Ask, Confirm, Effect, Put, ReportEvent, Wake
+from majula.election.handover import line_now
 from majula.election.hidden import HiddenCandidates
 from majula.election.lease import DRIFT, Lease
 from majula.election.operations import (
     JOIN,
     MOST_CANDIDATES,
     MOST_GROUPS,
+    PASS,
     CandidateAnswer,
     CandidateLine,
     ElectionEndRequest,
     ElectionJoinRequest,
+    Line,
+    PassRequest,
     State,
+    duty_key,
 )
 from majula.election.rows import CLOCK, LogicalClock, Row, decode_clock, decode_row, encode, full_name, token_of
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
 from majula.messages.base import DECODE_ERRORS
 from majula.messages.operations import Caller
+from majula.operations import Operation
+from majula.raft import operations as raft
 from majula.tables.mesh import split_mesh_key
 from majula.wire.headers import check_name
 
 # A node that has just started does not know the holders yet. Its peers dial again within 10 s.
 LINKING_S: Final = 10.0
+# While a node has another waiter ahead, the rows of a lock are announced together after this time: `handover` does without them.
+_LATER_S: Final = 0.1
 _MOST_RELEASES: Final = 4 * MOST_GROUPS  # a key that is not freed expires
 
 
@@ -73,7 +83,10 @@ class _Pause(Struct):
 
 
 class _Candidate(Struct):
-    """A candidate of this node. awaited: number of its `Confirm` or `AskRaft`. problem: why the Raft group has last refused."""
+    """A candidate of this node. awaited: number of its `Confirm` or `Ask`. problem: why the Raft group has last refused.
+
+    line: as the node of the former holder has passed it on.
+    """
 
     group: _Group
     name: str
@@ -82,6 +95,7 @@ class _Candidate(Struct):
     busy_until: float
     lease: Lease | None = None
     pause: _Pause | None = None
+    line: Line = Line()
     awaited: int = 0
     problem: str = ""
     heartbeats: int = 0
@@ -90,6 +104,15 @@ class _Candidate(Struct):
     @property
     def expires_at(self) -> float:
         return self.heard_at + self.row.overtime_s if self.name else inf
+
+
+class _Release(Struct):
+    """The key of a candidate that has ended, until it is passed on or deleted. revision: 0 while its last write is under way."""
+
+    candidate: _Candidate
+    lease: Lease
+    revision: int = 0
+    is_deleting: bool = False
 
 
 class _Group:
@@ -144,7 +167,9 @@ class Elections:
         self._changed: dict[str, _Group] = {}
         self._timers: SortedList[tuple[float, str]] = SortedList()
         self._awaited: dict[int, _Candidate] = {}
-        self._releases: dict[int, tuple[Lease, Wake]] = {}  # of candidates that have ended, by the number of their `AskRaft`
+        self._releases: dict[int, _Release] = {}  # by the number of their `Ask`
+        self._has_news = bool(rows)  # rows that are not announced
+        self._announce_at = inf
         self._numbers = count(1)
         self._reachable: set[str] = set()  # nodes whose row `CLOCK` is here
         self._removed_nodes: frozenset[str] = frozenset()
@@ -157,6 +182,7 @@ class Elections:
             if key != CLOCK:
                 group, _, name = key.partition("\n")
                 self._add(group, name, decode_row(value), now)
+        self._announce()
 
     # --- requests of clients
 
@@ -219,10 +245,10 @@ class Elections:
         """End a candidate's duty, if it has one, and if that is the one of the request's token. Raises NotFound."""
         candidate = self._find(request.group, request.candidate, None)
         if candidate.row.counter and request.token in ("", self._token(candidate)):
-            self._end_lease(candidate, has_stopped=bool(request.token))
             self._set(candidate, "standby", reason="it has given up")
             if not candidate.name:
                 candidate.pause = _Pause(set(candidate.group.rows))
+            self._end_lease(candidate, has_stopped=bool(request.token))
 
     def leave(self, request: ElectionEndRequest, caller: Caller) -> None:
         """Remove a candidate. Raises NotFound."""
@@ -233,7 +259,20 @@ class Elections:
 
     def is_releasing(self, group: str, name: str) -> bool:
         """Whether the key of a duty of this candidate is still being freed. A `Wake` follows when that is over."""
-        return any(wake.name == name and wake.group == group for _, wake in self._releases.values())
+        return any((one.candidate.group.name, one.candidate.name) == (group, name) for one in self._releases.values())
+
+    def take_over(self, request: PassRequest) -> None:
+        """Let the first candidate of this node overwrite the key of a holder that has stopped. Raises NotFound."""
+        wanted = (request.line.firsts.get(self._node_id), request.backed_by)
+        own = self._joined[request.group].own.values() if request.group in self._joined else ()
+        candidate = next((one for one in own if (one.row.place, one.row.backed_by) == wanted), None)
+        if candidate is None or not candidate.row.backed_by or candidate.row.counter or candidate.pause is not None:
+            raise NotFound(f"that candidate of {self._node_id} no longer waits in {request.group!r}", group=request.group)
+        self._awaited.pop(candidate.awaited, None)
+        candidate.line = request.line
+        candidate.lease = self._new_lease(candidate, -inf)
+        candidate.lease.give(request.revision)
+        self._touch(request.group)
 
     def lines(self, only: str = "") -> Iterator[CandidateLine]:
         """The candidates of all groups, or of one."""
@@ -296,12 +335,10 @@ class Elections:
         if candidate := self._take_awaited(number):
             candidate.busy_until = min(candidate.busy_until, self._started_at + min(candidate.row.overtime_s, LINKING_S))
 
-    def raft_answered(self, number: int, answer: bytes | None, now: float, *, code: str = "", message: str = "") -> None:
-        """The answer to an `AskRaft`; None: it has failed, with this error."""
+    def answered(self, number: int, answer: bytes | None, now: float, *, code: str = "", message: str = "") -> None:
+        """The answer to an `Ask`; None: it has failed, with this error."""
         if number in self._releases:
-            lease, wake = self._releases.pop(number)
-            lease.answered(answer, now)
-            self._release(lease, wake)
+            self._go_on(self._releases.pop(number), answer, now)
         candidate = self._take_awaited(number)
         if candidate is None or candidate.lease is None:
             return
@@ -312,11 +349,11 @@ class Elections:
             self._effects.append(Wake(candidate.group.name, candidate.name))
         candidate.problem = problem
 
-    def raft_requests_lost(self, now: float) -> None:
-        """No `AskRaft` that is under way will be answered."""
+    def requests_lost(self, now: float) -> None:
+        """No `Ask` that is under way will be answered."""
         numbers = [number for number, candidate in self._awaited.items() if candidate.lease is not None]
         for number in (*numbers, *self._releases):
-            self.raft_answered(number, None, now)
+            self.answered(number, None, now)
 
     def take_effects(self, now: float) -> list[Effect]:
         """Apply the rules to the groups that have changed or are due, and return what to do, in order."""
@@ -330,12 +367,16 @@ class Elections:
                 self._timers.add((group.due, group.name))
             elif not group.rows and group.name not in self._changed:
                 del self._groups[group.name]
+        if now >= self._announce_at:
+            self._announce()
+        elif self._has_news:
+            self._announce_at = min(self._announce_at, now + _LATER_S)
         effects, self._effects = self._effects, []
         return effects
 
     def next_deadline(self) -> float:
         """When to call `take_effects` at the latest; inf: not needed."""
-        return self._timers[0][0] if self._timers else inf
+        return min(self._announce_at, self._timers[0][0] if self._timers else inf)
 
     @property
     def has_candidates(self) -> bool:
@@ -398,20 +439,24 @@ class Elections:
 
     def _follow_lease(self, candidate: _Candidate, now: float, *, is_next: bool) -> float:
         row = candidate.row
-        lease = candidate.lease = candidate.lease or Lease(
-            raft_group=row.backed_by,
-            group=candidate.group.name,
-            holder=full_name(self._node_id, candidate.name),
-            overtime_ms=row.overtime_ms,
-            counter=row.counter,
-            now=now,
-        )
+        lease = candidate.lease = candidate.lease or self._new_lease(candidate, now)
         if request := lease.take_request(now, is_next=is_next):
-            self._effects.append(AskRaft(self._await(candidate), *request))
+            self._effects.append(Ask(self._await(candidate), *request))
         if lease.counter != row.counter:
             reason = f"the Raft group {row.backed_by!r} has not renewed it"
             self._set(candidate, "on_duty" if lease.counter else "standby", counter=lease.counter, reason=reason)
         return lease.next_deadline()
+
+    def _new_lease(self, candidate: _Candidate, now: float) -> Lease:
+        row, holder = candidate.row, full_name(self._node_id, candidate.name)
+        return Lease(
+            raft_group=row.backed_by,
+            group=candidate.group.name,
+            holder=holder,
+            overtime_ms=row.overtime_ms,
+            counter=row.counter,
+            now=now,
+        )
 
     # --- candidates of this node
 
@@ -435,7 +480,7 @@ class Elections:
     def _add(self, group_name: str, name: str, row: Row, now: float) -> None:
         group = self._joined[group_name] = self._touch(group_name)
         candidate = group.own[name] = _Candidate(group, name, row, now, inf)
-        self._publish(candidate, row)
+        self._publish(candidate, row, may_wait=True)
         if row.state == "busy":
             candidate.busy_until = now + row.overtime_s
             self._effects.append(Confirm(self._await(candidate), row.overtime_s))
@@ -448,54 +493,38 @@ class Elections:
             row = replace(row, place=self._tick())
         candidate.row = row
         candidate.state_changes += 1
-        self._publish(candidate, row)
+        self._publish(candidate, row, may_wait=bool(counter))
         if counter:
             self._report("election.won", candidate, token=self._token(candidate))
 
     def _remove(self, candidate: _Candidate, reason: str, *, has_stopped: bool = False) -> None:
         group = candidate.group
-        self._end_lease(candidate, has_stopped=has_stopped or not candidate.row.counter)
         if candidate.row.counter:
             self._report("election.lost", candidate, token=self._token(candidate), reason=reason)
         del group.own[candidate.name]
         if not group.own:
             del self._joined[group.name]
-        self._publish(candidate, None)
+        self._publish(candidate, None, may_wait=has_stopped and bool(candidate.row.counter))
+        self._end_lease(candidate, has_stopped=has_stopped or not candidate.row.counter)
 
-    def _end_lease(self, candidate: _Candidate, *, has_stopped: bool) -> None:
-        """Stop renewing. The key is freed only if the holder relies on it no more, or never has."""
-        lease, candidate.lease = candidate.lease, None
-        self._awaited.pop(candidate.awaited, None)
-        if lease is None or not has_stopped:
-            return
-        wake = Wake(candidate.group.name, candidate.name)
-        if lease.is_writing:
-            self._keep_release(candidate.awaited, lease, wake)
-        else:
-            self._release(lease, wake)
-
-    def _release(self, lease: Lease, wake: Wake) -> None:
-        if request := lease.release():
-            number = next(self._numbers)
-            self._keep_release(number, lease, wake)
-            self._effects.append(AskRaft(number, *request))
-        else:
-            self._effects.append(wake)
-
-    def _keep_release(self, number: int, lease: Lease, wake: Wake) -> None:
-        self._releases[number] = (lease, wake)
-        if len(self._releases) > _MOST_RELEASES:
-            self._effects.append(self._releases.pop(next(iter(self._releases)))[1])
-
-    def _publish(self, candidate: _Candidate, row: Row | None) -> None:
+    def _publish(self, candidate: _Candidate, row: Row | None, *, may_wait: bool = False) -> None:
+        """may_wait: the other nodes need not know at once, if the line of a lock has another candidate of this node."""
         group = self._touch(candidate.group.name)
-        former = group.rows.pop((self._node_id, candidate.name), None)
-        if row is not None:
+        if row is None:
+            del group.rows[self._node_id, candidate.name]
+        else:
             group.rows[self._node_id, candidate.name] = row
         value = None if row is None else encode(row)
         self._effects += (Put(f"{group.name}\n{candidate.name}", value), Wake(group.name, candidate.name))
-        if former is not None and former.counter and group.rows and group.in_line()[0][0] != self._node_id:
-            self._effects.append(Hurry())
+        self._has_news = True
+        others = (one for one in group.own.values() if one is not candidate)
+        if not (may_wait and candidate.row.backed_by and any(not one.row.counter for one in others)):
+            self._announce()
+
+    def _announce(self) -> None:
+        if self._has_news:
+            self._effects.append(Announce())
+        self._has_news, self._announce_at = False, inf
 
     def _await(self, candidate: _Candidate) -> int:
         self._awaited.pop(candidate.awaited, None)
@@ -515,6 +544,71 @@ class Elections:
     def _report(self, event: str, candidate: _Candidate, **fields: str) -> None:
         named = {"group": candidate.group.name, "candidate": full_name(self._node_id, candidate.name)}
         self._effects.append(ReportEvent(event, named | fields))
+
+    # --- the key of a duty that is over
+
+    def _end_lease(self, candidate: _Candidate, *, has_stopped: bool) -> None:
+        """Stop renewing. The key is freed only if the holder relies on it no more, or never has."""
+        lease, candidate.lease = candidate.lease, None
+        self._awaited.pop(candidate.awaited, None)
+        if lease is None or not has_stopped:
+            self._announce()
+        elif lease.is_writing:
+            self._keep(candidate.awaited, _Release(candidate, lease))
+        else:
+            self._pass_on(_Release(candidate, lease))
+
+    def _go_on(self, release: _Release, answer: bytes | None, now: float) -> None:
+        """The last request of a release is answered."""
+        if not release.revision:
+            release.lease.answered(answer, now)
+            self._pass_on(release)
+        elif answer is None and not release.is_deleting:  # that candidate has left, or its node is of an older version
+            self._delete(release)
+        else:
+            self._finish(release)
+
+    def _pass_on(self, release: _Release) -> None:
+        candidate = release.candidate
+        release.revision = release.lease.end()
+        if not release.revision:
+            self._announce()
+            self._finish(release)
+            return
+        group = self._touch(candidate.group.name)
+        waiting = ((node, row.place) for (node, _), row in group.rows.items() if not row.counter)
+        line = line_now(candidate.line, waiting, own_node=self._node_id, reachable=self._reachable, clock=self._clock.highest)
+        request = PassRequest(group.name, candidate.row.backed_by, release.revision, line)
+        node = min(line.firsts, key=lambda node: (line.firsts[node], node), default="")
+        if node == self._node_id:
+            with suppress(NotFound):  # it pauses
+                self.take_over(request)
+                self._finish(release)
+                return
+        elif node:
+            self._ask_for(release, PASS, request, node)
+            return
+        self._delete(release)
+
+    def _delete(self, release: _Release) -> None:
+        """The rows decide who tries next."""
+        self._announce()
+        release.is_deleting = True
+        key = duty_key(release.candidate.group.name)
+        self._ask_for(release, raft.DELETE, raft.DeleteRequest(release.candidate.row.backed_by, key, release.revision))
+
+    def _ask_for(self, release: _Release, operation: Operation, request: Struct, node: str = "") -> None:
+        number = next(self._numbers)
+        self._keep(number, release)
+        self._effects.append(Ask(number, operation, request, node))
+
+    def _keep(self, number: int, release: _Release) -> None:
+        self._releases[number] = release
+        if len(self._releases) > _MOST_RELEASES:
+            self._finish(self._releases.pop(next(iter(self._releases))))
+
+    def _finish(self, release: _Release) -> None:
+        self._effects.append(Wake(release.candidate.group.name, release.candidate.name))
 
     # --- groups, and rows of other nodes
 
@@ -570,4 +664,5 @@ class Elections:
     def _tick(self) -> int:
         number = self._clock.tick()
         self._effects.append(Put(CLOCK, encode(number)))
+        self._has_news = True
         return number

@@ -14,8 +14,8 @@ class Put(Struct, frozen=True):
     value: bytes | None
 
 
-class Hurry(Struct, frozen=True):
-    """Send the table to the other nodes without collecting more changes: the next candidate is at one of them."""
+class Announce(Struct, frozen=True):
+    """Give the other nodes the rows that were put since the last time."""
 
 
 class Confirm(Struct, frozen=True):
@@ -25,12 +25,13 @@ class Confirm(Struct, frozen=True):
     within_s: float
 
 
-class AskRaft(Struct, frozen=True):
-    """Send a request to a Raft group, and call `raft_answered`."""
+class Ask(Struct, frozen=True):
+    """Send a request to a Raft group, or to this node of the mesh, and call `answered`."""
 
     number: int
     operation: Operation
     request: Struct
+    node: str = ""
 
 
 class Wake(Struct, frozen=True):
@@ -47,4 +48,4 @@ class ReportEvent(Struct, frozen=True):
     fields: dict[str, str]
 
 
-Effect = Put | Hurry | Confirm | AskRaft | Wake | ReportEvent
+Effect = Put | Announce | Confirm | Ask | Wake | ReportEvent

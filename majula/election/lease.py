@@ -5,8 +5,9 @@ it *sent* the last write that succeeded. Another candidate takes the key when it
 counted from when it *received* that revision. So two duties never overlap, and no clocks are compared: only their rates must be
 about equal. The key also has the timeout as its TTL, so a lock whose holder has died becomes free while no candidate waits.
 
-A holder that has stopped deletes the key. The candidate that becomes next does not read first: it writes, and expects no key. Its
-write follows the delete into the log, so a hand-over takes about one write. If the key is still there, it waits for its changes.
+The key of a holder that has stopped is given to the next candidate, which overwrites it: a hand-over is one write. Without a next
+one it is deleted. A candidate that becomes next by the rows does not read first: it writes, and expects no key. If the key is
+there, it waits for its changes.
 
 After any failure the key is read again. If it still names this duty, the holder continues. This covers writes whose answer was
 lost, and restarts of the actor.
@@ -60,6 +61,7 @@ class Lease:
         self._overtime_ms, self._overtime_s = overtime_ms, overtime_ms / 1_000
         self._ends_at = now + self._overtime_s if counter else inf
         self._revision = -1
+        self._given = 0  # the revision that a former holder has passed on
         self._seen_until = 0  # the group's revision at the last read
         self._free_at = inf  # if the key still has `_revision` then
         self._is_current = False  # the last request has succeeded
@@ -83,6 +85,7 @@ class Lease:
         """
         if now >= self._ends_at:
             self._lose()
+        is_next = is_next or self._given == self._revision != 0
         has_tried, self._has_tried = self._has_tried, is_next
         if is_next and not (has_tried or self.counter or self.is_writing):
             return self._write(0, now)
@@ -134,12 +137,16 @@ class Lease:
         self._is_current = True
         return True
 
-    def release(self) -> RaftRequest | None:
-        """The request that frees the key at once; None: it does not hold it. Call it when `is_writing` is over."""
-        if not self.counter:
-            return None
+    def give(self, revision: int) -> None:
+        """For a new lease: the duty that the key has recorded at this revision is over."""
+        self._revision, self._given, self._free_at = revision, revision, -inf
+        self._is_current = self._has_tried = True
+
+    def end(self) -> int:
+        """Give up the key, when `is_writing` is over. Returns its revision; 0: it was not held, nor given to this candidate."""
+        revision = max(self._revision, 0) if self.counter or self._given == self._revision else 0
         self._lose()
-        return raft.DELETE, raft.DeleteRequest(self._raft_group, self._key, max(self._revision, 0))
+        return revision
 
     def _write(self, expected: int, now: float) -> RaftRequest:
         self._send(raft.PUT, now)

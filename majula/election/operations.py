@@ -64,6 +64,28 @@ class ElectionEndRequest(msgspec.Struct, frozen=True):
     not_begun: bool = False
 
 
+Counter = Annotated[int, msgspec.Meta(ge=0, lt=10**18)]
+Places = Annotated[dict[ClientName, Counter], msgspec.Meta(max_length=MOST_CANDIDATES)]
+
+
+class Line(msgspec.Struct, frozen=True):
+    """Who waits for a duty. firsts: by node, the place of its first candidate. served: for nodes without one, the place up to
+    which their candidates have left."""
+
+    firsts: Places = {}
+    served: Places = {}
+
+
+class PassRequest(msgspec.Struct, frozen=True):
+    """group: its name. backed_by: its Raft group. revision: of the key of a duty whose work has stopped. line: the first
+    candidate of the asked node in it gets the duty."""
+
+    group: FunctionName
+    backed_by: ClientName
+    revision: Counter
+    line: Line
+
+
 class CandidateAnswer(msgspec.Struct, frozen=True):
     """A candidate, as its node sees it.
 
@@ -195,4 +217,16 @@ LEAVE = Operation(
     audit_fields=("group", "candidate"),
 )
 
-OPERATIONS = (LIST, JOIN, STATUS, GIVE_UP, LEAVE)
+PASS = Operation(
+    name="elections.pass",
+    summary="Between nodes: pass a duty that a Raft group backs to the next candidate.",
+    request=PassRequest,
+    answer=None,
+    scope="elect",
+    scope_field="group",
+    path="",
+    errors=(NotFound,),
+    role=roles.ELECTION_GROUP,
+)
+
+OPERATIONS = (LIST, JOIN, STATUS, GIVE_UP, LEAVE, PASS)

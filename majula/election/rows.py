@@ -10,11 +10,11 @@ candidates may still work. If it stays, they have left.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
-from majula.election.operations import Overtime, State
+from majula.election.operations import Counter, Overtime, State
 from majula.operations import ClientName
 
 CANDIDATES: Final = "candidates"
@@ -27,8 +27,6 @@ HANDOVER_S: Final = 1.0
 
 # The clock follows other nodes no further ahead of the time, so that none can use up the counter: 3,000 years.
 _AHEAD_MS: Final = 10**14
-
-Counter = Annotated[int, msgspec.Meta(ge=0, lt=10**18)]
 
 
 class Row(msgspec.Struct, frozen=True, array_like=True):
@@ -87,6 +85,11 @@ class LogicalClock:
         """A number above all that this node has seen."""
         self._highest = max(self._highest + 1, int(self._wall_clock() * 1_000))
         self.has_ticked = True
+        return self._highest
+
+    @property
+    def highest(self) -> int:
+        """The next tick is above this."""
         return self._highest
 
     def witness(self, number: int) -> bool:

@@ -26,7 +26,18 @@ from tests.cluster.terminal import run_majula
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 OPERATIONS = {operation.name: operation for operation in all_operations()}
-TRAFFIC = ("topics.", "rpc.", "calls.", "messages.", "sessions.", "raft.put", "raft.delete", "raft.write", "tunnels.check")
+TRAFFIC = (
+    "topics.",
+    "rpc.",
+    "calls.",
+    "messages.",
+    "sessions.",
+    "raft.put",
+    "raft.delete",
+    "raft.write",
+    "tunnels.check",
+    "elections.pass",
+)
 """Operations that change nothing of the node: the data of programs, and a probe."""
 NEED_OTHER_NODES = {
     *("cluster.invite", "cluster.revoke_invite", "cluster.join", "cluster.renew", "cluster.confirm", "cluster.remove"),

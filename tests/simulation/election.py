@@ -7,14 +7,16 @@ Always: no token is given twice, and with `backed_by` tokens grow and duties do 
 settled: each part of the network with candidates has one holder; with `backed_by`, only the majority has.
 """
 
+from contextlib import suppress
 from functools import cache, partial
 from math import inf
 
 import msgspec
 
 from majula.election.core import Elections, ElectionSettings
-from majula.election.effects import AskRaft, Confirm, Put, ReportEvent
+from majula.election.effects import Announce, Ask, Confirm, Put, ReportEvent
 from majula.election.operations import ElectionEndRequest, ElectionJoinRequest
+from majula.errors import NotFound
 from majula.messages.operations import Caller
 from majula.raft import operations as raft
 from majula.tables.mesh import mesh_key
@@ -63,11 +65,15 @@ class RaftKey:
 
 
 class Node:
-    """table: its rows. copies: those of the nodes that it reaches. beating: its candidates that send heartbeats."""
+    """table: its rows. announced: those that it sends. is_older: it takes no passed duty.
+
+    copies: those of the nodes that it reaches. beating: its candidates that send heartbeats.
+    """
 
     def __init__(self, world, name, skew_s):
         self.world, self.net, self.name, self.skew_s = world, world.net, name, skew_s
-        self.table, self.copies, self.beating, self.part = {}, {}, [], 0
+        self.table, self.announced, self.copies, self.beating, self.part = {}, {}, {}, [], 0
+        self.is_older = False
 
     def start_actor(self, started_at=-inf):
         now = self.net.now
@@ -86,7 +92,7 @@ class Node:
         self.step()
 
     def restart(self):
-        self.table, self.copies, self.beating = {}, {}, []
+        self.table, self.announced, self.copies, self.beating = {}, {}, {}, []
         for other in self.others():
             if other.part == self.part:
                 other.hold(self.name, {})
@@ -114,13 +120,17 @@ class Node:
                     self.table[key] = value
                 case Confirm(number):
                     self.unconfirmed.append(number)
-                case AskRaft():
+                case Announce():
+                    self.announced = dict(self.table)
+                case Ask(node=node) if node:
+                    self.world.soon(partial(self._ask_node, self.core, effect))
+                case Ask():
                     self.world.soon(partial(self._ask_raft, self.core, effect))
                 case ReportEvent(name, fields):
                     self.net.trace(f"{name} {fields}")
                     if name == "election.won":
                         self.world.won(fields["token"])
-        if any(isinstance(effect, Put) for effect in effects):
+        if any(isinstance(effect, Announce) for effect in effects):
             for other in self.others():
                 self.send(other)
         if (deadline := self.core.next_deadline()) < self.armed_at:
@@ -142,11 +152,13 @@ class Node:
             self.net.at(self.net.now + _RESEND_S, partial(self._deliver, other))
             return
         if other.part == self.part:
-            other.hold(self.name, dict(self.table))
-        if self.unconfirmed and all(node.copies.get(self.name) == self.table for node in self.others() if node.part == self.part):
+            other.hold(self.name, self.announced)
+        if self.unconfirmed and all(
+            node.copies.get(self.name) == self.announced for node in self.others() if node.part == self.part
+        ):
             for node in self.others():
                 if node.part == self.part:
-                    self.hold(node.name, dict(node.table))  # an acknowledgement travels behind the rows of its sender
+                    self.hold(node.name, node.announced)  # an acknowledgement travels behind the rows of its sender
             while self.unconfirmed:
                 self.core.confirmed(self.unconfirmed.pop())
             self.step()
@@ -163,6 +175,15 @@ class Node:
         if changes := [(mesh_key(node, key), table.get(key)) for key in old | table if old.get(key) != table.get(key)]:
             self.core.mesh_changed(changes, self.net.now)
             self.step()
+
+    def _ask_node(self, core, asked):
+        other, arriving = self.world.nodes[asked.node], (None, "not_found")
+        if other.part == self.part and not other.is_older and not self.world.is_lost():
+            with suppress(NotFound):
+                other.core.take_over(asked.request)
+                arriving = (b"", "")
+            other.step()
+        self._arrive(core, asked, arriving)
 
     # --- the Raft group
 
@@ -182,14 +203,17 @@ class Node:
 
     def _answer(self, core, asked):
         answer, code = self.world.key.answer(asked.operation, asked.request)
-        arriving = (None, "unavailable") if self.world.is_lost() else (answer, code)
+        self._arrive(core, asked, (answer, code))
+        return answer
+
+    def _arrive(self, core, asked, arriving):
+        arriving = (None, "unavailable") if self.world.is_lost() else arriving
         answered = partial(self._raft_answered, core, asked.number, *arriving)
         self.world.soon(answered, within_s=4.0 if self.world.is_lost() else 0.005)
-        return answer
 
     def _raft_answered(self, core, number, answer, code):
         if core is self.core:
-            core.raft_answered(number, answer, self.net.now, code=code)
+            core.answered(number, answer, self.net.now, code=code)
             self.step()
             for line in self.own():
                 if line.token:
@@ -287,6 +311,7 @@ def run(plan, *, until=None, trace=False):
         skews_s, backed_by="" if plan.seed % 4 else "orders", seed=plan.seed, trace=print if trace else None, until=until
     )
     world.key.has_ttls = plan.seed % 12 != 0
+    world.nodes["c"].is_older = plan.seed % 20 == 0
     net = world.net
     try:
         for _ in range(max(1, plan.steps // 1_000)):

@@ -76,7 +76,7 @@ def test_late_renewal_does_not_revive_a_duty(holder, key):
 
 def test_holder_loses_a_key_that_was_overwritten_and_does_not_delete_it(holder, key):
     key.answer(PUT, PutRequest("orders", "elect/jobs", "foreign"))
-    assert key.answer(*copy(holder).release()) == (None, "conflict")
+    assert copy(holder).end() != key.revision
     assert [ask(holder, key, 1), ask(holder, key, 1), holder.counter] == [PUT, GET, 0]
 
 
