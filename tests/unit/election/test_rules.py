@@ -1,9 +1,12 @@
 """Who is on duty, on three simulated nodes. The timeout is 3 s, and a node notices a cut within 1 s."""
 
 import pytest
+from msgspec.structs import replace
 
 from majula.auth.withdrawal import Withdrawals
-from majula.election.operations import ElectionEndRequest, ElectionJoinRequest
+from majula.election.operations import ElectionEndRequest, ElectionJoinRequest, Line, PassRequest
+from majula.election.rows import decode_row
+from majula.errors import NotFound
 from majula.messages.operations import Caller
 from majula.raft import operations as raft
 from tests.simulation.election import CALLER, GROUP, RaftKey, World
@@ -124,27 +127,100 @@ def test_lease_is_freed_early_only_by_the_token_of_its_holder(has_stopped, soon)
     assert (holders(world, 0.5), holders(world, 3)) == (soon, "a")
 
 
-def leave(world, name, *, caller=CALLER, **fields):
+def leave(world, name, candidate="x", *, caller=CALLER, **fields):
     node = world.nodes[name]
-    node.beating.clear()
-    node.core.leave(ElectionEndRequest(GROUP, "x", **fields), caller)
+    node.beating = [other for other in node.beating if other != candidate]
+    node.core.leave(ElectionEndRequest(GROUP, candidate, **fields), caller)
     node.step()
 
 
 def release(world, name):
     token, _ = world.duties.popitem()
-    leave(world, name, token=token)
+    leave(world, name, token.partition("/")[2], token=token)
 
 
-@pytest.mark.parametrize("seed", range(10))
-def test_released_lock_goes_to_the_next_in_line_without_any_timer(seed):
-    world = joined(backed_by="orders")
-    world.net.random.seed(seed)  # whether the delete or the next one's write is first
-    for name, following in zip("cabcab", "abcabc", strict=True):
-        release(world, name)
-        assert holders(world, 0.06) == following
-        world.nodes[name].join("x")
-        world.run_for(0.01)
+def holder_within(world, seconds):
+    """The full name of the next holder, as soon as there is one."""
+    for _ in range(round(seconds * 1_000)):
+        world.run_for(0.001)
+        if world.duties:
+            return next(iter(world.duties)).partition("-")[2]
+    return ""
+
+
+def lined_up(line):
+    world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
+    for name in line:
+        world.nodes[name[0]].join(name[2:])
+        world.run_for(0.02)
+    world.run_for(0.2)
+    return world
+
+
+@pytest.mark.parametrize("line", ["a/x b/x c/x", "a/x a/y a/z", "a/x b/x c/x a/y b/y c/y a/z b/z", "a/x a/y b/x a/z c/x b/y"])
+def test_released_lock_goes_round_in_the_order_of_the_line_with_one_write_each(line):
+    world = lined_up(line.split())
+    world.key.asked.clear()
+    for name in line.split() * 3:
+        assert holder_within(world, 0.03) == name
+        release(world, name[0])
+        world.run_for(0.001)
+        world.nodes[name[0]].join(name[2:])
+    assert raft.DELETE not in world.key.asked
+
+
+def test_rows_of_a_busy_lock_are_announced_together_but_not_forgotten():
+    world = lined_up(["a/x", "a/y"])
+    world.nodes["a"].join("z")
+    world.run_for(0.05)
+    assert len(list(world.nodes["b"].core.lines())) == 2
+    world.run_for(0.1)
+    assert len(list(world.nodes["b"].core.lines())) == 3
+
+
+@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("obstacle", ["older", "left", "leaves"])
+def test_lock_that_cannot_be_passed_on_is_deleted_and_taken_at_once(obstacle, seed):
+    world = lined_up(["a/x", "b/x", "c/x"])
+    world.net.random.seed(seed)
+    world.nodes["b"].is_older = obstacle == "older"
+    if obstacle == "left":
+        leave(world, "b", not_begun=True)
+    release(world, "a")
+    if obstacle == "leaves":
+        while world.nodes["b"].core._joined[GROUP].own["x"].line.firsts == {}:
+            world.net.step()
+        leave(world, "b", not_begun=True)
+    assert holder_within(world, 0.08) == ("b/x" if obstacle == "older" else "c/x")
+
+
+def test_passed_lock_outlasts_a_write_that_fails():
+    world = lined_up(["a/x", "b/x"])
+    answer = world.key.answer
+    world.key.answer = lambda *_: (None, "unavailable")
+    release(world, "a")
+    assert holder_within(world, 0.1) == ""
+    world.key.answer = answer
+    assert holder_within(world, 0.3) == "b/x"
+
+
+@pytest.mark.parametrize("changed", [{"backed_by": "other"}, {"backed_by": ""}, {"group": "other"}, {"line": Line({"b": 1})}])
+def test_duty_is_passed_only_to_the_candidate_that_was_meant(changed):
+    world = lined_up(["a/x", "b/x"])
+    place = decode_row(world.nodes["b"].table[f"{GROUP}\nx"]).place
+    meant = PassRequest(GROUP, "orders", world.key.revision, Line({"b": place}))
+    with pytest.raises(NotFound):
+        world.nodes["b"].core.take_over(replace(meant, **changed))
+    world.nodes["b"].core.take_over(meant)
+
+
+def test_passed_revision_that_was_renewed_since_gives_no_duty():
+    world = lined_up(["a/x", "b/x"])
+    place, revision = decode_row(world.nodes["b"].table[f"{GROUP}\nx"]).place, world.key.revision
+    world.run_for(1)
+    world.nodes["b"].core.take_over(PassRequest(GROUP, "orders", revision, Line({"b": place})))
+    world.nodes["b"].step()
+    assert holders(world, 5) == "a"
 
 
 def test_lock_that_is_released_during_a_renewal_is_free_at_once():
