@@ -108,6 +108,11 @@ class RaftKeys:
 
     def _watch(self, member: RaftMember, request: raft.ChangesRequest, later: Later[raft.ChangesAnswer]) -> None:
         """Answer a request for changes, or let it wait for one."""
+        try:
+            requests.check_same_group(member.state, request)
+        except Compacted as error:
+            later.answer(error)
+            return
         timer: asyncio.TimerHandle | None = None
 
         def end(answer: raft.ChangesAnswer | MajulaError) -> None:

@@ -301,7 +301,8 @@ class RaftGroup:
             after: begin with the first change after this revision, in place of the present values, and leave none out.
             type: as in `get`. The value of a deleted key is None.
         Raises:
-            Compacted: only with `after`: keys with the prefix may have had changes that are not kept any more.
+            Compacted: only with `after`: keys with the prefix may have had changes that are not kept any more, or the
+                group was founded anew.
             NotFound: there is no such group when the watch begins.
             ConnectionLost: the client was closed, or has no connection when the watch begins.
             InvalidRequest: a value does not fit `type`; `revision` in the detail is the one of its write.
@@ -309,17 +310,21 @@ class RaftGroup:
         wanted = None if type is None else PayloadType(type)
         known: dict[str, int] = {}
         at = after
+        origin = ""
         has_begun = False
         attempt = 0
         wait_s = _FIRST_WAIT_S
         while True:
             try:
                 if at is None:
-                    changes, known, at = await self._compare(prefix, known, is_first=not has_begun and not present)
+                    changes, known, at, origin = await self._compare(
+                        prefix, known, origin, is_first=not has_begun and not present
+                    )
                 else:
-                    request = raft.ChangesRequest(self._name, at, prefix, wait_s=wait_s if has_begun else 0.0)
+                    request = raft.ChangesRequest(self._name, at, prefix, wait_s=wait_s if has_begun else 0.0, origin=origin)
                     found: raft.ChangesAnswer = await self._ask(raft.CHANGES, request, timeout_s=wait_s + ASK_S)
                     changes, at = list(found.changes), found.at
+                    origin = origin or found.origin
             except Compacted:
                 if after is not None:
                     raise
@@ -485,21 +490,25 @@ class RaftGroup:
             after = page.keys[-1].key
 
     async def _compare(
-        self, prefix: str, known: dict[str, int], *, is_first: bool
-    ) -> tuple[list[ChangeLine], dict[str, int], int]:
-        """What has changed since the keys had the revisions `known`; these; the revision after which to continue."""
+        self, prefix: str, known: dict[str, int], known_origin: str, *, is_first: bool
+    ) -> tuple[list[ChangeLine], dict[str, int], int, str]:
+        """What has changed since the keys had the revisions `known`; these; the revision after which to continue; its origin."""
         at = -1
+        origin = ""
         lines: dict[str, KeyLine] = {}
         async for page in self._pages(prefix, local=False, is_one_revision=False, timeout_s=ASK_S):
-            at = page.at if at < 0 else at  # later changes may have missed the first page
+            if at < 0:  # later changes may have missed the first page
+                at, origin = page.at, page.origin
             lines |= {line.key: line for line in page.keys}
         if is_first:
-            return [], {key: line.revision for key, line in lines.items()}, at
+            return [], {key: line.revision for key, line in lines.items()}, at, origin
+        if known_origin and origin != known_origin:
+            known = dict.fromkeys(known, 0)  # a group that was founded anew gives the same revisions to other values
         changes = [ChangeLine(key, None, at, deleted=True) for key in known if key not in lines]
         # A group that was restored from a backup may have older values again.
         known |= {key: 0 for key, line in lines.items() if line.revision < known.get(key, 0)}
         changes += [ChangeLine(line.key, line.value, line.revision) for line in lines.values()]
-        return changes, known, at
+        return changes, known, at, origin
 
 
 def _typed(line: _Line, key: str, wanted: PayloadType | None) -> _Line:

@@ -89,12 +89,14 @@ class KeyLine(msgspec.Struct, frozen=True):
 
 class ScanAnswer(msgspec.Struct, frozen=True):
     """Ordered by the bytes of the keys. more: there are further keys; ask again with this `at`, `after` the last one.
-    at: the revision at which the keys had these values. age_s: as in the answer of `raft.get`."""
+    at: the revision at which the keys had these values. age_s: as in the answer of `raft.get`.
+    origin: as in the answer of `raft.changes`."""
 
     keys: tuple[KeyLine, ...]
     more: bool
     at: int
     age_s: float = 0.0
+    origin: str = ""
 
 
 # Version 1 refuses unknown fields here, but ignores them in a request. So all that a write can newly say is a field of this.
@@ -162,7 +164,8 @@ class WriteAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 class ChangesRequest(msgspec.Struct, frozen=True):
     """group: name of the group. after: only changes behind this revision. prefix: only of keys that begin with it. limit: changes
-    at most. wait_s: how long to wait if there are none yet. local: ask the nearest member, which may be behind."""
+    at most. wait_s: how long to wait if there are none yet. local: ask the nearest member, which may be behind.
+    origin: of the answer that gave `after`; a group that was founded anew since then answers `compacted`."""
 
     group: GroupName
     after: Revision
@@ -170,6 +173,7 @@ class ChangesRequest(msgspec.Struct, frozen=True):
     limit: PageLimit = 1_000
     wait_s: WaitSeconds = 0.0
     local: bool = False
+    origin: str = ""
 
 
 class ChangeLine(msgspec.Struct, frozen=True):
@@ -183,10 +187,12 @@ class ChangeLine(msgspec.Struct, frozen=True):
 
 class ChangesAnswer(msgspec.Struct, frozen=True):
     """In their order. All changes of one write are in one answer. at: the revision after which to continue, also if there are
-    no changes."""
+    no changes. origin: names the count of revisions, which begins again if the group is destroyed and created; empty: the member
+    is of an older version."""
 
     changes: tuple[ChangeLine, ...]
     at: int
+    origin: str = ""
 
 
 class GroupsRequest(msgspec.Struct, frozen=True):

@@ -8,9 +8,10 @@ from typing import Any, Final
 
 import msgspec
 
-from majula.errors import Conflict, InvalidRequest, LimitReached
+from majula.errors import Compacted, Conflict, InvalidRequest, LimitReached
 from majula.raft import operations as raft
 from majula.raft.commands import Check, Delete, DeletePrefix, Put, PutLeased, Renew, Step
+from majula.raft.problems import identity
 from majula.raft.rows import Removed, Row
 from majula.raft.state import CLEARED, CONFLICT, FULL, NO_LEASE, OFF_DUTY, Outcome, Snapshot, State, encode_part
 from majula.wire.headers import MSGPACK, RAW
@@ -127,7 +128,28 @@ def scan(state: State, request: raft.ScanRequest, age_s: float, now: float) -> r
     more = count < len(rows)
     if more and (at == state.revision or at in state.scans):
         state.scans.hold(at, now)
-    return raft.ScanAnswer(tuple(map(_line, rows[:count])), more, at, age_s)
+    return raft.ScanAnswer(tuple(map(_line, rows[:count])), more, at, age_s, origin(state))
+
+
+def origin(state: State) -> str:
+    """The identity of the founding at which the revisions began. A restore keeps it."""
+    members = state.members
+    return identity(members.predecessors[-1] if members.predecessors else members.group)
+
+
+def check_same_group(state: State, request: raft.ChangesRequest) -> None:
+    """Unless the request is `local`, the state must have all that was committed before it.
+
+    Raises:
+        Compacted: its revision is of a former group of this name.
+    """
+    if request.origin and origin(state) not in ("", request.origin):
+        raise Compacted(f"the group {request.group!r} was founded anew since revision {request.after}: begin without it")
+    if request.after > state.revision and not request.local:
+        raise Compacted(
+            f"the group {request.group!r} is only at revision {state.revision}, so {request.after} is not one of its own."
+            " It may have been founded anew: begin without that revision"
+        )
 
 
 def changes(state: State, request: raft.ChangesRequest, *, unchanged_until: int = 0) -> raft.ChangesAnswer:
@@ -152,7 +174,7 @@ def changes(state: State, request: raft.ChangesRequest, *, unchanged_until: int 
         else raft.ChangeLine(change.key, _value(change), change.revision)
         for change in found
     )
-    return raft.ChangesAnswer(lines, max(request.after, state.revision) if is_all else found[-1].revision)
+    return raft.ChangesAnswer(lines, max(request.after, state.revision) if is_all else found[-1].revision, origin(state))
 
 
 def backup(snapshot: Snapshot, number: int, position: int) -> raft.BackupAnswer:

@@ -41,7 +41,7 @@ class Watches:
     def expire(self, state: State, watch: Watch) -> None:
         """A request has waited long enough."""
         self._waiting.remove(watch.request.prefix, watch)
-        watch.end(ChangesAnswer((), max(watch.request.after, state.revision)))
+        watch.end(ChangesAnswer((), max(watch.request.after, state.revision), requests.origin(state)))
 
     def on_applied(self, state: State, before: int) -> None:
         """The state has changed since this revision: answer those that wait for it."""

@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from benchmarks.before import unpack
 from majula.api.cli.main import main
 from majula.api.sdk.raft_members import running_nodes
-from majula.errors import Conflict, NotFound, PermissionDenied, Unavailable
+from majula.errors import Compacted, Conflict, NotFound, PermissionDenied, Unavailable
 from majula.raft.member_operations import CONFIGURE, ConfigureRequest
 from majula.raft.operations import MemberLine
 from majula.raft.restore import read_member
@@ -78,6 +78,27 @@ async def test_name_is_free_after_destroy_at_all_gateways_and_the_files_can_be_r
     await here.create(["b"])
     await outside.put("other", 1)
     assert (await outside.get("k")).value is None
+
+
+async def test_watches_notice_that_their_group_was_founded_anew(mesh: LastingMesh) -> None:
+    group = (await mesh.client("a")).raft("anew")
+    await group.create(["a"])
+    former = await group.write({"same": "former", "gone": 1})
+    plain, strict = group.watch(), group.watch(after=0)
+    for watch in (plain, strict, plain, strict):
+        await anext(watch)
+
+    await group.destroy()
+    await group.create(["a"])
+    async with asyncio.timeout(PATIENCE_S):
+        with pytest.raises(Compacted, match="only at revision"):
+            await anext(group.watch(after=former.revision))
+        assert (await group.put("same", "new")).revision == former.revision
+        await group.put("later", 1)
+        with pytest.raises(Compacted, match="was founded anew"):
+            await anext(strict)
+        seen = [await anext(plain) for _ in range(3)]
+    assert {change.key: change.value for change in seen} == {"gone": None, "same": "new", "later": 1}
 
 
 async def test_create_refuses_old_files_and_each_advised_command_works(mesh: LastingMesh) -> None:
