@@ -81,7 +81,7 @@ def _print_status(answer: StatusAnswer) -> None:
     print_table(["node", "state", "behind"], lines)
     for one in answer.members:
         if one.problem and one.node != answer.node:
-            click.echo(printable(f"{one.node} does not work: {one.problem}"))
+            click.echo(printable(f"at {one.node}: {one.problem}"))
 
 
 @raft.command("get")

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 from msgspec.structs import asdict
 
 from majula.api.cli.config import DRY_RUN, print_warnings, show_changes
@@ -160,6 +161,8 @@ def destroy(options: NodeOptions, group: str, *, yes: bool, dry_run: bool) -> No
             found: Destruction = await client.raft(group).destroy(node=options.node, dry_run=is_dry, timeout_s=options.timeout_s)
             return found
 
+    if not options.node and click.get_current_context().get_parameter_source("node") is ParameterSource.COMMANDLINE:
+        raise click.UsageError("--node is empty: name a node, or leave it out to take the group down at all nodes")
     if not yes and not dry_run:
         nodes = ", ".join(one.node for one in asyncio.run(run(is_dry=True)).nodes) or "no node that answers"
         effect = printable(f"this takes the group {group!r} down at {nodes}, with all its keys and locks")

@@ -41,6 +41,8 @@ class GroupDestruction(GroupSteps):
             answer: DestroyAnswer = await self._ask(DESTROY, DestroyRequest(self._group, is_dry), node)
         except MajulaError as error:
             raise type(error)(f"{error.message}; {self._advice(node, error)}", **error.detail) from None
+        if not (answer.copies or answer.members or answer.earlier):
+            await self._refuse_misspelled(node)
         if is_dry:
             return Destruction((answer,))
         line = await self._line_without([node])
@@ -52,6 +54,14 @@ class GroupDestruction(GroupSteps):
             f" and `majula raft members remove {names}` takes its vote"
         )
         return Destruction((answer,), warnings=(warning,))
+
+    async def _refuse_misspelled(self, node: str) -> None:
+        """The node has no trace of the group. That is success, unless nobody knows the name and the node runs other groups."""
+        listed: raft.GroupsAnswer = await self._ask(raft.LIST, raft.GroupsRequest())
+        others = [line.group for line in listed.groups if node in running_nodes(line)]
+        if others and all(line.group != self._group for line in listed.groups):
+            text = f"{node} has no entry or files of a Raft group {self._group!r}; its groups are {', '.join(others)}"
+            raise NotFound(text, group=self._group)
 
     async def _everywhere(self, *, is_dry: bool) -> Destruction:
         line = await self._line()

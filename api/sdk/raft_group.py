@@ -317,9 +317,8 @@ class RaftGroup:
         while True:
             try:
                 if at is None:
-                    changes, known, at, origin = await self._compare(
-                        prefix, known, origin, is_first=not has_begun and not present
-                    )
+                    is_first = not has_begun and not present
+                    changes, known, at, origin = await self._compare(prefix, known, origin, is_first=is_first)
                 else:
                     request = raft.ChangesRequest(self._name, at, prefix, wait_s=wait_s if has_begun else 0.0, origin=origin)
                     found: raft.ChangesAnswer = await self._ask(raft.CHANGES, request, timeout_s=wait_s + ASK_S)
@@ -410,6 +409,7 @@ class RaftGroup:
 
     async def join(self, *, dbpath: str = "", node: str = "", timeout_s: float = ASK_S) -> Membership:
         """Make a node a learner of the group, and wait until it has its copy. It does not vote. Its file is changed, too.
+        If the group still waits for some of its founders, it returns at once, without a `leader`.
 
         Args:
             dbpath: directory of the copy, below the `data_dir` of the node; empty: `raft/` and the name of the group.

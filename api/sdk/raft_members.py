@@ -210,11 +210,7 @@ class MemberChange(GroupSteps):
             try:
                 status = await self._working(node)
             except Unavailable as error:
-                line = await self._line()
-                if line.leader or not set(line.missing) - {node} or "state" not in error.detail:
-                    raise
-                waiting = raft.MemberLine(node, str(error.detail["state"]), problem=f"it waits for {', '.join(line.missing)}")
-                return Membership("", line.members, states=(waiting,))
+                return await self._waiting(node, error)
             if peers and status.voters and set(peers) != set(status.voters):
                 raise Conflict(
                     f"the members of the group {self._group!r} are {', '.join(status.voters)}, not {', '.join(peers)}:"
@@ -227,10 +223,16 @@ class MemberChange(GroupSteps):
         return await self._after_entry(read, node)
 
     async def joined(self, node: str) -> Membership:
-        """The group, once the learner has its copy."""
+        """The group, once the learner has its copy, or while its founding waits for nodes that are missing."""
 
         async def read(node: str) -> Membership:
-            return await self._in_use(await self._working(node))
+            try:
+                status = await self._working(node)
+            except Unavailable as error:
+                if error.detail.get("problem_kind") != "founding":
+                    raise
+                return await self._waiting(node, error)
+            return await self._in_use(status)
 
         return await self._after_entry(read, node)
 
@@ -309,9 +311,19 @@ class MemberChange(GroupSteps):
             if node not in status.configured:
                 advice += f", and see whether {allowed}"
             is_busy = bool(status.leader) or status.problem == BEING_READ  # with a large copy
-            raise Unavailable(f"{text}. {advice}", node=node, state=status.state, is_busy=is_busy)
+            raise Unavailable(
+                f"{text}. {advice}", node=node, state=status.state, problem_kind=status.problem_kind, is_busy=is_busy
+            )
         way_out = f"`{self._destroy_command(node)}` puts its files aside"
         raise Conflict(f"{text}. {way_out}", node=node, problem_kind=status.problem_kind)
+
+    async def _waiting(self, node: str, error: Unavailable) -> Membership:
+        """The group, if this error of `_working` is only for lack of other nodes. Else it is raised."""
+        line = await self._line()
+        if line.leader or not set(line.missing) - {node} or "state" not in error.detail or error.detail["is_busy"]:
+            raise error
+        waiting = raft.MemberLine(node, str(error.detail["state"]), problem=f"it waits for {', '.join(line.missing)}")
+        return Membership("", line.members, states=(waiting,))
 
     async def _in_use(self, status: raft.StatusAnswer) -> Membership:
         """The group by this member, if it is the one that the client's gateway uses."""

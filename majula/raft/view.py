@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
+from shlex import quote
 
 import msgspec
 
@@ -237,7 +238,8 @@ class GroupView:
         if not groups:
             return ""
         others = " and ".join(_named(number, nodes) for number, nodes in groups.items())
-        way_out = "`majula raft destroy GROUP --node NODE` for each member of the wrong one"
+        name = quote(next(iter(self.announced.values())).group)
+        way_out = f"`majula raft destroy {name} --node NODE` for each member of the wrong one"
         if self._known is None:
             return f"several groups have this name, and {self._node_id} does not use {others}: run {way_out}"
         return (

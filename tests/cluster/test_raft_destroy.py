@@ -101,6 +101,23 @@ async def test_watches_notice_that_their_group_was_founded_anew(mesh: LastingMes
     assert {change.key: change.value for change in seen} == {"gone": None, "same": "new", "later": 1}
 
 
+async def test_destroy_refuses_an_empty_node_and_a_misspelled_group(mesh: LastingMesh) -> None:
+    a = mesh.nodes["a"]
+    await (await a.connect()).raft("kept").create(["a"])
+    assert "--node is empty" in await run(a, "majula raft destroy kept --node= --yes", fails=True)
+    assert "kept" in await run(a, "majula raft destroy Kept --node a --yes", fails=True)
+    assert "b: no entry and no files" in await run(a, "majula raft destroy kept --node b --yes")
+
+
+async def test_configure_and_join_succeed_before_the_other_founders_are_there(mesh: LastingMesh) -> None:
+    assert "a is founding: it waits for c" in await run(mesh.nodes["a"], "majula raft configure early a c")
+    client = await mesh.client("b")
+    async with asyncio.timeout(PATIENCE_S):
+        while all(line.group != "early" for line in (await client.raft_groups()).groups):
+            pass
+    assert "b is learner: it waits for c" in await run(mesh.nodes["b"], "majula raft join early")
+
+
 async def test_create_refuses_old_files_and_each_advised_command_works(mesh: LastingMesh) -> None:
     a, b, c = mesh.nodes.values()
     group = (await a.connect()).raft("two")
@@ -152,6 +169,7 @@ async def test_node_with_a_second_group_of_the_name_is_added_after_destroy_there
     client = await b.connect()
     await client.ask(CONFIGURE, ConfigureRequest("orders", ("b",)))
     await listed(await a.connect(), lambda line: "two groups" in line.problems.get("b", ""))
+    assert re.search("^at b: two groups .*raft destroy orders --node", await run(a, "majula raft status orders"), re.MULTILINE)
     await run(a, advice(await run(a, "majula raft members add orders b", fails=True)) + " --yes")
     await run(a, "majula raft members add orders b")
     assert (await client.raft("orders").get("k")).value == "right"
