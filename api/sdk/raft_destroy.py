@@ -68,6 +68,9 @@ class GroupDestruction(GroupSteps):
         mesh: routing.NodesAnswer = await self._ask(routing.NODES, routing.NodesRequest(all=True))
         members = {*line.members, *running_nodes(line)}
         found = await self._look_at(members | {one.node for one in mesh.nodes})
+        own = next(one.node for one in mesh.nodes if one.is_self)
+        if is_older(found[own]):  # it passes the request to no other node
+            raise Conflict(f"{own} is of an older version: update it, or use another node; nothing was changed", older=[own])
         members = members or _members_by_files(found)
         found |= await self._look_at(members - found.keys())
         answers = {node: one for node, one in found.items() if isinstance(one, DestroyAnswer)}

@@ -207,6 +207,9 @@ async def test_member_of_the_last_release_is_named_and_its_old_files_fail_create
         await orders.create(["a", "b"])
         with pytest.raises(Conflict, match="update b"):
             await orders.destroy()
+        with pytest.raises(Conflict) as refused:
+            await (await mesh.client("b")).raft("orders").destroy()
+        assert refused.value.detail["older"] == ["b"]
         await orders.put("k", "it still works")
         await orders.remove_member("a")
         await orders.destroy(node="a")
