@@ -211,8 +211,8 @@ class RaftGroupActor(MajulaActor):
     # --- other groups of this name
 
     def _on_groups(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> None:
-        self._splits.apply(entries, removed)
-        self._judge_soon()
+        if self._splits.apply(entries, removed):  # else each election would wake the members of all groups
+            self._judge_soon()
 
     def _judge_soon(self) -> None:
         self._must_judge = True

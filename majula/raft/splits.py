@@ -76,8 +76,9 @@ class Splits:
         self.claim: Claim | None = None
         self.lasting: Claim | None = None
 
-    def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> None:
-        """The table `groups` has changed."""
+    def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> bool:
+        """The table `groups` has changed. Returns whether that concerns this name."""
+        before = dict(self._announced)
         suffix = f"\n{self._group}"
         for key in removed:
             if key.endswith(suffix):
@@ -85,6 +86,7 @@ class Splits:
         for key, value in entries.items():
             if key.endswith(suffix):
                 self._announced[split_mesh_key(key)[0]] = _decode(value)
+        return self._announced != before
 
     def judge(self, own: Member, *, has_rights: Callable[[str], bool], is_denied: Callable[[str], bool]) -> None:
         """Find the other groups, and whether this member stops.

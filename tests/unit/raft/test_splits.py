@@ -141,3 +141,10 @@ def test_members_that_cannot_reach_each_other_claim_no_newest_copy():
     assert not any("newest" in group.problem(name).text for name in "abc")
     assert "The copy at a ends in term 1 with entry 4; b, c may have later writes" in group.problem("a").text
     assert "The copy at c ends in term 1 with entry 3; a, b may have later writes" in group.problem("c").text
+
+
+def test_changes_of_other_names_do_not_concern_a_member():
+    splits = Splits("c", "g")
+    assert not splits.apply({"a\nh": member_entry(Member("h"))[1]}, ["b\nh"])
+    assert splits.apply({"a\ng": member_entry(Member("g"))[1]}, ())
+    assert splits.apply({}, ["a\ng"])
