@@ -1,0 +1,40 @@
+"""The key of a candidate that has ended: to whom it goes, and that the node does not keep it without end."""
+
+from majula.election import core
+from majula.election.handover import line_now
+from majula.election.operations import Line
+from tests.simulation.election import GROUP, World
+from tests.unit.election.test_rules import leave, lined_up, release
+
+
+def test_late_row_of_a_candidate_that_has_had_its_turn_is_not_in_the_line():
+    line = line_now(Line(served={"b": 5}), [("b", 5), ("c", 7)], own_node="a", reachable="bc", clock=9)
+    assert line == Line({"c": 7}, {"a": 9, "b": 5})
+
+
+def test_waiter_that_is_removed_while_it_writes_leaves_the_lock_free():
+    world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
+    node = world.nodes["a"]
+    node.join("x")
+    node.core.stop()
+    node.step()
+    world.run_for(0.05)
+    assert world.duties == {} and world.key.value is None
+
+
+def test_release_whose_request_is_lost_with_the_gateway_ends():
+    world = lined_up(["a/x"])
+    release(world, "a")
+    elections = world.nodes["a"].core
+    assert elections.is_releasing(GROUP, "x")
+    elections.requests_lost(world.net.now)
+    assert not elections.is_releasing(GROUP, "x")
+
+
+def test_oldest_release_is_dropped_when_too_many_have_no_answer(monkeypatch):
+    monkeypatch.setattr(core, "_MOST_RELEASES", 2)
+    world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
+    for name in "xyz":
+        world.nodes["a"].join(name)
+        leave(world, "a", name, not_begun=True)
+    assert [world.nodes["a"].core.is_releasing(GROUP, name) for name in "xyz"] == [False, True, True]
