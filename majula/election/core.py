@@ -18,6 +18,7 @@ A node that is itself the candidate, as in the Go API, pauses for one timeout af
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import count
@@ -33,7 +34,7 @@ from majula.auth.withdrawal import Withdrawals
 from majula.election.effects import Announce, Ask, Confirm, Effect, Put, ReportEvent, Wake
 from majula.election.handover import line_now
 from majula.election.hidden import HiddenCandidates
-from majula.election.lease import DRIFT, Lease
+from majula.election.lease import DRIFT, REFUSALS, Lease
 from majula.election.operations import (
     JOIN,
     MOST_CANDIDATES,
@@ -62,6 +63,8 @@ LINKING_S: Final = 10.0
 # While a node has another waiter ahead, the rows of a lock are announced together after this time: `handover` does without them.
 _LATER_S: Final = 0.1
 _MOST_RELEASES: Final = 4 * MOST_GROUPS  # a key that is not freed expires
+_RELEASE_AGAIN_S: Final = 0.25
+_MOST_RELEASE_TRIES: Final = 200
 
 
 class ElectionSettings(Struct, frozen=True):
@@ -107,12 +110,13 @@ class _Candidate(Struct):
 
 
 class _Release(Struct):
-    """The key of a candidate that has ended, until it is passed on or deleted. revision: 0 while its last write is under way."""
+    """The key of a candidate that has ended, until it is passed on or deleted. revision: 0 while its lease is in doubt."""
 
     candidate: _Candidate
     lease: Lease
     revision: int = 0
     is_deleting: bool = False
+    tries: int = 0
 
 
 class _Group:
@@ -168,6 +172,7 @@ class Elections:
         self._timers: SortedList[tuple[float, str]] = SortedList()
         self._awaited: dict[int, _Candidate] = {}
         self._releases: dict[int, _Release] = {}  # by the number of their `Ask`
+        self._postponed: deque[tuple[float, _Release]] = deque(maxlen=_MOST_RELEASES)  # with the time of their next try
         self._has_news = bool(rows)  # rows that are not announced
         self._announce_at = inf
         self._numbers = count(1)
@@ -338,7 +343,7 @@ class Elections:
     def answered(self, number: int, answer: bytes | None, now: float, *, code: str = "", message: str = "") -> None:
         """The answer to an `Ask`; None: it has failed, with this error."""
         if number in self._releases:
-            self._go_on(self._releases.pop(number), answer, now)
+            self._go_on(self._releases.pop(number), answer, code, now)
         candidate = self._take_awaited(number)
         if candidate is None or candidate.lease is None:
             return
@@ -359,6 +364,8 @@ class Elections:
         """Apply the rules to the groups that have changed or are due, and return what to do, in order."""
         while self._timers and self._timers[0][0] <= now:
             self._touch(self._timers.pop(0)[1])
+        while self._postponed and self._postponed[0][0] <= now:
+            self._try_again(self._postponed.popleft()[1], now)
         while self._changed:
             _, group = self._changed.popitem()
             self._timers.discard((group.due, group.name))
@@ -376,7 +383,9 @@ class Elections:
 
     def next_deadline(self) -> float:
         """When to call `take_effects` at the latest; inf: not needed."""
-        return min(self._announce_at, self._timers[0][0] if self._timers else inf)
+        rules_at = self._timers[0][0] if self._timers else inf
+        release_at = self._postponed[0][0] if self._postponed else inf
+        return min(self._announce_at, rules_at, release_at)
 
     @property
     def has_candidates(self) -> bool:
@@ -453,6 +462,7 @@ class Elections:
             raft_group=row.backed_by,
             group=candidate.group.name,
             holder=holder,
+            place=row.place,
             overtime_ms=row.overtime_ms,
             counter=row.counter,
             now=now,
@@ -555,18 +565,40 @@ class Elections:
             self._announce()
         elif lease.is_writing:
             self._keep(candidate.awaited, _Release(candidate, lease))
+        elif lease.is_in_doubt:
+            self._announce()
+            self._try_again(_Release(candidate, lease), candidate.heard_at)
         else:
             self._pass_on(_Release(candidate, lease))
 
-    def _go_on(self, release: _Release, answer: bytes | None, now: float) -> None:
+    def _go_on(self, release: _Release, answer: bytes | None, code: str, now: float) -> None:
         """The last request of a release is answered."""
         if not release.revision:
-            release.lease.answered(answer, now)
-            self._pass_on(release)
+            release.lease.answered(answer, now, code=code)
+            if release.lease.is_in_doubt:
+                self._postpone(release, now)
+            else:
+                self._pass_on(release)
         elif answer is None and not release.is_deleting:  # that candidate has left, or its node is of an older version
             self._delete(release)
+        elif answer is None and code not in REFUSALS:
+            self._postpone(release, now)
         else:
             self._finish(release)
+
+    def _postpone(self, release: _Release, now: float) -> None:
+        """The Raft group has not answered. When it is back, the key may still name the candidate."""
+        self._announce()
+        self._finish(release)
+        release.tries += 1
+        if release.tries < _MOST_RELEASE_TRIES:
+            self._postponed.append((now + _RELEASE_AGAIN_S, release))
+
+    def _try_again(self, release: _Release, now: float) -> None:
+        if release.is_deleting:
+            self._delete(release)
+        else:
+            self._ask_for(release, *release.lease.read(now))
 
     def _pass_on(self, release: _Release) -> None:
         candidate = release.candidate

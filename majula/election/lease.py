@@ -10,7 +10,7 @@ one it is deleted. A candidate that becomes next by the rows does not read first
 there, it waits for its changes.
 
 After any failure the key is read again. If it still names this duty, the holder continues. This covers writes whose answer was
-lost, and restarts of the actor.
+lost, and restarts of the actor. If it has this candidate's first write, no duty has come of that, and the key counts as given.
 """
 
 from __future__ import annotations
@@ -21,12 +21,15 @@ from typing import Final
 import msgspec
 
 from majula.election.operations import Overtime, duty_key
-from majula.errors import Compacted, Conflict, InvalidRequest
+from majula.errors import Compacted, Conflict, InvalidRequest, NotFound, PermissionDenied
 from majula.operations import Operation
 from majula.raft import operations as raft
 
 DRIFT: Final = 0.99
 """The share of a timeout on which a holder relies. The rest allows for a clock that is slower than those of other machines."""
+
+REFUSALS: Final = frozenset(error.code for error in (Conflict, InvalidRequest, NotFound, PermissionDenied))
+"""After these errors a request has changed nothing, and repeating it does not help."""
 
 _WATCH_S: Final = 1.0  # a request for changes outlasts a candidate that leaves, so it is kept short
 
@@ -34,11 +37,15 @@ RaftRequest = tuple[Operation, msgspec.Struct]
 
 
 class _Value(msgspec.Struct, frozen=True):
-    """The value of the key. counter: of the duty's token; 0 in the first write, whose revision it becomes."""
+    """The value of the key. counter: of the duty's token; 0 in the first write, whose revision it becomes.
+
+    place: tells the holder from others that have had its name. Older nodes write none.
+    """
 
     holder: str
     counter: int
     overtime_ms: Overtime
+    place: int = 0
 
 
 class Lease:
@@ -46,18 +53,23 @@ class Lease:
 
     Args:
         holder: the candidate's full name.
+        place: of the candidate's row.
         counter: of a duty that the candidate had before the actor restarted.
 
     Attributes:
         counter: of its duty; 0: it has none.
         valid_until: nobody else is on duty before this time.
+        is_in_doubt: the outcome of its last write is not known.
     """
 
-    def __init__(self, *, raft_group: str, group: str, holder: str, overtime_ms: int, counter: int, now: float) -> None:
+    def __init__(
+        self, *, raft_group: str, group: str, holder: str, place: int, overtime_ms: int, counter: int, now: float
+    ) -> None:
         self.counter = counter
         self.valid_until = -inf
+        self.is_in_doubt = False
         self._raft_group, self._key = raft_group, duty_key(group)
-        self._holder = holder
+        self._holder, self._place = holder, place
         self._overtime_ms, self._overtime_s = overtime_ms, overtime_ms / 1_000
         self._ends_at = now + self._overtime_s if counter else inf
         self._revision = -1
@@ -107,6 +119,10 @@ class Lease:
             return None
         if self._is_current and now >= write_at:
             return self._write(self._revision, now)
+        return self.read(now)
+
+    def read(self, now: float) -> RaftRequest:
+        """The request for the key. Its answer ends a doubt."""
         self._send(raft.GET, now)
         return raft.GET, raft.GetRequest(self._raft_group, self._key)
 
@@ -117,6 +133,8 @@ class Lease:
     def answered(self, answer: bytes | None, now: float, *, code: str = "") -> bool:
         """The answer to the last request; None: it has failed, with this code. Returns whether the Raft group works."""
         sent, self._sent = self._sent, None
+        if code in REFUSALS:
+            self.is_in_doubt = False
         if sent is raft.PUT and code == InvalidRequest.code and self._has_ttl:
             self._has_ttl = self._has_tried = False  # a member is of a version without TTLs
             self._is_outdated = True
@@ -134,23 +152,24 @@ class Lease:
                 return True
         except msgspec.DecodeError:
             return True  # from another node, and as good as no answer
-        self._is_current = True
+        self._is_current, self.is_in_doubt = True, False
         return True
 
     def give(self, revision: int) -> None:
-        """For a new lease: the duty that the key has recorded at this revision is over."""
+        """For a lease without a duty: the one that the key has recorded at this revision is over."""
         self._revision, self._given, self._free_at = revision, revision, -inf
         self._is_current = self._has_tried = True
 
     def end(self) -> int:
-        """Give up the key, when `is_writing` is over. Returns its revision; 0: it was not held, nor given to this candidate."""
+        """Give up the key, when it is not in doubt. Returns its revision; 0: it was not held, nor given to this candidate."""
         revision = max(self._revision, 0) if self.counter or self._given == self._revision else 0
         self._lose()
         return revision
 
     def _write(self, expected: int, now: float) -> RaftRequest:
         self._send(raft.PUT, now)
-        value = _Value(self._holder, self.counter, self._overtime_ms)
+        self.is_in_doubt = True
+        value = _Value(self._holder, self.counter, self._overtime_ms, self._place)
         ttl_s = self._overtime_s if self._has_ttl else None
         return raft.PUT, raft.PutRequest(self._raft_group, self._key, value, expected, ttl_s=ttl_s)
 
@@ -179,6 +198,9 @@ class Lease:
         if found.revision != self._revision:
             self._revision = found.revision
             self._free_at = now + value.overtime_ms / 1_000 if found.revision else now
+        is_own_first_write = (value.holder, value.place, value.counter) == (self._holder, self._place, 0)
+        if is_own_first_write and self.is_in_doubt and not self.counter:
+            self.give(found.revision)
         if (value.holder, value.counter or found.revision) != (self._holder, self.counter):
             self._lose()
 

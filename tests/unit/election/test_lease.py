@@ -10,7 +10,7 @@ from tests.simulation.election import RaftKey
 
 
 def lease_of(name, overtime_ms=3_000):
-    return Lease(raft_group="orders", group="jobs", holder=name, overtime_ms=overtime_ms, counter=0, now=0)
+    return Lease(raft_group="orders", group="jobs", holder=name, place=1, overtime_ms=overtime_ms, counter=0, now=0)
 
 
 def ask(lease, key, now, *, takes_s=0, is_next=True):

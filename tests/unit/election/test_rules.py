@@ -296,3 +296,69 @@ def test_holder_with_the_high_token_of_a_restored_group_is_seen_by_other_nodes()
     world.nodes["a"].join("x")
     world.run_for(1)
     assert [line.state for line in world.nodes["b"].core.lines()] == ["on_duty"]
+
+
+def lose_answer_of_next_write(world):
+    """The write is applied, and the Raft group fails from then on. Returns the function that ends the failure."""
+    answer = world.key.answer
+
+    def apply_and_fail(operation, request):
+        if operation is not raft.PUT:
+            return answer(operation, request)
+        answer(operation, request)
+        world.key.answer = lambda *_: (None, "unavailable")
+        return None, "unavailable"
+
+    world.key.answer = apply_and_fail
+    return lambda: setattr(world.key, "answer", answer)
+
+
+@pytest.mark.parametrize("leaves_after_s", [0, 0.02, 0.5])
+def test_waiter_that_leaves_frees_a_key_of_which_it_has_not_heard(leaves_after_s):
+    world = lined_up([])
+    recover = lose_answer_of_next_write(world)
+    world.nodes["a"].join("x")
+    world.run_for(leaves_after_s)
+    leave(world, "a", not_begun=True)
+    world.run_for(0.5)
+    assert world.key.revision
+    recover()
+    world.run_for(0.3)
+    assert not world.key.revision
+
+
+def test_waiter_does_not_wait_for_its_own_write_to_expire():
+    world = lined_up([])
+    recover = lose_answer_of_next_write(world)
+    world.nodes["a"].join("x")
+    world.run_for(0.1)
+    recover()
+    assert holder_within(world, 0.3) == "a/x"
+
+
+@pytest.mark.parametrize("has_renewed", [False, True])
+def test_release_outlasts_a_failure_of_the_raft_group(has_renewed):
+    world = lined_up(["a/x"])
+    recover = lose_answer_of_next_write(world)
+    if has_renewed:
+        world.run_for(1)
+    else:
+        world.key.answer = lambda *_: (None, "unavailable")
+    release(world, "a")
+    world.run_for(0.5)
+    recover()
+    world.run_for(0.3)
+    assert not world.key.revision
+
+
+def test_waiter_in_doubt_does_not_free_the_key_of_a_former_candidate_of_its_name():
+    world = lined_up(["a/x"])
+    revision, answer = world.key.revision, world.key.answer
+    leave(world, "a")  # without the token: its work may go on
+    world.key.answer = lambda *_: (None, "unavailable")
+    world.nodes["a"].join("x")
+    leave(world, "a", not_begun=True)
+    world.run_for(0.1)
+    world.key.answer = answer
+    world.run_for(1)
+    assert world.key.revision == revision
