@@ -21,6 +21,7 @@ _log = logging.getLogger("majula.sdk")
 _ASK_S = 10.0
 _LEAVE_S = 2.0  # without an answer the candidate expires
 _TRY_S = 5.0  # for the node and the Raft group to say whether the duty is free
+_LAST_TRY_S = 2.0  # the same, after a wait
 _TRY_AGAIN_S = 0.05
 _RESUME_S = 1.0  # timers stand still in suspend, so a holder reads the clock this often
 
@@ -142,27 +143,23 @@ class Candidate:
                 await self._ask(election.LEAVE, leave, timeout_s=_LEAVE_S)
 
     async def _stand_by_for(self, wait_s: float) -> Duty:
-        """A free duty is taken however short the time is: the wait does not end before one try has."""
+        """A free duty is taken however short the time is: the wait ends with a try, which also says why it has failed."""
         standing = asyncio.create_task(self._stand_by(), name="majula election")
-        trying = asyncio.create_task(self._until_taken(), name="majula election")
-        ends_at = time.monotonic() + wait_s
+        trying = asyncio.create_task(self._until_taken(after_s=wait_s), name="majula election")
         try:
-            await asyncio.wait([standing, trying], timeout=_TRY_S, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([standing, trying], timeout=max(_TRY_S, wait_s + _LAST_TRY_S), return_when=asyncio.FIRST_COMPLETED)
             if standing.done():
                 return standing.result()
-            is_undecided = trying.cancel()
-            found = Unavailable("it is not known yet whether it is free") if is_undecided else trying.result()
-            await asyncio.wait([standing], timeout=max(0.0, ends_at - time.monotonic()))
-            if standing.done():
-                return standing.result()
+            found = trying.result() if trying.done() else Unavailable("it is not known yet whether it is free")
             raise self._not_in_time(found, wait_s)
         finally:
             for task in (standing, trying):
                 task.cancel()
                 task.add_done_callback(_retrieve)
 
-    async def _until_taken(self) -> str | MajulaError:
+    async def _until_taken(self, *, after_s: float) -> str | MajulaError:
         """Wait until another candidate is on duty, and return its name; or why that cannot be told."""
+        await asyncio.sleep(after_s)
         while True:
             await self._until_connected()
             try:
@@ -191,10 +188,9 @@ class Candidate:
     def _not_in_time(self, tried: str | MajulaError, wait_s: float) -> MajulaError:
         """tried: the result of `_until_taken`."""
         group, after = self._request.group, f" after {wait_s:g} s" if wait_s else ""
-        holder = self._announced_holder() or tried
-        if self._problem or isinstance(holder, MajulaError):
-            return Unavailable(f"{group} is not to be had{after}: {self._problem or holder}", group=group)
-        return DeadlineExceeded(f"{group} is held by {holder}{after}", group=group, holder=holder)
+        if self._problem or isinstance(tried, MajulaError):
+            return Unavailable(f"{group} is not to be had{after}: {self._problem or tried}", group=group)
+        return DeadlineExceeded(f"{group} is held by {tried}{after}", group=group, holder=tried)
 
     async def _stand_by(self) -> Duty:
         has_joined = False

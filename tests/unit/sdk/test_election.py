@@ -200,3 +200,19 @@ async def test_time_in_suspend_counts(node):
         node.suspended_s += 1_000
         assert (duty.is_valid, duty.valid_until) == (False, 1)
         assert "in time" in await duty.lost()
+
+
+@pytest.mark.parametrize(("has_majority", "error"), [(True, DeadlineExceeded), (False, Unavailable)])
+async def test_bounded_wait_reports_what_the_raft_group_says_at_its_end(node, has_majority, error):
+    async def ask(operation, request, *, timeout_s):
+        if operation.name != "raft.get":
+            return await node.ask(operation, request, timeout_s=timeout_s)
+        await node.is_silent.wait()
+        if not has_majority:
+            raise Unavailable("no majority")
+        return SimpleNamespace(value={"holder": "m/present"}, ttl_s=1.0)
+
+    node.answers.put_nowait(state(holder="m/former"))
+    candidate = Candidate(ElectionJoinRequest("g", "me", 100, "orders"), ask=ask, until_connected=lambda: asyncio.sleep(0))
+    with pytest.raises(error, match="m/present" if has_majority else "no majority"):
+        await candidate.on_duty(0.01).__aenter__()
