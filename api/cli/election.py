@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from majula.api.cli.exits import FAILED, unfinished
+from majula.api.cli.exits import FAILED, OK, Stopped, unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import print_json, print_table, printable
 from majula.api.cli.requests import (
@@ -154,6 +154,9 @@ def stand_by(options: NodeOptions, group: str, command: tuple[str, ...], **setti
     if command and shutil.which(command[0]) is None:
         raise InvalidRequest(f"there is no command {command[0]!r}")
     job = _Job(command)
+    # Standing by is the work of a candidate. But a lock and a bounded wait have failed if they end before the duty.
+    is_lock = group.startswith(election.lock_group(settings["backed_by"], ""))
+    may_stop = not is_lock and settings["wait_s"] is None
 
     def report(state: str, **fields: str) -> None:
         if options.as_json:
@@ -176,9 +179,11 @@ def stand_by(options: NodeOptions, group: str, command: tuple[str, ...], **setti
         return None
 
     async def take_part(client: majula.Client) -> int | None:
+        nonlocal may_stop
         while True:
             report("waiting")
             async with client.election(group, **settings) as duty:
+                may_stop = True
                 report("on_duty", token=duty.token)
                 if command:
                     return await run_job(duty)
@@ -192,7 +197,11 @@ def stand_by(options: NodeOptions, group: str, command: tuple[str, ...], **setti
     code = None
     with unfinished(bool(command)):
         try:
-            code = run_stoppable(until_stopped(), is_endless=not command)
+            code = run_stoppable(until_stopped())
+        except Stopped as stopped:
+            if command or not may_stop or stopped.number != signal.SIGTERM:
+                raise
+            code = OK
         finally:
             if command and (code is None or not job.has_ended):
                 with suppress(OSError):  # the terminal may be closed

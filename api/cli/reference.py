@@ -30,7 +30,7 @@ The code is 0 where being stopped is the normal end:
 
 | commands | stopped by |
 |---|---|
-| `reply`, `tunnels open`; `elect join` and `raft lock` without a command | SIGTERM |
+| `reply`, `tunnels open`; `elect join` and `raft lock` without a command; a lock or `--wait` only once on duty | SIGTERM |
 | `top`, `ping --count 0` | Ctrl-C |
 | those that only print, such as `status`, or `sub` without `--count` | a closed pipe, as with `head` |
 

@@ -68,6 +68,7 @@ async def end_of(process):
         ((*JOIN, "quit", *POLITE_JOB), "SIGQUIT", 131, "the command was cut off"),
         ((*JOIN, "taken", "--json", "true"), "SIGTERM", -15, "the command has not run"),
         ((*JOIN, "taken"), "SIGTERM", 0, ""),
+        ((*JOIN, "taken", "--wait=1h"), "SIGTERM", -15, ""),
         (("sub", "door", "--retained", "--count=2"), "SIGINT", -2, ""),
         (("ping", "a", "--count=2", "--interval=1h"), "SIGINT", -2, ""),
         (("ping", "a", "--count=0"), "SIGINT", 0, ""),
