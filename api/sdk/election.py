@@ -10,10 +10,13 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Protocol
 
+import msgspec
+
 from majula.api.sdk.requests import Ask
 from majula.election import operations as election
 from majula.election.operations import CandidateAnswer, ElectionEndRequest, ElectionJoinRequest, ElectionStatusRequest
 from majula.errors import Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NotFound, NotNow, Unavailable
+from majula.operations import Operation
 from majula.raft import operations as raft
 
 _log = logging.getLogger("majula.sdk")
@@ -174,7 +177,7 @@ class Candidate:
             return self._announced_holder()
         # The node may not know yet that a holder at another node has left.
         key = raft.GetRequest(self._request.backed_by, election.duty_key(self._request.group))
-        found: raft.GetAnswer = await self._ask(raft.GET, key, timeout_s=_ASK_S)
+        found: raft.GetAnswer = await asyncio.shield(self._begin(raft.GET, key, _ASK_S))
         holder = str(found.value.get("holder", "")) if isinstance(found.value, dict) else ""
         if self._state is None or holder == self._state.candidate:
             return ""
@@ -224,7 +227,7 @@ class Candidate:
         self._has_seen_group |= bool(found.holder)
         if found.problem and not self._has_seen_group and found.group.startswith(election.lock_group(raft_group, "")):
             with contextlib.suppress(NotNow, ConnectionLost):
-                await self._ask(raft.STATUS, raft.StatusRequest(raft_group), timeout_s=_ASK_S)
+                await asyncio.shield(self._begin(raft.STATUS, raft.StatusRequest(raft_group), _ASK_S))
                 self._has_seen_group = True
 
     async def _join(self) -> None:
@@ -267,9 +270,7 @@ class Candidate:
         """One heartbeat. Returns the state, and until which `_clock` a duty lasts. Raises TimeoutError if `duty` ends first."""
         request = ElectionStatusRequest(self._request.group, self._request.candidate, self._token, self._wait_s)
         sent_at = _clock()
-        # Leaving does not cancel the request: the node refuses it then, and the client logs a refusal that nobody waits for.
-        asking = asyncio.create_task(self._ask(election.STATUS, request, timeout_s=self._wait_s + _ASK_S))
-        asking.add_done_callback(_retrieve)
+        asking = self._begin(election.STATUS, request, self._wait_s + _ASK_S)
         while not asking.done():
             if duty is not None and not duty.is_valid:
                 raise TimeoutError
@@ -277,3 +278,9 @@ class Candidate:
         found: CandidateAnswer = asking.result()
         self._token, self._state = found.token, found
         return found, sent_at + found.valid_s
+
+    def _begin(self, operation: Operation, request: msgspec.Struct, timeout_s: float) -> asyncio.Task[Any]:
+        """A request that leaving must not cancel: the client would log a refusal that nobody waits for."""
+        asking = asyncio.create_task(self._ask(operation, request, timeout_s=timeout_s))
+        asking.add_done_callback(_retrieve)
+        return asking

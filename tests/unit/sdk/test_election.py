@@ -169,6 +169,7 @@ async def test_bounded_wait_names_the_holder_and_leaves(node, wait_s):
 )
 async def test_bounded_wait_without_a_decision_is_unavailable(node, monkeypatch, answers, reason):
     monkeypatch.setattr("majula.api.sdk.election._TRY_S", 0.02)
+    monkeypatch.setattr("majula.api.sdk.election._LAST_TRY_S", 0.02)
     monkeypatch.setattr("majula.api.sdk.election._LEAVE_S", 0.01)
     with pytest.raises(Unavailable, match=reason):
         await node.election(*answers, wait_s=0).__aenter__()
@@ -216,3 +217,19 @@ async def test_bounded_wait_reports_what_the_raft_group_says_at_its_end(node, ha
     candidate = Candidate(ElectionJoinRequest("g", "me", 100, "orders"), ask=ask, until_connected=lambda: asyncio.sleep(0))
     with pytest.raises(error, match="m/present" if has_majority else "no majority"):
         await candidate.on_duty(0.01).__aenter__()
+
+
+async def test_try_that_gives_up_still_takes_the_refusal_of_its_read(node, monkeypatch):
+    monkeypatch.setattr("majula.api.sdk.election._TRY_S", 0.02)
+    monkeypatch.setattr("majula.api.sdk.election._LAST_TRY_S", 0.02)
+    read = asyncio.get_running_loop().create_future()
+
+    async def ask(operation, request, *, timeout_s):
+        return await (read if operation.name == "raft.get" else node.ask(operation, request, timeout_s=timeout_s))
+
+    node.answers.put_nowait(JOINED)
+    candidate = Candidate(ElectionJoinRequest("g", "me", 100, "orders"), ask=ask, until_connected=lambda: asyncio.sleep(0))
+    with pytest.raises(Unavailable):
+        await candidate.on_duty(0).__aenter__()
+    assert not read.cancelled()  # else the client logs its refusal
+    read.set_exception(Unavailable())
