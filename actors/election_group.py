@@ -163,7 +163,7 @@ class ElectionGroupActor(MajulaActor):
 
     @serves(operations.LEAVE, bound=_WAITING)
     async def leave(self, request: ElectionEndRequest, caller: Caller) -> None:
-        """Answers when the key is free, so that a try that follows at any node gets it."""
+        """Answers when the key is passed on or deleted, so that a try that follows gets a free lock; after a second at most."""
         elections = await self._recovered()
         name = (request.group, request.candidate)
         elections.leave(request, caller)

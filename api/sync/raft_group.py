@@ -228,7 +228,8 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
             after: begin with the first change after this revision, in place of the present values, and leave none out.
             type: as in `get`. The value of a deleted key is None.
         Raises:
-            Compacted: only with `after`: keys with the prefix may have had changes that are not kept any more.
+            Compacted: only with `after`: keys with the prefix may have had changes that are not kept any more, or the
+                group was founded anew.
             NotFound: there is no such group when the watch begins.
             ConnectionLost: the client was closed, or has no connection when the watch begins.
             InvalidRequest: a value does not fit `type`; `revision` in the detail is the one of its write.
@@ -300,6 +301,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
 
     def join(self, *, dbpath: str = "", node: str = "", timeout_s: float = ASK_S) -> Membership:
         """Make a node a learner of the group, and wait until it has its copy. It does not vote. Its file is changed, too.
+        If the group still waits for some of its founders, it returns at once, without a `leader`.
 
         Args:
             dbpath: directory of the copy, below the `data_dir` of the node; empty: `raft/` and the name of the group.

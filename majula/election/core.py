@@ -273,7 +273,11 @@ class Elections:
         candidate = next((one for one in own if (one.row.place, one.row.backed_by) == wanted), None)
         if candidate is None or not candidate.row.backed_by or candidate.row.counter or candidate.pause is not None:
             raise NotFound(f"that candidate of {self._node_id} no longer waits in {request.group!r}", group=request.group)
+        if candidate.problem:  # the key would stay until it expires
+            raise NotFound(f"{self._node_id} cannot use the Raft group {request.backed_by!r}", group=request.group)
         self._awaited.pop(candidate.awaited, None)
+        if candidate.lease is not None and candidate.lease.is_writing:  # that write may yet get the key, for nobody
+            self._keep(candidate.awaited, _Release(candidate, candidate.lease))
         candidate.line = request.line
         candidate.lease = self._new_lease(candidate, -inf)
         candidate.lease.give(request.revision)
@@ -579,7 +583,7 @@ class Elections:
                 self._postpone(release, now)
             else:
                 self._pass_on(release)
-        elif answer is None and not release.is_deleting:  # that candidate has left, or its node is of an older version
+        elif answer is None and not release.is_deleting:  # that candidate cannot take it, or its node is of an older version
             self._delete(release)
         elif answer is None and code not in REFUSALS:
             self._postpone(release, now)
@@ -613,7 +617,7 @@ class Elections:
         request = PassRequest(group.name, candidate.row.backed_by, release.revision, line)
         node = min(line.firsts, key=lambda node: (line.firsts[node], node), default="")
         if node == self._node_id:
-            with suppress(NotFound):  # it pauses
+            with suppress(NotFound):  # it pauses, or is stalled
                 self.take_over(request)
                 self._finish(release)
                 return
@@ -680,6 +684,8 @@ class Elections:
     def _put_remote_clock(self, node: str, value: bytes | None) -> None:
         if value is None:
             self._reachable.discard(node)
+            for candidate in self._candidates():
+                candidate.line = Line()  # if that node restarts, its places may begin below those that count as served
             if self._clock.has_ticked:
                 self._tick()  # if that node restarts, this row keeps it from using its counters again
             return

@@ -362,3 +362,55 @@ def test_waiter_in_doubt_does_not_free_the_key_of_a_former_candidate_of_its_name
     world.key.answer = answer
     world.run_for(1)
     assert world.key.revision == revision
+
+
+def test_write_that_a_passed_lock_overtakes_does_not_keep_the_key():
+    world = lined_up(["a/x"])
+    node, held_back = world.nodes["b"], []
+    node.join("x")
+    world.run_for(0.05)
+    node._ask_raft = lambda *asked: held_back.append(asked)
+    release(world, "a")
+    node.hold("a", world.nodes["a"].announced)  # it is next by the rows, and writes
+    while not held_back:
+        world.net.step()
+    del node._ask_raft
+    assert holder_within(world, 0.05) == "b/x"
+    release(world, "b")
+    world.run_for(0.05)
+    node._ask_raft(*held_back[0])
+    world.run_for(0.05)
+    assert world.key.value is None
+
+
+def test_waiter_of_a_restarted_node_with_a_slow_clock_gets_its_turn():
+    world = World({"a": 60.0, "b": 0.0, "c": 0.0}, backed_by="orders")
+    for name in ("b/x", "a/x", "a/y"):
+        world.nodes[name[0]].join(name[2:])
+        world.run_for(0.2)
+    release(world, "b")
+    assert holder_within(world, 0.1) == "a/x"
+    world.nodes["b"].restart()
+    world.nodes["b"].join("x")
+    world.run_for(0.2)
+    holders_in_turn = []
+    for _ in range(10):
+        holders_in_turn.append(name := holder_within(world, 0.1))
+        release(world, name[0])
+        world.run_for(0.05)
+        world.nodes[name[0]].join(name[2:])
+    assert "b/x" in holders_in_turn
+
+
+def test_lock_is_not_passed_to_a_node_that_cannot_reach_the_raft_group():
+    world = lined_up(["a/x", "b/x", "c/x"])
+    node = world.nodes["b"]
+
+    def refuse(core, asked):
+        core.answered(asked.number, None, world.net.now, code="unavailable", message="no leader")
+        node.step()
+
+    node._ask_raft = refuse
+    world.run_for(1.5)
+    release(world, "a")
+    assert holder_within(world, 4.1) == "c/x"
