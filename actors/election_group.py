@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import secrets
 import time
+from collections import OrderedDict
 from math import inf
 from typing import assert_never
 
@@ -35,12 +36,14 @@ from majula.errors import Draining, NotFound
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import Alert
 from majula.messages.operations import Caller, NodeRequest, OperationResponse, SessionEnded
+from majula.operations import Operation
 from majula.tables import Acknowledged, Changed, TableExchange
 from majula.tables import Effect as TableEffect
 
 _OWN, _OTHERS = f"node.{CANDIDATES}", f"mesh.{CANDIDATES}"
 _HANDOVER = 0  # number of the last confirmation; those of the core begin at 1
 _RELEASE_S = 1.0
+_AUDITED_LOCKS = 1_024
 _WAITING = Bound(65_536, "too many candidates wait for their state")
 
 
@@ -61,6 +64,7 @@ class ElectionGroupActor(MajulaActor):
         self._mesh_changes: dict[str, bytes | None] = {}
         self._unannounced: dict[str, bytes | None] = {}
         self._waiting: dict[tuple[str, str], asyncio.Event] = {}
+        self._audited_locks: OrderedDict[tuple[str, str], None] = OrderedDict()  # by session and group
         self._gateways: set[Role] = set()
         self._way_out: Role = ""
         self._alert: Alert | None = None  # as the links know it
@@ -138,6 +142,8 @@ class ElectionGroupActor(MajulaActor):
             elections.join(request, caller, now)
         finally:
             self._step([], now)  # also a refused one may have replaced its predecessor
+        if not (operations.is_lock(request.group, request.backed_by) and self._is_repeated(request.group, caller)):
+            self._audit(operations.JOIN, request, caller)
         return elections.describe(request.group, request.candidate, caller, now)
 
     @serves(operations.STATUS, bound=_WAITING)
@@ -166,7 +172,9 @@ class ElectionGroupActor(MajulaActor):
         """Answers when the key is passed on or deleted, so that a try that follows gets a free lock; after a second at most."""
         elections = await self._recovered()
         name = (request.group, request.candidate)
-        elections.leave(request, caller)
+        is_own = elections.leave(request, caller)
+        if not (is_own and (caller.session, request.group) in self._audited_locks):
+            self._audit(operations.LEAVE, request, caller)
         self._step([])
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_RELEASE_S):
@@ -193,6 +201,19 @@ class ElectionGroupActor(MajulaActor):
         await self._is_recovered.wait()
         assert self._core is not None
         return self._core
+
+    def _audit(self, operation: Operation, request: ElectionJoinRequest | ElectionEndRequest, caller: Caller) -> None:
+        self.audit(caller.who, operation.name, {"group": request.group, "candidate": request.candidate, "by": caller.client_id})
+
+    def _is_repeated(self, lock: str, caller: Caller) -> bool:
+        """Whether this connection has asked for the lock before. An entry for each turn would cost two writes to the disk."""
+        if not caller.session:
+            return False
+        is_repeated = (caller.session, lock) in self._audited_locks
+        self._audited_locks[caller.session, lock] = None
+        if len(self._audited_locks) > _AUDITED_LOCKS:
+            self._audited_locks.popitem(last=False)
+        return is_repeated
 
     async def _end_session(self, ended: SessionEnded) -> None:
         (await self._recovered()).sessions_ended(ended.gateway, ended.session)

@@ -30,6 +30,7 @@ from majula.testing.processes import send
 _NODES = 3
 _PATIENCE_S = 60.0
 _WAITERS = 10
+_SLICES = 5  # puts and hand-overs alternate, so that a change of the machine's speed affects both
 PROGRAM, GATEWAY, NODE, SILENT, ETCD = "program killed", "gateway killed", "node killed", "node silent", "etcd: program killed"
 _ROUNDS_PER_FAULT = {PROGRAM: 1, GATEWAY: 5, NODE: 20, SILENT: 20, ETCD: 5}
 
@@ -117,23 +118,27 @@ async def _hand_overs(nodes: list[node.Node], seconds: float) -> HandOvers:
                 await asyncio.sleep(0.05)
         leader = (await clients[0].raft(GROUP).status()).leader
         at_leader = next(client for client in clients if client.node_id == leader).raft(GROUP)
-        puts, ends_at = 0, time.perf_counter() + seconds / 2
-        while time.perf_counter() < ends_at:
-            await at_leader.put("key", puts)
-            puts += 1
-        began = time.perf_counter()
-        waits = await asyncio.gather(*(_take_turns(client, began + seconds) for client in clients))
-        turns = [len(found) for found in waits]
-        return HandOvers(sum(turns) / (time.perf_counter() - began), puts / (seconds / 2), turns, max(map(max, waits)))
+        puts, lock_s = 0, 0.0
+        waits: list[list[float]] = [[] for _ in clients]
+        for _ in range(_SLICES):
+            ends_at = time.perf_counter() + seconds / _SLICES / 2
+            while time.perf_counter() < ends_at:
+                await at_leader.put("key", puts)
+                puts += 1
+            began = time.perf_counter()
+            ends_at = began + seconds / _SLICES
+            await asyncio.gather(*(_take_turns(client, ends_at, own) for client, own in zip(clients, waits, strict=True)))
+            lock_s += time.perf_counter() - began
+        turns = [len(own) for own in waits]
+        return HandOvers(sum(turns) / lock_s, puts / (seconds / 2), turns, max(map(max, waits)))
 
 
-async def _take_turns(client: majula.Client, ends_at: float) -> list[float]:
-    """How long it has waited for each turn."""
-    group, waits = client.raft(GROUP), []
+async def _take_turns(client: majula.Client, ends_at: float, waits: list[float]) -> None:
+    """waits: gets the time that it has waited for each turn."""
+    group = client.raft(GROUP)
     while (asked_at := time.perf_counter()) < ends_at:
         async with group.lock("turns"):
             waits.append(time.perf_counter() - asked_at)
-    return waits
 
 
 async def _majula(scope: Scope, nodes: list[node.Node], fault: str, number: int) -> float:

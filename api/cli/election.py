@@ -155,8 +155,7 @@ def stand_by(options: NodeOptions, group: str, command: tuple[str, ...], **setti
         raise InvalidRequest(f"there is no command {command[0]!r}")
     job = _Job(command)
     # Standing by is the work of a candidate. But a lock and a bounded wait have failed if they end before the duty.
-    is_lock = group.startswith(election.lock_group(settings["backed_by"], ""))
-    may_stop = not is_lock and settings["wait_s"] is None
+    may_stop = not election.is_lock(group, settings["backed_by"]) and settings["wait_s"] is None
 
     def report(state: str, **fields: str) -> None:
         if options.as_json:

@@ -225,7 +225,7 @@ class Candidate:
         """Raise if the Raft group of a lock is unknown or denied. An election waits for it, as does a lock that has seen it."""
         raft_group = self._request.backed_by
         self._has_seen_group |= bool(found.holder)
-        if found.problem and not self._has_seen_group and found.group.startswith(election.lock_group(raft_group, "")):
+        if found.problem and not self._has_seen_group and election.is_lock(found.group, raft_group):
             with contextlib.suppress(NotNow, ConnectionLost):
                 await asyncio.shield(self._begin(raft.STATUS, raft.StatusRequest(raft_group), _ASK_S))
                 self._has_seen_group = True

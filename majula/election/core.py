@@ -61,7 +61,7 @@ from majula.wire.headers import check_name
 # A node that has just started does not know the holders yet. Its peers dial again within 10 s.
 LINKING_S: Final = 10.0
 # While a node has another waiter ahead, the rows of a lock are announced together after this time: `handover` does without them.
-_LATER_S: Final = 0.1
+_LATER_S: Final = 0.2
 _MOST_RELEASES: Final = 4 * MOST_GROUPS  # a key that is not freed expires
 _RELEASE_AGAIN_S: Final = 0.25
 _MOST_RELEASE_TRIES: Final = 200
@@ -255,12 +255,14 @@ class Elections:
                 candidate.pause = _Pause(set(candidate.group.rows))
             self._end_lease(candidate, has_stopped=bool(request.token))
 
-    def leave(self, request: ElectionEndRequest, caller: Caller) -> None:
-        """Remove a candidate. Raises NotFound."""
+    def leave(self, request: ElectionEndRequest, caller: Caller) -> bool:
+        """Remove a candidate. Returns whether it was one of the caller's connection. Raises NotFound."""
         candidate = self._find(request.group, request.candidate, None)
+        is_own = candidate.row.session in ("", caller.session)
         # Only its own connection can know that; another one may mean a former candidate of this name.
-        has_not_begun = request.not_begun and candidate.row.session in ("", caller.session)
+        has_not_begun = request.not_begun and is_own
         self._remove(candidate, "it has left", has_stopped=has_not_begun or request.token == self._token(candidate))
+        return is_own and bool(candidate.row.session)
 
     def is_releasing(self, group: str, name: str) -> bool:
         """Whether the key of a duty of this candidate is still being freed. A `Wake` follows when that is over."""

@@ -32,6 +32,11 @@ def lock_group(raft_group: str, name: str) -> str:
     return f"{raft_group}.lock.{name}"
 
 
+def is_lock(group: str, backed_by: str) -> bool:
+    """Whether an election group is that of a lock."""
+    return bool(backed_by) and group.startswith(lock_group(backed_by, ""))
+
+
 class ElectionJoinRequest(msgspec.Struct, frozen=True):
     """group: its name; it exists while it has candidates. candidate: a name that no other program of this node uses; empty: the
     node itself, which needs no heartbeats. base_overtime_ms: silence after which a candidate is given up; the same for the whole
@@ -166,7 +171,6 @@ JOIN = Operation(
     watches_session=True,
     more_waiting=MOST_GROUPS,  # a heartbeat waits for each group
     outlasts_request=True,
-    audit_fields=("group", "candidate"),
 )
 
 STATUS = Operation(
@@ -214,7 +218,6 @@ LEAVE = Operation(
     cli="elect leave",
     errors=(NotFound,),
     role=roles.ELECTION_GROUP,
-    audit_fields=("group", "candidate"),
 )
 
 PASS = Operation(

@@ -20,6 +20,7 @@ from click.testing import CliRunner, Result
 
 import majula.sync
 from majula.api.cli.main import main
+from majula.election.operations import LEAVE, ElectionEndRequest
 from majula.errors import Conflict, DeadlineExceeded, NotFound, PermissionDenied, Unavailable
 from majula.testing.node import PATIENCE_S
 from majula.wire.backup import START
@@ -413,6 +414,17 @@ async def test_waiter_that_is_cancelled_at_any_moment_leaves_the_lock_free(group
     for _ in range(25):
         within_s *= 0.7 if await take(within_s) else 1.4  # so it ends about when the lock comes
         assert await take(PATIENCE_S)
+
+
+async def test_audit_has_the_first_request_of_a_connection_for_a_lock_and_each_removal_by_another(mesh: MeshRig) -> None:
+    client = await mesh.client("a")
+    for _ in range(2):
+        async with client.raft("orders").lock("audited"):
+            pass
+    async with client.raft("orders").lock("audited") as lock, majula.connect(mesh.nodes["a"].address()) as other:
+        await other.ask(LEAVE, ElectionEndRequest(lock.group, lock.token.partition("/")[2]))
+    entries = [entry.what for entry in await client.audit() if entry.detail.get("group") == lock.group]
+    assert sorted(entries) == ["elections.join", "elections.leave"]
 
 
 async def test_waiters_at_all_nodes_take_turns_and_never_overlap(mesh: MeshRig) -> None:

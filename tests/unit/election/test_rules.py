@@ -153,7 +153,7 @@ def lined_up(line):
     for name in line:
         world.nodes[name[0]].join(name[2:])
         world.run_for(0.02)
-    world.run_for(0.2)
+    world.run_for(0.3)
     return world
 
 
@@ -174,7 +174,7 @@ def test_rows_of_a_busy_lock_are_announced_together_but_not_forgotten():
     world.nodes["a"].join("z")
     world.run_for(0.05)
     assert len(list(world.nodes["b"].core.lines())) == 2
-    world.run_for(0.1)
+    world.run_for(0.2)
     assert len(list(world.nodes["b"].core.lines())) == 3
 
 
