@@ -25,6 +25,7 @@ LONG_FILES = (
     "tests/cluster/test_stalls.py",
     "tests/netns/test_machines.py",
     "tests/cluster/test_raft_restore.py",
+    "tests/cluster/test_raft_faults.py",
     "tests/conformance/clients/test_generated.py",
     "tests/documents/test_guides.py",
     "tests/cluster/test_renewal.py",
