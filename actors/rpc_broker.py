@@ -15,7 +15,7 @@ from math import inf
 from majula import roles
 from majula.actorsystem.actor import MajulaActor, NoConfig
 from majula.messages.base import Address, Message, Role
-from majula.messages.config import GroupDestroyed
+from majula.messages.config import GroupDestroyed, OtherMembers
 from majula.raft.groups import GROUPS, MEMBERS, GroupMerge
 from majula.rpc.services import REGISTRATIONS, SERVICES, ServiceMerge
 from majula.tables import Effect, TableExchange
@@ -31,12 +31,19 @@ class RpcBrokerActor(MajulaActor):
         self._services = ServiceMerge()
         self._tables.gather_with_nodes(REGISTRATIONS, of=roles.GATEWAYS, into=SERVICES, merge=self._services, mesh="services")
         self._groups = GroupMerge()
-        self._tables.gather_with_nodes(
-            MEMBERS, of=roles.RAFT_GROUPS, into=GROUPS, merge=self._groups, mesh="groups", to=(roles.GATEWAYS, roles.RAFT_GROUPS)
+        self._groups_table = self._tables.gather_with_nodes(
+            MEMBERS, of=roles.RAFT_GROUPS, into=GROUPS, merge=self._groups, mesh="groups", to=roles.GATEWAYS
         )
+        self._members: set[Role] = set()
+        self._untold: set[Role] = set()  # members that lack the present entries of their name
         self._arm()
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
+        if role.startswith(roles.RAFT_GROUPS):
+            self._members.discard(role)
+            if address is not None:
+                self._members.add(role)
+                self._untold.add(role)
         self._step(self._tables.role_changed(role, address, incarnation, self.loop.time()))
 
     def on_message(self, message: Message, sender: Address) -> None:
@@ -59,7 +66,15 @@ class RpcBrokerActor(MajulaActor):
     def _step(self, effects: list[Effect]) -> None:
         # The exchange merges the local parts by itself, so there is nothing else to do.
         self._tables.carry_out(effects, self.send, self.loop.time())
+        self._tell_members()
         self._arm()
+
+    def _tell_members(self) -> None:
+        self._untold.update(roles.RAFT_GROUPS + group for group in self._groups.take_changed())
+        self._untold &= self._members
+        for role in list(self._untold) if self._groups_table.is_open else ():
+            if self.send_role(role, OtherMembers(self._groups.others(role.removeprefix(roles.RAFT_GROUPS)))):
+                self._untold.discard(role)
 
     def _arm(self) -> None:
         deadline = self._tables.next_deadline()

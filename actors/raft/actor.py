@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from math import inf
 
@@ -28,7 +28,7 @@ from majula.auth.remote_policy import RemotePolicy
 from majula.errors import ConfigError, Conflict, DiskFull, MajulaError, NotFound, Unavailable
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
-from majula.messages.config import Voters
+from majula.messages.config import OtherMembers, Voters
 from majula.messages.operations import Caller
 from majula.raft import operations as raft
 from majula.raft import requests
@@ -93,7 +93,6 @@ class RaftGroupActor(MajulaActor):
             is_voter=lambda node: self._member is not None and self._member.core.trusts(node),
             may_have_copy=self._may_have_copy,
             on_message=self._on_peer_message,
-            on_groups=self._on_groups,
             on_path=self._on_path,
             on_turn=self._on_turn,
             deadline=lambda: self._member.next_deadline() if self._member is not None else inf,
@@ -158,7 +157,11 @@ class RaftGroupActor(MajulaActor):
             self._transport.wake()
 
     def on_message(self, message: Message, sender: Address) -> None:
-        self._transport.receive(message, sender)
+        if isinstance(message, OtherMembers):
+            self._splits.see(message.entries)
+            self._judge_soon()
+        else:
+            self._transport.receive(message, sender)
 
     def on_frames(self, frames: bytes, sender: Address) -> None:
         self.gather(lambda: self._transport.receive_frames(frames, sender))
@@ -209,10 +212,6 @@ class RaftGroupActor(MajulaActor):
             self._member.core.path_changed(node, life, self._transport.now)
 
     # --- other groups of this name
-
-    def _on_groups(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> None:
-        if self._splits.apply(entries, removed):  # else each election would wake the members of all groups
-            self._judge_soon()
 
     def _judge_soon(self) -> None:
         self._must_judge = True

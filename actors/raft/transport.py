@@ -6,17 +6,14 @@ the limit of their node, and drop what their queues cannot hold.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable
 from typing import assert_never
 
-from majula import roles
 from majula.actors.io.streams import LinkedStreams
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import ProtocolError
-from majula.raft.groups import GROUPS
 from majula.raft.messages import MEMBERS_MAX
 from majula.stream import Closed, Event, Opened, PeerEnded, Received, Requested, Stream, StreamLimits, Writable
-from majula.tables import Changed, Effect
 from majula.wire.frames import PREFIX_BYTES, encode_header, find_frames, pack_frame
 from majula.wire.mesh import BULK, INTERACTIVE, RAFT_TYPE, SNAPSHOT_TYPE, Raft, Snapshot
 
@@ -40,7 +37,6 @@ class RaftTransport(LinkedStreams):
         is_voter: whether a node may send large messages.
         may_have_copy: whether a node may get messages.
         on_message: handles a message: its node, its type and its content. It may raise ProtocolError.
-        on_groups: the table `groups` has changed: its new entries, and the removed keys.
         on_path, on_turn, deadline: see `LinkedStreams`.
     """
 
@@ -55,7 +51,6 @@ class RaftTransport(LinkedStreams):
         is_voter: Callable[[str], bool],
         may_have_copy: Callable[[str], bool],
         on_message: Callable[[str, int, bytes], None],
-        on_groups: Callable[[Mapping[str, bytes], Iterable[str]], None],
         on_path: Callable[[str, int, int], None],
         on_turn: Callable[[], None],
         deadline: Callable[[], float],
@@ -71,8 +66,6 @@ class RaftTransport(LinkedStreams):
             on_turn=on_turn,
             deadline=deadline,
         )
-        self.tables.hold(GROUPS, of=roles.RPC_BROKER)
-        self._on_groups = on_groups
         self._is_voter = is_voter
         self._on_message = on_message
         self._may_have_copy = may_have_copy
@@ -95,15 +88,6 @@ class RaftTransport(LinkedStreams):
         """Break off large messages to nodes that may no longer have a copy."""
         for stream in [one for one in self._outgoing if not self._may_have_copy(one.node)]:
             stream.reset("mesh.remote_policy allows this node no copy", self.wake())
-
-    def carry_out(self, effects: Iterable[Effect]) -> None:
-        others = []
-        for effect in effects:
-            if isinstance(effect, Changed) and effect.table == GROUPS:
-                self._on_groups(effect.entries, effect.removed)
-            else:
-                others.append(effect)
-        super().carry_out(others)
 
     def _receive(self, node: str, chunk: bytes, at: int, end: int) -> None:
         try:

@@ -128,6 +128,12 @@ class GroupDestroyed(Message, frozen=True, array_like=True, tag="config.GroupDes
     identities: tuple[int, ...]
 
 
+class OtherMembers(Message, frozen=True, array_like=True, tag="config.OtherMembers"):
+    """RPC broker to a member of a Raft group: all entries of its name at other nodes, by node, as in the table `groups`."""
+
+    entries: dict[str, bytes]
+
+
 class CountWaiting(Message, frozen=True, array_like=True, tag="config.CountWaiting"):
     """To a store whose engine is to change: how many messages wait in it? number: chosen by the sender."""
 

@@ -7,8 +7,9 @@ Each actor of a group publishes one entry, its *member*. There are four tables, 
     mesh.groups   the members at other nodes, by `NODE\\nGROUP`
     groups        all merged by the RPC broker; entries of other nodes have the same keys as in `mesh.groups`
 
-`view` is what a gateway makes of them, `splits` what a member does. An entry changes only with a leadership or the voters, so the
-tables stay quiet.
+`view` is what a gateway makes of them. An entry changes only with a leadership or the voters, so the tables stay quiet. A member
+gets only the entries of its own name, for `splits`: with the whole table, a failover would cost the square of the number of
+groups.
 
 After `raft.destroy`, the broker of that node adds a `Tombstone` to the last three tables, under the group's name with `TOMBSTONE`
 behind it. It lives in the broker's memory. A node of an older version ignores it as malformed.
@@ -117,6 +118,8 @@ class GroupMerge:
         self._members: dict[str, bytes] = {}
         self._tombstones: dict[str, tuple[int, ...]] = {}
         self._mesh: set[str] = set()
+        self._others: dict[str, dict[str, bytes]] = {}
+        self._changed: set[str] = set()
 
     def destroy(self, group: str, identities: Iterable[int]) -> Changes:
         """The group was destroyed at this node, which had copies with these identities."""
@@ -173,12 +176,29 @@ class GroupMerge:
                 removed = (*removed, key)
                 continue
             self._mesh.add(key)
-            changes[key] = _encode(msgspec.structs.replace(member, node=node))
+            changes[key] = self._others.setdefault(group, {})[node] = _encode(msgspec.structs.replace(member, node=node))
+            self._changed.add(group)
         for key in removed:
             if key in self._mesh:
                 self._mesh.discard(key)
                 changes[key] = None
+                self._remove_other(*split_mesh_key(key))
         return changes
+
+    def _remove_other(self, node: str, group: str) -> None:
+        if self._others.get(group, {}).pop(node, None) is not None:
+            self._changed.add(group)
+            if not self._others[group]:
+                del self._others[group]
+
+    def others(self, group: str) -> dict[str, bytes]:
+        """The entries of this name at other nodes, by node."""
+        return self._others.get(group, {})
+
+    def take_changed(self) -> set[str]:
+        """The names whose `others` have changed since the last call."""
+        changed, self._changed = self._changed, set()
+        return changed
 
     def for_mesh(self, key: str) -> bytes | None:
         if key in self._tombstones:

@@ -15,7 +15,7 @@ lose their rights, or when the operator deletes the file.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from shlex import quote
 from typing import Final
 
@@ -23,7 +23,6 @@ import msgspec
 
 from majula.raft.groups import Member
 from majula.raft.problems import Problem, identity, listed
-from majula.tables.mesh import split_mesh_key
 
 SPLIT: Final = "split"
 """The file in the directory of a group that holds a `Claim`."""
@@ -76,17 +75,9 @@ class Splits:
         self.claim: Claim | None = None
         self.lasting: Claim | None = None
 
-    def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> bool:
-        """The table `groups` has changed. Returns whether that concerns this name."""
-        before = dict(self._announced)
-        suffix = f"\n{self._group}"
-        for key in removed:
-            if key.endswith(suffix):
-                self._announced.pop(split_mesh_key(key)[0], None)
-        for key, value in entries.items():
-            if key.endswith(suffix):
-                self._announced[split_mesh_key(key)[0]] = _decode(value)
-        return self._announced != before
+    def see(self, entries: Mapping[str, bytes]) -> None:
+        """These are all members of this name at other nodes now."""
+        self._announced = {node: _decode(value) for node, value in entries.items()}
 
     def judge(self, own: Member, *, has_rights: Callable[[str], bool], is_denied: Callable[[str], bool]) -> None:
         """Find the other groups, and whether this member stops.

@@ -84,7 +84,7 @@ class TableExchange:
         self._limits = limits
         self._roles: dict[Role, Address] = {}
         self._names: dict[Address, Role] = {}
-        self._publishers: dict[str, tuple[TablePublisher, Role | tuple[Role, ...]]] = {}
+        self._publishers: dict[str, tuple[TablePublisher, Role]] = {}
         self._held: dict[str, _Held] = {}
         self._gatherings: dict[str, tuple[GatheredTable, Role]] = {}
         self._meshes: dict[str, GatheredTable] = {}
@@ -132,7 +132,7 @@ class TableExchange:
         into: str,
         merge: MeshMerge,
         mesh: str,
-        to: Role | tuple[Role, ...] | None = None,
+        to: Role | None = None,
         gather_s: float = GATHER_S,
     ) -> TablePublisher:
         """Like `gather`, but shared with other nodes: the local parts also form `node.<mesh>` for the router, and its
@@ -449,7 +449,5 @@ class TableExchange:
         return [Send(to=address, message=message) for message in messages]
 
 
-def _is(role: Role, wanted: Role | tuple[Role, ...]) -> bool:
-    if isinstance(wanted, tuple):
-        return any(_is(role, one) for one in wanted)
+def _is(role: Role, wanted: Role) -> bool:
     return role.startswith(wanted) if wanted.endswith(":") else role == wanted

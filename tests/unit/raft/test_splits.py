@@ -3,7 +3,7 @@
 import pytest
 
 from majula.errors import ConfigError
-from majula.raft.groups import Member, member_entry
+from majula.raft.groups import GroupMerge, Member, member_entry
 from majula.raft.splits import SPLIT, Claim, Splits
 from majula.raft.store import Store
 from tests.unit.raft.group import Group
@@ -14,21 +14,22 @@ class Sight:
 
     def __init__(self, peers, *, node="c", identity=2, predecessors=()):
         self.own = Member("g", 1, True, node not in peers, tuple(peers), identity=identity, predecessors=predecessors)
-        self.splits = Splits(node, "g")
+        self.splits, self.merge = Splits(node, "g"), GroupMerge()
         self.without_rights = self.denied = ""
         self.sees(peers.replace(node, ""), peers, identity=identity)
 
     def sees(self, nodes, peers, *, leader="", identity=1, **more):
         for node in nodes:
             member = Member("g", 1, node == leader, node not in peers, tuple(peers), identity=identity, **more)
-            self.splits.apply({f"{node}\ng": member_entry(member)[1]}, ())
+            self.merge.apply_mesh({f"{node}\ng": member_entry(member)[1]}, ())
         return self.is_stopped()
 
     def loses(self, nodes):
-        self.splits.apply({}, [f"{node}\ng" for node in nodes])
+        self.merge.apply_mesh({}, [f"{node}\ng" for node in nodes])
         return self.is_stopped()
 
     def is_stopped(self):
+        self.splits.see(self.merge.others("g"))
         self.splits.judge(self.own, has_rights=lambda node: node not in self.without_rights, is_denied=self.denied.__contains__)
         return self.splits.problem("db") is not None
 
@@ -144,7 +145,8 @@ def test_members_that_cannot_reach_each_other_claim_no_newest_copy():
 
 
 def test_changes_of_other_names_do_not_concern_a_member():
-    splits = Splits("c", "g")
-    assert not splits.apply({"a\nh": member_entry(Member("h"))[1]}, ["b\nh"])
-    assert splits.apply({"a\ng": member_entry(Member("g"))[1]}, ())
-    assert splits.apply({}, ["a\ng"])
+    merge, entry = GroupMerge(), member_entry(Member("h"))[1]
+    merge.apply_mesh({"a\nh": entry}, ["b\ng"])
+    assert (merge.take_changed(), merge.take_changed(), list(merge.others("h")), merge.others("g")) == ({"h"}, set(), ["a"], {})
+    merge.apply_mesh({}, ["a\nh"])
+    assert (merge.take_changed(), merge.others("h")) == ({"h"}, {})
