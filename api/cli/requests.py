@@ -12,7 +12,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import wraps
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
 
@@ -218,12 +218,13 @@ def run_stoppable(work: Coroutine[Any, Any, T], *, is_endless: bool = False) -> 
 
 def on_stop_signals(handle: Callable[[int], object]) -> None:
     """Let the running event loop call `handle` with each signal that would end the process."""
-    if sys.platform == "win32" or threading.current_thread() is not threading.main_thread():
-        return  # there, asyncio handles no signals but Ctrl-C
-    for name in _STOP_SIGNALS:
-        number = signal.Signals[name]
-        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
-            asyncio.get_running_loop().add_signal_handler(number, handle, number)
+    if threading.current_thread() is not threading.main_thread():
+        return
+    with suppress(NotImplementedError):  # on Windows, asyncio handles no signals but Ctrl-C
+        for name in _STOP_SIGNALS:
+            number = getattr(signal, name, None)
+            if number is not None and signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
+                asyncio.get_running_loop().add_signal_handler(number, handle, number)
 
 
 def warn_of_wildcards(pattern: str) -> None:

@@ -24,6 +24,12 @@ async def has_findings(node, *codes):
     assert (await findings(node)).keys() == set(codes)
 
 
+async def has_stopped_for_good(node):
+    """Until the other group has a leader, the stop is not stored."""
+    assert (node.data_dir / "raft/g" / SPLIT).exists()
+    await has_findings(node, "raft_not_working")
+
+
 @pytest.fixture
 async def nodes(tmp_path):
     async with Mesh(["a", "b", "c"], shape="full", folder=tmp_path, extra=SETTINGS) as mesh:
@@ -33,7 +39,7 @@ async def nodes(tmp_path):
         shutil.rmtree(c.data_dir / "raft")
         c.config.write_text(c.config.read_text().replace("[a, b, c]", "[c]"))
         await start_again(c)
-        await eventually(has_findings, c, "raft_not_working")
+        await eventually(has_stopped_for_good, c)
         yield a, b, c
 
 
@@ -46,7 +52,6 @@ async def test_founder_that_another_group_lists_stops_and_counts_as_missing(node
     assert status.members[-1].state == "missing" and "majula raft destroy g" in status.warning
     status = await (await c.connect()).raft("g").status()
     assert (status.state, status.leader, status.problem_kind) == ("stopped", "", "split")
-    assert (c.data_dir / "raft/g" / SPLIT).exists()
 
 
 @pytest.mark.long

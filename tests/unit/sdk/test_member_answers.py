@@ -47,7 +47,7 @@ async def test_destroy_fails_while_a_member_is_away_and_says_what_to_run_there()
         if operation is raft.LIST:
             return raft.GroupsAnswer((raft.GroupLine("g", "", ("a", "b"), missing=tuple(missing)),))
         if operation is routing.NODES:
-            return SimpleNamespace(nodes=())
+            return SimpleNamespace(nodes=[SimpleNamespace(node="a", is_self=True)])
         if node == "b":
             raise NoSuchNode("b is away")
         if not request.dry_run:

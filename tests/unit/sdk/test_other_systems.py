@@ -123,9 +123,9 @@ def test_commands_for_a_local_node_say_that_it_needs_linux(command: list[str]) -
 def test_a_command_serves_on_a_loop_without_signal_handlers() -> None:
     program = """
 type(loop).add_signal_handler = asyncio.AbstractEventLoop.add_signal_handler
-from majula.api.cli.requests import Ending
+from majula.api.cli.requests import on_stop_signals
 async def main():
-    Ending().begin()
+    on_stop_signals(print)
 loop.run_until_complete(main())
 """
     done = run(ELSEWHERE + program)
