@@ -20,12 +20,13 @@ from tests.crashes import STATE_LOG, CrashCheck, unwatch_log, watch_log
 from tests.skips import SkipCheck
 from tests.workers import Workers
 
-# A shell starts a background job with Ctrl-C ignored, `nohup` one with SIGHUP ignored, and a node respects what it inherits:
+# A shell starts a background job with Ctrl-C and SIGQUIT ignored, `nohup` one with SIGHUP, and a node respects what it inherits:
 # tests that send these would wait for ever. Handlers are not inherited by other programs, so theirs is the default again.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
-if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
-    signal.signal(signal.SIGHUP, lambda *_: None)
+for _ignored in (signal.SIGHUP, signal.SIGQUIT):
+    if signal.getsignal(_ignored) == signal.SIG_IGN:
+        signal.signal(_ignored, lambda *_: None)
 
 # Hundreds of processes are started. Without bytecode files each would compile the package anew, which takes longer than its test.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

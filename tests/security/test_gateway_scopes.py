@@ -64,6 +64,8 @@ SHORTEST: dict[str, Any] = {
     "targets": [{"url": "a"}],
     "direction": "upload",
     "invite": "0" * 16,
+    "revision": 1,
+    "line": {},
 }
 """Of what is no name."""
 
