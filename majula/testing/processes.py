@@ -12,9 +12,9 @@ from collections import deque
 
 import psutil
 
-_PORTS = range(10_000, 32_768, 2)
+_PORTS = range(10_100, 32_768, 2)
 """Below the range for outgoing connections, so that none of them takes a port before the node has bound it. Every second one,
-because a public node also takes the port after its own."""
+because a public node also takes the port after its own. Above 10080, the highest of the ports that browsers refuse."""
 
 _KEPT_CLAIMS = 128
 _claims: deque[int] = deque()  # descriptors
