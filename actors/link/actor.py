@@ -568,9 +568,11 @@ class LinkActor(MajulaActor):
         running, dropped = self.roles(), self._forwarder.dropped
         for role, frames in batches.items():
             address = running.get(role)
-            if address is None:
+            if address is not None and self.send_frames(address, frames):
+                continue
+            if address is None or self.is_gone(address):
                 dropped["no_role"] = dropped.get("no_role", 0) + len(frames)
-            elif not self.send_frames(address, frames):
+            else:
                 refuse(frames)
                 self._schedule_flush()  # for what is returned
 

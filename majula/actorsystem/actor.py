@@ -198,6 +198,10 @@ class MajulaActor(Actor):
         """Queued bytes for the process of `target`."""
         return self._mailbox.endpoint.pending_bytes(target)
 
+    def is_gone(self, target: Address) -> bool:
+        """Whether a send has failed because `target` has ended. The registry says so only a moment later."""
+        return self._mailbox.endpoint.is_gone(target)
+
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> asyncio.Task[Any]:
         """Run a task. An unhandled exception in it ends the actor. The end of the actor cancels it."""
         return self._mailbox.spawn(coroutine, name)

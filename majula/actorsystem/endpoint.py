@@ -166,6 +166,11 @@ class Endpoint:
         connection = self._peers.get(split(target)[0])
         return connection.outbox.pending_bytes if connection is not None else 0
 
+    def is_gone(self, target: Address) -> bool:
+        """Whether `target` is known to have ended."""
+        route = self._find_route(target)
+        return route is None or (route[0] is None and route[1] not in self.mailboxes)
+
     def queues(self) -> dict[str, int]:
         """Queued bytes by peer, without empty queues."""
         return {c.peer: c.outbox.pending_bytes for c in self._connections if c.outbox.pending_bytes}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -11,7 +12,7 @@ import pytest_asyncio
 
 from majula.messages import link
 from majula.messages.link import Seen
-from majula.messages.supervision import Drain
+from majula.messages.supervision import Drain, Ping, Pong, Roles
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import BULK, INTERACTIVE, TOPIC, Trace, decode_forward_header, decode_link_header
 from tests.actors.supervision.rig import FAULTS, record_recovery
@@ -96,6 +97,22 @@ async def test_a_link_that_dies_is_gone_at_the_other_side_and_dialed_again(
     await nodes.up()
     record_recovery("link", fault, time.monotonic() - began, request.node.nodeid)
     assert nodes.a.reason("link:client").startswith(FAULTS[fault])
+
+
+async def test_frames_for_a_role_that_has_just_died_do_not_come_back_as_congestion(tmp_path: Path) -> None:
+    async with TwoNodes(tmp_path) as nodes:
+        await nodes.up()
+        b, server = nodes.b, nodes.b.roles["link:server"].address
+        outdated = b.roles | {GATEWAY: msgspec.structs.replace(b.roles[GATEWAY], address="a999")}
+        b.outside.send(server, Roles(version=1_000, entries=outdated))
+        await b.outside.ask(server, Ping(1), 30)
+        nodes.a.tell_frames(frame("a", "b", b"request", flags=INTERACTIVE, role=GATEWAY))
+        dropped = {}
+        while not dropped:
+            pong = await b.outside.ask(server, Ping(1), 30)
+            assert isinstance(pong, Pong)
+            dropped = {name: count for name, count in pong.statistics.items() if name.startswith("dropped_") and count}
+        assert dropped == {"dropped_no_role_total": 1}
 
 
 async def test_a_link_that_listens_is_killed_and_dialed_again(nodes: TwoNodes) -> None:
