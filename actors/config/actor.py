@@ -505,23 +505,24 @@ class ConfigActor(MajulaActor):
             self._all_applied.set()
 
     def _send_settings(self, settings: Mapping[Role, bytes]) -> set[Role]:
-        """Send roles their new settings; return the roles that got them.
+        """Send roles their new settings; return the roles that are to confirm them.
 
         Supervisors come first: a role that crashes on its new settings must not restart with the old ones. The runner gets all of
         them, for the case that it restarts the whole tree.
         """
         condition = self._live.condition()
-        reached = set()
+        running = set()
         for role, encoded in settings.items():
             message = Settings(role, encoded, condition.revision)
             for supervisor in [name for name in self.roles() if name.startswith(roles.SUPERVISORS)]:
                 self.send_role(supervisor, message)
-            if role != roles.RUNNER and not role.startswith(roles.SUPERVISORS) and self.send_role(role, message):
-                reached.add(role)
+            if role in self.roles() and not role.startswith(roles.SUPERVISORS):
+                self.send_role(role, message)
+                running.add(role)  # also if it has just died: its supervisor may have started it again with the old settings
             self._send_runner(message)
         self._send_runner(condition)
         self.findings_changed()
-        return reached
+        return running
 
     def _send_runner(self, message: Message) -> None:
         if self._runner:

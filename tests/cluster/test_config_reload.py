@@ -120,13 +120,15 @@ async def test_change_is_not_answered_before_a_gateway_obeys_that_was_started_wh
     role = f"gateway:{node.ports[1]}"
     former, data = await node.pid(role), await node.pid("supervisor:data")
     await node.pause("supervisor:root")
-    os.kill(former, signal.SIGKILL)
-    async with asyncio.timeout(PATIENCE_S):
-        while not any(_is_gateway(pid, role) for pid in descendants(data) - {former}):
-            await asyncio.sleep(0.002)  # its supervisor has started it; nobody can say so
-    await Api(node, 1).set_hosts("attic.local")
-    assert await Api(node, 1).serves("attic.local")
-    await node.resume("supervisor:root")
+    try:
+        os.kill(former, signal.SIGKILL)
+        async with asyncio.timeout(PATIENCE_S):
+            while not any(_is_gateway(pid, role) for pid in descendants(data) - {former}):
+                await asyncio.sleep(0.002)  # its supervisor has started it; nobody can say so
+        await Api(node, 1).set_hosts("attic.local")
+        assert await Api(node, 1).serves("attic.local")
+    finally:
+        await node.resume("supervisor:root")
     await node.wait_ready()
 
 

@@ -25,7 +25,7 @@ from majula.errors import ConfigError, Conflict, DiskFull, MajulaError
 from majula.messages.auth import Audit, Spend, Spent, Used
 from majula.messages.base import Address, Message
 from majula.messages.config import Attach, Condition, Prepare, Prepared, Reload, RunnerSettings, Settings
-from majula.messages.supervision import ChildSpec, Stop
+from majula.messages.supervision import ChildSpec, Roles, Stop
 from majula.messages.telemetry import Event
 from majula.tunnel import operations as tunnel
 from tests.actors.supervision.rig import PATIENCE_S, record_recovery
@@ -125,6 +125,16 @@ async def test_a_change_reaches_the_gateway_that_it_concerns_alone_and_is_told_w
     assert noted.detail == {"revision": answer.revision, "keys": keys, "more": 0, "restart": ["token"]}
     await rig.change({"majula_servers": {"2": {"hosts": ["b.example"]}}})
     assert (await rig.hears(TWO, Obeys, lambda said: said.is_new)).hosts == ("b.example",)
+
+
+async def test_a_change_is_not_called_applied_while_the_registry_lists_a_gateway_that_has_died(tmp_path: Path) -> None:
+    async with ConfigRig(tmp_path, tmp_path / "data") as rig:
+        await rig.ready(TOKENS)
+        outdated = rig.roles | {ONE: msgspec.structs.replace(rig.roles[ONE], address="a999")}
+        rig.outside.send(rig.roles[ROLE].address, Roles(version=1_000, entries=outdated))
+        os.kill(rig.roles[ONE].pid, signal.SIGSTOP)  # it stands for a successor that is slow to obey its supervisor
+        answer = await rig.change({"majula_servers": {"1": {"hosts": ["a.example"]}}})
+        assert [item.effect for item in answer.items] == ["pending"]
 
 
 async def test_port_is_opened_as_soon_as_the_main_process_has_connected(rig: ConfigRig) -> None:
