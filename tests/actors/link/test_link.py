@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -15,18 +16,20 @@ from majula.messages.link import Seen
 from majula.messages.supervision import Drain, Ping, Pong, Roles
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import BULK, INTERACTIVE, TOPIC, Trace, decode_forward_header, decode_link_header
-from tests.actors.supervision.rig import FAULTS, record_recovery
+from tests.actors.supervision.rig import FAULTS, PATIENCE_S, record_recovery
 
 from .rig import GATEWAY, TwoNodes, frame
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
+SLOW = {"heartbeat_s": 1.0, "dead_after_s": 600.0, "inactive_seconds": 600.0}
+"""Nobody is taken for dead because this machine is busy."""
+
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def nodes(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[TwoNodes]:
-    """They are linked whenever a test begins. Nobody is taken for dead because this machine is busy."""
-    slow = {"heartbeat_s": 1.0, "dead_after_s": 600.0, "inactive_seconds": 600.0}
-    async with TwoNodes(tmp_path_factory.mktemp("link"), tls="on", connections=3, **slow) as nodes:
+    """They are linked whenever a test begins."""
+    async with TwoNodes(tmp_path_factory.mktemp("link"), tls="on", connections=3, **SLOW) as nodes:
         await nodes.up()
         yield nodes
 
@@ -100,18 +103,19 @@ async def test_a_link_that_dies_is_gone_at_the_other_side_and_dialed_again(
 
 
 async def test_frames_for_a_role_that_has_just_died_do_not_come_back_as_congestion(tmp_path: Path) -> None:
-    async with TwoNodes(tmp_path) as nodes:
+    async with TwoNodes(tmp_path, **SLOW) as nodes:
         await nodes.up()
         b, server = nodes.b, nodes.b.roles["link:server"].address
         outdated = b.roles | {GATEWAY: msgspec.structs.replace(b.roles[GATEWAY], address="a999")}
         b.outside.send(server, Roles(version=1_000, entries=outdated))
-        await b.outside.ask(server, Ping(1), 30)
+        await b.outside.ask(server, Ping(1), PATIENCE_S)
         nodes.a.tell_frames(frame("a", "b", b"request", flags=INTERACTIVE, role=GATEWAY))
         dropped = {}
-        while not dropped:
-            pong = await b.outside.ask(server, Ping(1), 30)
-            assert isinstance(pong, Pong)
-            dropped = {name: count for name, count in pong.statistics.items() if name.startswith("dropped_") and count}
+        async with asyncio.timeout(PATIENCE_S):
+            while not dropped:  # a drop has no event
+                pong = await b.outside.ask(server, Ping(1), PATIENCE_S)
+                assert isinstance(pong, Pong)
+                dropped = {name: count for name, count in pong.statistics.items() if name.startswith("dropped_") and count}
         assert dropped == {"dropped_no_role_total": 1}
 
 
