@@ -146,7 +146,7 @@ class GatewayActor(MajulaActor):
         for path in config.transports:
             module, _, name = path.partition(":")
             self._transports.append(getattr(importlib.import_module(module), name)())
-        self.spawn(self._serve(), name="gateway.serve")
+        self._starting_transports = self.spawn(self._serve(), name="gateway.serve")
         self._clients_changed = asyncio.Event()
         self._client_reports = ClientReports(self.incarnation, self.switch.sessions)
         self.spawn(self._report_clients(), name="gateway.tell")
@@ -319,6 +319,8 @@ class GatewayActor(MajulaActor):
         if self._waiting_for_sockets is not None:
             self._waiting_for_sockets.cancel()
         self.switch.drain(self.loop.time())
+        self._are_tables_here.set()  # a draining gateway admits nobody, so it needs none
+        await asyncio.wait([self._starting_transports])
         self._idle = asyncio.Event()
         self.wake()
         # Each transport has work of its own under way; the switch has calls and outboxes.
