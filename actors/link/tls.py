@@ -10,7 +10,7 @@ import os
 import ssl
 import stat
 
-from majula.actorsystem import linux
+from majula.system import linux
 
 
 class Certificate:

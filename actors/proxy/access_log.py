@@ -6,7 +6,7 @@ import mmap
 import os
 import threading
 
-from majula.actorsystem import linux
+from majula.system import linux
 
 _PIECE_BYTES = 256 << 10
 _LINE_BYTES = 64 << 10  # the size of nginx's buffer; its lines are far shorter

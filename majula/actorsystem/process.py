@@ -22,7 +22,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
-from majula.actorsystem import linux
+from majula.system import linux
 
 try:
     import uvloop

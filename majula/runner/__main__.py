@@ -24,7 +24,6 @@ if sys.platform != "linux":  # before the imports below, which fail on other sys
     sys.exit(WRONG_SYSTEM)
 
 with paused_collector():
-    from majula.actorsystem.linux import kernel_problem
     from majula.config import NodeConfig, load_node_config
     from majula.config.channels import has_links
     from majula.config.signaling_server import ServerNode
@@ -35,6 +34,7 @@ with paused_collector():
     from majula.runner.plan import make_plan
     from majula.runner.process import forget_variables
     from majula.runner.stored_files import damaged_files, unfit_for_keys
+    from majula.system.linux import kernel_problem
 
 _COMMANDS = ("check", "template", "init", "authority", "join", "cluster", "restore", "machine", "archive")
 _USAGE = """\

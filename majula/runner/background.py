@@ -18,7 +18,6 @@ from typing import Any, BinaryIO
 import msgspec
 
 import majula
-from majula.actorsystem import linux
 from majula.api.cli import control
 from majula.api.local_sockets import LOCK, find_sockets, holder_of, locks_of, run_roots
 from majula.config import NodeConfig
@@ -29,6 +28,7 @@ from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
 from majula.runner.machine_file import CHANNEL
 from majula.runner.process import LOG_FILE
+from majula.system import linux
 from majula.telemetry.operations import COMMAND_AGENT
 
 READY_S = 120.0

@@ -18,10 +18,10 @@ import sys
 from contextlib import closing, suppress
 from typing import Any, Final
 
-from majula.actorsystem import linux
 from majula.runner import log_writer
 from majula.runner.node_log import LogDescriptor, NodeLog
 from majula.runner.process import LOG_FILE
+from majula.system import linux
 
 _PIPE_BYTES: Final = 256 << 10  # a thousand lines; only those that wait take memory
 _FLUSH_S: Final = 2.0

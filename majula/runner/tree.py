@@ -19,7 +19,6 @@ from thespian.actors import ActorSystemException
 
 from majula import roles
 from majula.actors.supervisor import SupervisorActor
-from majula.actorsystem import linux
 from majula.actorsystem.base import System
 from majula.actorsystem.client import ActorClient
 from majula.actorsystem.process import describe
@@ -45,6 +44,7 @@ from majula.messages.supervision import (
 )
 from majula.messages.telemetry import SetLevel
 from majula.supervision import PingSettings, SupervisorSettings
+from majula.system import linux
 
 _ROOT_STARTS_S: Final = 10.0
 _GONE_S: Final = 2.0

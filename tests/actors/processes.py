@@ -6,7 +6,7 @@ import asyncio
 import os
 from collections.abc import Iterable
 
-from majula.actorsystem import linux
+from majula.system import linux
 
 
 async def ended(pids: Iterable[int]) -> None:

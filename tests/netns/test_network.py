@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from majula.actorsystem import linux
+from majula.system import linux
 from tests.netns.datagrams import NOTHING_S, passes
 from tests.netns.network import Network
 

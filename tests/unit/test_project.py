@@ -27,7 +27,7 @@ FOLDERS = {"majula": ROOT / "majula", "majula.actors": ROOT / "actors", "majula.
 CODE = (*FOLDERS.values(), ROOT / "tests", ROOT / "benchmarks")
 
 # Packages that may touch the world: the system base, the main process, parts of the client, and what tests run nodes with.
-EXEMPT = {"majula.actorsystem", "majula.inbound", "majula.otel", "majula.runner", "majula.sync", "majula.testing"}
+EXEMPT = {f"majula.{room}" for room in ("actorsystem", "inbound", "otel", "runner", "sync", "system", "testing")}
 LINES = 800
 
 
@@ -204,6 +204,7 @@ def test_every_room_has_its_place_in_the_layer_contracts() -> None:
         "majula.messages",
         "majula.operations",
         "majula.roles",
+        "majula.system",
         "majula.wire",
         "majula.flow",
     }

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from majula.actors.io.loopback import Peer, SharedAddresses, listening, peer_of, reserve
 from majula.actors.proxy.direct_dials import DirectDials, Withdrawal
 from majula.actors.proxy.targets import checking_context
-from majula.actorsystem import linux
 from majula.proxy.directives import Machine, Route
 from majula.proxy.entries import service_of, target_socket
 from majula.proxy.operations import Proxy, ProxyTarget
 from majula.proxy.upstreams import direct_address, upstream
+from majula.system import linux
 from majula.testing import free_ports
 from majula.tunnel.settings import Exposed, OwnPort, TunnelSettings
 

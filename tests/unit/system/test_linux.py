@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from majula.actorsystem import linux
+from majula.system import linux
 
 LACKING = ("pidfd_open", "P_PIDFD", "pidfd_send_signal", "memfd_create", "MFD_CLOEXEC")
 

@@ -1,0 +1,32 @@
+"""Everything that differs between Linux, macOS and Windows. No other package asks which system it runs on.
+
+Each subject is a package whose `__init__` offers the same names on every system, from the module of that system: `linux`, `macos`
+or `windows`. `posix` has what the first two share.
+
+- `process`: this process: its event loop, memory, limits and signals.
+- `files`: private files, atomic writes, locks, the user, and the usual folders.
+- `folders`: access to the files below a folder, which no name can leave.
+- `sockets`: local sockets that know their peer's user, and options of TCP and UDP.
+- `programs`: other processes: start, watch and end them. `services`: start a node with the user's session.
+- `clock`: a clock that goes on while the machine sleeps.
+- `linux`: calls for the parts that run only there.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import Final
+
+NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.get(sys.platform, sys.platform)
+"""For people."""
+
+HAS_ALL_PARTS: Final = sys.platform == "linux"
+"""Whether a node can have a process for each role, nginx and mapped paths."""
+
+RUNS_NODES: Final = sys.platform in ("linux", "darwin", "win32")
+"""On other systems only clients run."""
+
+
+def needs_linux(part: str) -> str:
+    """The sentence that refuses a part which `HAS_ALL_PARTS` names."""
+    return f"{part} needs Linux, and this is {NAME}"

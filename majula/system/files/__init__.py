@@ -1,0 +1,1 @@
+"""Private files, atomic writes, locks, the user, and the usual folders."""

@@ -1,0 +1,1 @@
+"""Access to the files below a folder, which no name can leave."""

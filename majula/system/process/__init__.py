@@ -1,0 +1,1 @@
+"""This process: its event loop, memory, limits and signals."""

@@ -1,0 +1,1 @@
+"""Start a node with the user's session."""
