@@ -20,7 +20,6 @@ import msgspec
 
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.process import cpu_seconds
 from majula.actorsystem.serving import Bound, serves
 from majula.errors import NotFound, Unavailable
 from majula.findings import Finding, announcement, joined, sentences
@@ -33,6 +32,7 @@ from majula.operations import Operation
 from majula.rates import next_tick
 from majula.routing.link_state import TEXT
 from majula.routing.operations import CLIENTS, ClientsAnswer, ClientsRequest
+from majula.system.process import cpu_seconds, resident_bytes
 from majula.telemetry import operations
 from majula.telemetry.clients import ClientStatistics
 from majula.telemetry.events import EVENTS, TOPICS
@@ -89,7 +89,6 @@ INSPECTIONS = Bound(256, "too many roles are being inspected")
 INSPECTION_S = 2.0
 
 _encode_json = msgspec.json.Encoder().encode
-_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 class TelemetryActor(MajulaActor):
@@ -450,13 +449,6 @@ class TelemetryActor(MajulaActor):
 
 
 def _process_use(pid: int) -> ProcessUse | None:
-    """Memory and processor time of a process. Takes a few microseconds, as /proc is not on a disk."""
-    if not pid:
-        return None
-    # Not psutil: its import takes 0.9 MB and 20 ms, and every node has this role.
-    try:
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-    except (OSError, IndexError, ValueError):
-        return None  # it has ended
-    used_s = cpu_seconds(pid)
-    return None if used_s is None else ProcessUse(memory_bytes=pages * _PAGE_BYTES, cpu_s=round(used_s, 3))
+    """Memory and processor time of a process. It waits for no disk."""
+    used_s = cpu_seconds(pid) if pid else None
+    return None if used_s is None else ProcessUse(memory_bytes=resident_bytes(pid), cpu_s=round(used_s, 3))

@@ -26,7 +26,7 @@ from majula.actors.supervisor import SupervisorActor
 from majula.actorsystem.actorprocess import run_actor
 from majula.actorsystem.client import ActorClient
 from majula.actorsystem.connection import listen
-from majula.actorsystem.process import fork_child
+from majula.actorsystem.forking import fork_child
 from majula.actorsystem.rundir import prepare
 from majula.identity.settings import IdentitySettings
 from majula.link.settings import LinkSettings

@@ -16,8 +16,8 @@ import msgspec
 from benchmarks import machine, report
 from benchmarks.scope import Scope
 from majula.link.dialing import Backoff
-from majula.runner.process import raise_descriptor_limit
 from majula.signaling.protocol import Packets, decode, encode
+from majula.system.process import raise_descriptor_limit
 from tests.cluster.signaling_rig import SignalingRig
 
 _PACKET = struct.Struct("<d1192x")  # when it was sent

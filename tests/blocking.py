@@ -25,9 +25,8 @@ _PACKAGE = str(Path(majula.__file__).parent)
 _TESTS = str(Path(__file__).parent)
 
 ARGUED = {
-    "actorsystem/process.py:resident_bytes": "a file of /proc is answered from the kernel's memory",
-    "actorsystem/process.py:container_bytes": "the same",
-    "actors/telemetry.py:_process_use": "the same",
+    "system/process/linux.py:resident_bytes": "a file of /proc is answered from the kernel's memory",
+    "system/process/linux.py:container_bytes": "the same",
     "runner/tree.py:_children": "the same",
     "runner/tree.py:_is_stopped": "the same",
     "testing/": "a node as a fixture belongs to a test, whose loop serves nobody else",

@@ -24,7 +24,6 @@ from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
 from majula.actors.io.certificates import why_unusable
 from majula.actors.io.loopback import SharedAddresses
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.process import container_bytes, keep_freed_memory, resident_bytes
 from majula.actorsystem.sockets import late_sockets, take_sockets
 from majula.auth.book import TOKENS
 from majula.election.rows import CANDIDATES, HANDOVER_S
@@ -54,6 +53,7 @@ from majula.routing.presence import PRESENCE
 from majula.routing.readers import READERS, READING, Readers
 from majula.routing.sessions import CLIENTS, SESSIONS
 from majula.rpc.services import REGISTRATIONS, SERVICES
+from majula.system.process import container_bytes, keep_freed_memory, resident_bytes
 from majula.tables import Acknowledged, Changed, Effect, Send, TableExchange, Unacknowledged
 from majula.topics.interest import INTEREST, SUBSCRIPTIONS
 from majula.topics.retained import RETAINED

@@ -27,7 +27,6 @@ from majula.actors.link.kcp import KcpEndpoint, KcpListener, connect_kcp
 from majula.actors.link.sockets import LinkSocket, Listener, bind, connect_tcp, dial
 from majula.actors.link.tls import Certificate, client_context
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.process import keep_freed_memory
 from majula.actorsystem.sockets import late_sockets, take_sockets
 from majula.identity.certificate import self_signed, to_pem
 from majula.identity.files import load_identity
@@ -45,6 +44,7 @@ from majula.messages import link
 from majula.messages.base import Address, Message, Role
 from majula.routing.effects import ReportEvent
 from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
+from majula.system.process import keep_freed_memory
 from majula.tables import Changed, Effect, TableExchange
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import Routing

@@ -25,10 +25,10 @@ from josepy.jwk import JWK, JWKEC
 from msgspec.structs import replace
 from requests.adapters import HTTPAdapter
 
-from majula.actorsystem.process import signal_at_end_of_parent
 from majula.api.tls import verifying_context
 from majula.proxy.acme import NOT_COMPLETED, Order, OrderResult, Unfinished, read_retry_after
 from majula.storage import read_file, write_file
+from majula.system.linux import signal_at_end_of_parent
 
 _REQUEST_S = 20
 _POLL_S = 1.0

@@ -16,13 +16,13 @@ from pathlib import Path
 import psutil
 
 from majula.actors.proxy.access_log import AccessLog
-from majula.actorsystem.process import signal_at_end_of_parent
 from majula.errors import Unavailable
 from majula.proxy.installation import NO_NGINX, find_nginx
 from majula.proxy.nginx import ERROR_LOG, PID_FILE, REVISION_SOCKET
 from majula.proxy.signaling_route import ENVELOPE, envelope_pem
 from majula.storage import read_file, write_file
 from majula.system import linux
+from majula.system.linux import signal_at_end_of_parent
 
 _FILE, _TRIED = "nginx.conf", "tried.conf"
 _APPLY_S = 5.0  # beside the time for reading the configuration

@@ -22,7 +22,6 @@ from majula import findings
 from majula.actors.io.streams import LinkedStreams
 from majula.actors.transfer.pipe import StreamPipe, in_thread, share_heap
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.process import keep_freed_memory
 from majula.actorsystem.serving import serves
 from majula.auth.withdrawal import Withdrawals, can_be_withdrawn
 from majula.datadir import copy_of, decode_stored, load_file, store_file
@@ -46,6 +45,7 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller
 from majula.storage import not_stored
 from majula.stream import Closed, Event, Requested, Stream, StreamLimits
+from majula.system.process import keep_freed_memory
 from majula.transfer.browsing import ask_for_page, serve_page
 from majula.transfer.folders import own_place, shared_place
 from majula.transfer.job import Job, incomplete, options_in_audit

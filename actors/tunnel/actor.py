@@ -23,7 +23,6 @@ from majula.actors.tunnel.stream_side import StreamSide
 from majula.actors.tunnel.tcp import ActiveTunnel, TunnelSocket, describe, exposed_addresses, resolve
 from majula.actors.tunnel.udp import UdpTunnels
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.process import keep_freed_memory
 from majula.actorsystem.serving import serves
 from majula.actorsystem.sockets import MOST_SOCKETS, RETRY_S, SocketsRefused, take_sockets
 from majula.auth.withdrawal import Withdrawals
@@ -35,6 +34,7 @@ from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome
 from majula.rates import EventThrottle
 from majula.stream import Closed, Event, Opened, PeerEnded, Received, Requested, Stream, Writable
 from majula.stream.stream import State
+from majula.system.process import keep_freed_memory
 from majula.tunnel.expose import check_admitted, why_unreachable, why_withdrawn
 from majula.tunnel.failures import BROKEN_OFF, Failure, failure_of_reset
 from majula.tunnel.operations import (

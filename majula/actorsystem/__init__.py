@@ -8,8 +8,8 @@ messages use the same sockets. Modules in reading order:
 - `mailbox`: the life of one actor: start, messages, tasks, stop, crash. `auditing`: its entries of the audit.
 - `frames`, `outbox`: the bytes on a socket, and the bounded queue to a peer; both pure. `connection`: one socket; `local`:
   messages within a process; `endpoint`: all connections of a process, the fast path.
-- `process`: fork, the end of a process, memory. `actorprocess`: the main function of an actor's process. `children`, `host`:
-  child processes, and actors that share one.
+- `process`: title and memory of a process. `forking`: its start and end. `actorprocess`: the main function of an actor's process.
+  `children`, `host`: child processes, and actors that share one.
 - `inspector`: stacks, tasks, queues and messages of an actor, for operators.
 - `client`: send messages to actors from another process. `sockets`: get listening sockets from the main process.
 - `base`: `System`, which starts all. `transport`, `managers`, `pickling`, `address`: Thespian's side. `rundir`: the directory.

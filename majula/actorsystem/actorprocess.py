@@ -21,10 +21,12 @@ from majula.actorsystem import pickling
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.address import SocketAddress
 from majula.actorsystem.endpoint import Endpoint
+from majula.actorsystem.forking import watch_main
 from majula.actorsystem.host import Host
 from majula.actorsystem.mailbox import ActorMailbox
-from majula.actorsystem.process import new_loop, set_title, untouched_memory, watch_main
+from majula.actorsystem.process import set_title
 from majula.messages.base import Address
+from majula.system.process import new_loop, untouched_memory
 
 _log = logging.getLogger(__name__)
 

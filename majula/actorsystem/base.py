@@ -27,8 +27,8 @@ from thespian.system.transport import ExternalInterfaceTransportInit, ReceiveEnv
 from thespian.system.utilis import thesplog_control
 
 from majula.actorsystem.actor import MajulaActor
+from majula.actorsystem.forking import ChildProcess, fork_child
 from majula.actorsystem.managers import HAS_LOGGER, run_admin
-from majula.actorsystem.process import ChildProcess, fork_child
 from majula.actorsystem.rundir import prepare, remove_actor_sockets, socket_path
 from majula.actorsystem.transport import EPOCH, RUN_DIRECTORY, UnixTransport
 from majula.messages.base import Address

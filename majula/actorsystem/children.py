@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from majula.actorsystem.address import NameSource
 from majula.actorsystem.connection import listen
-from majula.actorsystem.process import ChildProcess, fork_child
+from majula.actorsystem.forking import ChildProcess, fork_child
 from majula.actorsystem.rundir import remove_sockets_of, socket_path
 from majula.messages.base import Address, Role
 from majula.messages.supervision import EndHosted, HostActor, HostedEnded, Start, Started

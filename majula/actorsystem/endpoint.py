@@ -23,10 +23,10 @@ from majula.actorsystem.frames import FRAMES, HEADER, HELLO, MESSAGE, PLAIN, RET
 from majula.actorsystem.inspector import Tap, size_of
 from majula.actorsystem.local import LocalDelivery, Mailbox
 from majula.actorsystem.outbox import CHUNK_BYTES
-from majula.actorsystem.process import untouched_memory
 from majula.actorsystem.rundir import socket_path
 from majula.actorsystem.sockets import peer_uid
 from majula.messages.base import Address, Message, decode, encode
+from majula.system.process import untouched_memory
 
 _log = logging.getLogger(__name__)
 

@@ -27,7 +27,8 @@ from thespian.system.utilis import actualActorClass, checkActorCapabilities
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.actorprocess import run_actor
-from majula.actorsystem.process import fork_child, found_tree, set_title, watch_main
+from majula.actorsystem.forking import fork_child, found_tree, watch_main
+from majula.actorsystem.process import set_title
 from majula.actorsystem.transport import ThespianEndpoint, UnixTransport
 from majula.messages.base import Address
 

@@ -35,8 +35,8 @@ from majula.actorsystem import pickling
 from majula.actorsystem.address import NameSource, SocketAddress, admin_name, outside_name, split
 from majula.actorsystem.connection import listen
 from majula.actorsystem.endpoint import Endpoint
-from majula.actorsystem.process import new_loop
 from majula.actorsystem.rundir import socket_path
+from majula.system.process import new_loop
 
 _log = logging.getLogger(__name__)
 

@@ -17,7 +17,7 @@ from typing import Any, Literal, get_args
 import msgspec
 
 from majula import roles
-from majula.actorsystem.process import describe, freeze, new_loop
+from majula.actorsystem.process import describe, freeze
 from majula.actorsystem.rundir import RunDirError, prepare
 from majula.api.cli.start import paused_collector
 from majula.api.local_sockets import mark_server
@@ -37,15 +37,7 @@ from majula.runner.log_relay import LogRelay
 from majula.runner.machine_watch import MachineWatch
 from majula.runner.node_log import LogBridge, LogDescriptor, NodeLog
 from majula.runner.plan import Plan, listener_of
-from majula.runner.process import (
-    adopt_orphans,
-    feed_watchdog,
-    has_terminal,
-    notify_systemd,
-    process_age_s,
-    raise_descriptor_limit,
-    without_authorities,
-)
+from majula.runner.process import feed_watchdog, notify_systemd, without_authorities
 from majula.runner.readiness import Readiness
 from majula.runner.reloading import ConfigReloader
 from majula.runner.socket_passing import SocketPassing
@@ -55,6 +47,8 @@ from majula.runner.tree import Tree, TreeEnded, wait_for_former_tree
 from majula.storage import DISK_FAULTS
 from majula.supervision import RestartBudget
 from majula.supervision.budget import BudgetLimits
+from majula.system.linux import adopt_orphans
+from majula.system.process import age_s, has_terminal, new_loop, raise_descriptor_limit
 from majula.telemetry.events import Level, level_of
 
 _log = logging.getLogger(__name__)
@@ -76,7 +70,7 @@ class Node:
         self._config, self._source, self._plan = loaded.config, loaded.source, plan
         self._loaded = loaded
         self._file = "" if loaded.path is None else os.path.realpath(loaded.path)
-        self._started_at = time.monotonic() - process_age_s()
+        self._started_at = time.monotonic() - age_s()
         self._run_dir = Path(self._config.run_dir)
         is_console = self._config.log.format == "console" or (self._config.log.format == "auto" and sys.stderr.isatty())
         self._log = NodeLog(node=self._config.node_id, format="console" if is_console else "json", level=self._config.log.level)

@@ -10,14 +10,19 @@ import ctypes
 import errno
 import os
 import signal
+import sys
 from contextlib import suppress
 from typing import Final
+
+assert sys.platform == "linux"
 
 OLDEST_KERNEL: Final = "5.4"
 """The first one whose `waitid` takes a pidfd."""
 
 P_PIDFD: Final = 3  # linux/wait.h
 _MFD_CLOEXEC: Final = 1  # linux/memfd.h
+_PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
+_PR_SET_CHILD_SUBREAPER: Final = 36
 
 # glibc has functions for these only since 2.36. The numbers are those of every architecture but Alpha and MIPS.
 _SYS_PIDFD_SEND_SIGNAL: Final = 424
@@ -25,6 +30,7 @@ _SYS_PIDFD_OPEN: Final = 434
 _SYS_PIDFD_GETFD: Final = 438
 
 _libc = ctypes.CDLL(None, use_errno=True)
+_prctl = _libc.prctl  # looked up here, because it is called between fork and exec
 
 
 def pidfd_open(pid: int) -> int:
@@ -56,6 +62,17 @@ def disconnect(descriptor: int) -> None:
     """Reset a TCP connection for all processes that have it, by connect(2) to AF_UNSPEC."""
     unspecified = bytes(16)
     _checked(_libc.connect(descriptor, unspecified, len(unspecified)))
+
+
+def signal_at_end_of_parent(number: int) -> None:
+    """Let the kernel send this process a signal when the thread that has started it ends."""
+    _prctl(_PR_SET_PDEATHSIG, number, 0, 0, 0)
+
+
+def adopt_orphans() -> None:
+    """Make this process the parent of orphaned descendants, so that it can reap them. Not every process 1 (of a container)
+    does."""
+    _prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
 def memfd_create(name: str) -> int:

@@ -1,1 +1,71 @@
-"""This process: its event loop, memory, limits and signals."""
+"""This process: its event loop, memory, limits and signals.
+
+Figures and memory come from `linux` or `other`; signals and limits from `posix` or `windows`.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import asyncio
+
+if sys.platform == "linux":
+    from majula.system.process.linux import (
+        age_s,
+        become,
+        container_bytes,
+        cpu_seconds,
+        keep_freed_memory,
+        resident_bytes,
+        trim_memory,
+        wipe_variables,
+    )
+else:
+    from majula.system.process.other import (
+        age_s,
+        become,
+        container_bytes,
+        cpu_seconds,
+        keep_freed_memory,
+        resident_bytes,
+        trim_memory,
+        wipe_variables,
+    )
+if sys.platform == "win32":
+    from majula.system.process.windows import RELOAD_SIGNALS, STOP_SIGNALS, has_terminal, raise_descriptor_limit, untouched_memory
+else:
+    from majula.system.process.posix import RELOAD_SIGNALS, STOP_SIGNALS, has_terminal, raise_descriptor_limit, untouched_memory
+
+__all__ = [
+    "RELOAD_SIGNALS",
+    "STOP_SIGNALS",
+    "age_s",
+    "become",
+    "container_bytes",
+    "cpu_seconds",
+    "has_terminal",
+    "keep_freed_memory",
+    "new_loop",
+    "raise_descriptor_limit",
+    "resident_bytes",
+    "trim_memory",
+    "untouched_memory",
+    "wipe_variables",
+]
+
+
+def new_loop() -> asyncio.AbstractEventLoop:
+    """A loop of uvloop, or of winloop on Windows, if that is installed. Else one of asyncio that can watch sockets."""
+    try:
+        if sys.platform == "win32":
+            from winloop import new_event_loop  # noqa: PLC0415 - most commands need no loop
+        else:
+            from uvloop import new_event_loop  # noqa: PLC0415
+    except ImportError:
+        from asyncio import SelectorEventLoop  # noqa: PLC0415
+
+        return SelectorEventLoop()
+    loop: asyncio.AbstractEventLoop = new_event_loop()
+    return loop

@@ -19,7 +19,7 @@ from majula.actors.supervisor import SupervisorActor
 from majula.actorsystem.actorprocess import run_actor
 from majula.actorsystem.client import ActorClient
 from majula.actorsystem.connection import listen
-from majula.actorsystem.process import ChildProcess, fork_child
+from majula.actorsystem.forking import ChildProcess, fork_child
 from majula.actorsystem.rundir import prepare
 from majula.messages.base import Address, Message, Role
 from majula.messages.supervision import (

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from majula.actorsystem.process import container_bytes
+from majula.system.process import container_bytes
 
 V1 = "4:memory:{0}\n0::/\n"
 V1_MOUNT = "40 30 0:31 {0} /sys/fs/cgroup/memory rw,relatime shared:9 - cgroup cgroup rw,memory\n"

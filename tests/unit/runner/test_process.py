@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from majula.runner.process import raise_descriptor_limit
+from majula.system.process import raise_descriptor_limit
 
 
 @pytest.fixture

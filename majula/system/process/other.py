@@ -1,0 +1,53 @@
+"""Figures and memory of a process on macOS and Windows. See `linux` for what each function is for."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Sequence
+
+
+def trim_memory() -> None:
+    """These systems do it by themselves."""
+
+
+def keep_freed_memory() -> bool:
+    """False: only glibc needs it."""
+    return False
+
+
+def container_bytes() -> int:
+    """0: there are no control groups."""
+    return 0
+
+
+def resident_bytes(pid: int = 0) -> int:
+    import psutil  # noqa: PLC0415 - clients do not need it
+
+    try:
+        return int(psutil.Process(pid or None).memory_info().rss)
+    except psutil.Error:
+        return 0
+
+
+def cpu_seconds(pid: int) -> float | None:
+    import psutil  # noqa: PLC0415
+
+    try:
+        times = psutil.Process(pid).cpu_times()
+    except psutil.Error:
+        return None
+    return float(times.user + times.system)
+
+
+def age_s() -> float:
+    import psutil  # noqa: PLC0415
+
+    return max(0.0, time.time() - float(psutil.Process().create_time()))
+
+
+def wipe_variables(names: Collection[str]) -> None:
+    """Nothing: Windows keeps no copy. On macOS the user's own `ps -E` shows them."""
+
+
+def become(command: Sequence[str], given: bytes, kept: Collection[int]) -> None:
+    """Returns, and the caller does the work itself: Windows has no exec, and macOS no file in memory."""
