@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Protocol
@@ -18,6 +17,7 @@ from majula.election.operations import CandidateAnswer, ElectionEndRequest, Elec
 from majula.errors import Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NotFound, NotNow, Unavailable
 from majula.operations import Operation
 from majula.raft import operations as raft
+from majula.system import clock
 
 _log = logging.getLogger("majula.sdk")
 
@@ -27,16 +27,6 @@ _TRY_S = 5.0  # for the node and the Raft group to say whether the duty is free
 _LAST_TRY_S = 2.0  # the same, after a wait
 _TRY_AGAIN_S = 0.05
 _RESUME_S = 1.0  # timers stand still in suspend, so a holder reads the clock this often
-
-
-def _clock() -> float:
-    """Seconds that never go back. Unlike those of `time.monotonic`, they go on while the machine is suspended."""
-    if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    elif sys.platform == "darwin":
-        return time.clock_gettime(time.CLOCK_MONOTONIC)
-    else:
-        return time.monotonic()
 
 
 def _retrieve(task: asyncio.Task[Any]) -> None:
@@ -61,7 +51,7 @@ class Duty:
     def __init__(self, token: str, valid_until: float, group: str = "") -> None:
         self._group = group
         self._token = token
-        self._ends_at = _clock() - time.monotonic() + valid_until
+        self._ends_at = clock.now() - time.monotonic() + valid_until
         self._reason = ""
         self._is_lost = asyncio.Event()
 
@@ -78,12 +68,12 @@ class Duty:
     @property
     def valid_until(self) -> float:
         """The `time.monotonic()` at which the duty ends. Each heartbeat moves it."""
-        return time.monotonic() - _clock() + self._ends_at
+        return time.monotonic() - clock.now() + self._ends_at
 
     @property
     def is_valid(self) -> bool:
         """Whether the program is still on duty. It reads the clock, so it is also right just after a pause or a suspend."""
-        return _clock() < self._ends_at
+        return clock.now() < self._ends_at
 
     async def lost(self) -> str:
         """Wait until the duty has ended, and return the reason."""
@@ -91,7 +81,7 @@ class Duty:
         return self._reason
 
     def _end(self, reason: str) -> None:
-        self._ends_at = min(self._ends_at, _clock())
+        self._ends_at = min(self._ends_at, clock.now())
         self._reason = self._reason or reason
         self._is_lost.set()
 
@@ -214,8 +204,8 @@ class Candidate:
             except NotNow:
                 await asyncio.sleep(min(self._wait_s, 1.0) / 4)
             else:
-                if found.token and until > _clock():
-                    return Duty(found.token, time.monotonic() - _clock() + until, self._request.group)
+                if found.token and until > clock.now():
+                    return Duty(found.token, time.monotonic() - clock.now() + until, self._request.group)
                 await self._check_group(found)
                 if found.problem and not self._problem:
                     _log.warning("election.stalled group=%s reason=%s", found.group, found.problem)
@@ -267,9 +257,9 @@ class Candidate:
         self._leaving = asyncio.create_task(self._leave(""), name="majula election")
 
     async def _beat(self, duty: Duty | None = None) -> tuple[CandidateAnswer, float]:
-        """One heartbeat. Returns the state, and until which `_clock` a duty lasts. Raises TimeoutError if `duty` ends first."""
+        """One heartbeat. Returns the state, and until which `clock.now` a duty lasts. Raises TimeoutError if `duty` ends first."""
         request = ElectionStatusRequest(self._request.group, self._request.candidate, self._token, self._wait_s)
-        sent_at = _clock()
+        sent_at = clock.now()
         asking = self._begin(election.STATUS, request, self._wait_s + _ASK_S)
         while not asking.done():
             if duty is not None and not duty.is_valid:

@@ -87,6 +87,10 @@ class MajulaActor(Actor):
     def on_deadline(self, deadline: float) -> None:
         """The time given to `arm` is reached."""
 
+    def on_wake(self) -> None:
+        """The machine has slept, so connections may be dead and timers may have stood still. It is noticed by a gap between the
+        supervisor's pings. A stall of the machine looks the same, so check things instead of ending them."""
+
     async def on_withdrawal(self, withdrawals: Withdrawals) -> None:
         """End what callers have started with a right that they no longer have. An actor that serves an operation with
         `outlasts_request` gets this call after its start and after each withdrawal. Calls may overlap."""
@@ -209,6 +213,10 @@ class MajulaActor(Actor):
     def arm(self, deadline: float | None) -> None:
         """Call `on_deadline` once at this loop time, instead of at the time given before. None: do not call it."""
         self._mailbox.arm(deadline)
+
+    def notice_wake(self) -> None:
+        """If the machine has just slept, call `on_wake` now instead of at the next ping."""
+        self._mailbox.notice_wake()
 
     def crash(self, error: BaseException) -> None:
         """End this actor with this exception."""

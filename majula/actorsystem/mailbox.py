@@ -31,6 +31,7 @@ from majula.messages.config import Settings, SettingsApplied
 from majula.messages.operations import OperationRequest
 from majula.messages.supervision import Drain, Drained, Figure, Ping, Pong, RoleEntry, Roles, Start, Started, StartFailed, Stop
 from majula.messages.telemetry import Event, Look, SetLevel
+from majula.system import clock
 from majula.telemetry.events import level_of
 
 if TYPE_CHECKING:
@@ -54,6 +55,9 @@ EARLY_BYTES: Final = 4 << 20
 
 _MOVED_S = 0.1
 """A deadline that is later by so much moves the timer. An idle process pays more for waking than for that."""
+
+_SLEPT_S: Final = 2.5
+"""A gap between two pings that counts as a sleep of the machine. A supervisor that alone is silent for so long is killed."""
 
 
 class State(IntEnum):
@@ -122,6 +126,7 @@ class ActorMailbox:
         self._timer: asyncio.Handle | None = None
         self._timer_at = 0.0  # uvloop gives a plain handle, without `when`, for a time that has passed
         self._deadline: float | None = None
+        self._awake_at = clock.now()
         self._received = 0
         self._undelivered = 0
 
@@ -283,7 +288,14 @@ class ActorMailbox:
         logging.getLogger().setLevel(min(one.log_level for one in (self, *hosted)))
 
     def _pong(self, ping: Ping, sender: Address) -> None:
+        self.notice_wake()
         self.report(sender, ping.sequence)
+
+    def notice_wake(self) -> None:
+        """See `MajulaActor.notice_wake`."""
+        before, self._awake_at = self._awake_at, clock.now()
+        if self._awake_at - before > _SLEPT_S and self.state == State.RUNNING:
+            self.actor.on_wake()
 
     def report(self, target: Address, sequence: int = 0) -> None:
         """Send a Pong."""

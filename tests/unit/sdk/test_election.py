@@ -56,8 +56,8 @@ class FakeNode:
 @pytest.fixture
 def node(monkeypatch):
     found = FakeNode()
-    clocks = SimpleNamespace(monotonic=lambda: found.now, CLOCK_BOOTTIME=7, clock_gettime=lambda _: found.now + found.suspended_s)
-    monkeypatch.setattr("majula.api.sdk.election.time", clocks)
+    monkeypatch.setattr("majula.api.sdk.election.time", SimpleNamespace(monotonic=lambda: found.now))
+    monkeypatch.setattr("majula.system.clock.now", lambda: found.now + found.suspended_s)
     return found
 
 
