@@ -24,7 +24,7 @@ from tests.workers import Workers
 # tests that send these would wait for ever. Handlers are not inherited by other programs, so theirs is the default again.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
-for _ignored in (signal.SIGHUP, signal.SIGQUIT):
+for _ignored in () if sys.platform == "win32" else (signal.SIGHUP, signal.SIGQUIT):
     if signal.getsignal(_ignored) == signal.SIG_IGN:
         signal.signal(_ignored, lambda *_: None)
 
@@ -40,8 +40,10 @@ settings.register_profile("short", max_examples=25, derandomize=True, deadline=N
 settings.register_profile("long", settings.get_profile("short"), max_examples=1_000, derandomize=False)
 settings.load_profile("short")
 
-_ROOT = Path(tempfile.mkdtemp(prefix="mj-", dir="/tmp"))  # paths of sockets are short
+_ROOT = Path(tempfile.mkdtemp(prefix="mj-", dir=None if sys.platform == "win32" else "/tmp"))  # paths of sockets are short
 _numbers = count()
+
+collect_ignore_glob = [] if sys.platform == "linux" else ["unit/system/test_linux*.py"]
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -71,6 +73,9 @@ def own_surroundings(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setenv("MAJULA_RUN_ROOT", str(root))
     for name in ("CONFIG", "DATA", "STATE"):
         monkeypatch.setenv(f"XDG_{name}_HOME", str(root / name.lower()))
+    if sys.platform == "win32":
+        monkeypatch.setenv("APPDATA", str(root / "roaming"))
+        monkeypatch.setenv("LOCALAPPDATA", str(root / "local"))
     for name in ("MAJULA_ADDRESS", "MAJULA_TOKEN", "MAJULA_CA"):
         monkeypatch.delenv(name, raising=False)
     watch_log(root / "state" / STATE_LOG)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-import fcntl
 import gc
+import sys
 from collections.abc import Generator
 
 import pytest
+
+if sys.platform != "win32":
+    import fcntl
 
 LONG_FILES = (
     "tests/cluster/test_findings.py",
@@ -63,7 +66,7 @@ class Workers:
     @pytest.hookimpl(wrapper=True)
     def pytest_make_collect_report(self, collector: pytest.Collector) -> Generator[None, object, object]:
         """One worker at a time imports a file. In a new clone the first one compiles it, and the others find its bytecode."""
-        if not isinstance(collector, pytest.Module):
+        if not isinstance(collector, pytest.Module) or sys.platform == "win32":
             return (yield)
         with collector.path.open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
