@@ -1,31 +1,34 @@
-"""Where `majula up` and `majula join` keep a user's node, by the XDG Base Directory Specification."""
+"""Where `majula up` and `majula join` keep a user's node: in the system's usual folders, unless XDG's variables name others."""
 
 from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import Literal
+
+from majula.system.files import usual_folder
 
 FILE_NAME = "majula.yaml"
 
 
 def config_home() -> Path:
     """The folder for the configurations of all programs of this user."""
-    return _home("XDG_CONFIG_HOME", ".config")
+    return node_file().parents[1]
 
 
 def node_file() -> Path:
     """The node's configuration."""
-    return config_home() / "majula" / FILE_NAME
+    return _folder("XDG_CONFIG_HOME", "config") / FILE_NAME
 
 
 def data_dir() -> Path:
     """The data directory that a new configuration names."""
-    return _home("XDG_DATA_HOME", ".local/share") / "majula"
+    return _folder("XDG_DATA_HOME", "data")
 
 
 def log_file() -> Path:
     """The log of the node while it runs in the background."""
-    return _home("XDG_STATE_HOME", ".local/state") / "majula" / "node.log"
+    return _folder("XDG_STATE_HOME", "log") / "node.log"
 
 
 def find_file() -> Path | None:
@@ -33,6 +36,6 @@ def find_file() -> Path | None:
     return next((path for path in (Path(FILE_NAME), node_file()) if os.path.isfile(path)), None)
 
 
-def _home(variable: str, default: str) -> Path:
+def _folder(variable: str, kind: Literal["config", "data", "log"]) -> Path:
     given = os.environ.get(variable, "")
-    return Path(given) if os.path.isabs(given) else Path(os.path.expanduser("~"), default).absolute()
+    return Path(given, "majula") if os.path.isabs(given) else usual_folder(kind)

@@ -27,6 +27,7 @@ import msgspec
 
 from majula.errors import ConfigError
 from majula.storage import make_file, read_file, sync_directory, write_beside, write_file, write_synced
+from majula.system import files
 
 FORMAT: Final = 1
 """The `version` of the JSON files that this version of Majula writes, and the only one that it reads."""
@@ -208,7 +209,7 @@ def load_file(
         return decode(good)
     if not (has_checksum and copied == data):
         with suppress(OSError):  # a disk that is full or read-only does not keep the node from reading
-            if path.stat().st_uid == os.geteuid():  # else root would take the file away from the node's user
+            if files.owner_of(path) == files.user_id():  # else root would take the file away from the node's user
                 store_file(path, content)
     return value
 

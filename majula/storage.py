@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from majula.errors import DiskFull, Unavailable
+from majula.system import files
 
 UNCHANGED = "; nothing was changed"
 
@@ -44,7 +45,7 @@ def write_file(path: Path, data: bytes) -> None:
     """
     temporary = write_beside(path, data)
     try:
-        temporary.replace(path)
+        files.replace(temporary, path)
     finally:
         with suppress(FileNotFoundError):
             temporary.unlink()
@@ -79,12 +80,10 @@ def _put_new(temporary: Path, path: Path) -> None:
 
 
 def _rename_locked(temporary: Path, path: Path) -> None:
-    import fcntl  # noqa: PLC0415 - not on Windows, where clients run
-
     guard = path.with_name(f".{path.name}.lock")  # not the folder: a running node has a shared lock on that
-    lock = os.open(guard, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+    lock = files.open_private(guard, os.O_RDWR | os.O_CREAT)
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        files.lock(lock, waits=True)
         is_taken = os.path.lexists(path)
         if not is_taken:
             temporary.rename(path)
@@ -101,28 +100,24 @@ def write_synced(path: Path, data: bytes, flags: int) -> None:
     Raises:
         OSError: the file could not be written; part of the data may be in it.
     """
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW | flags, 0o600)
+    descriptor = files.open_private(path, os.O_WRONLY | os.O_CREAT | flags)
     try:
         view = memoryview(data)
         while view:
             view = view[os.write(descriptor, view) :]
-        os.fsync(descriptor)
+        files.sync(descriptor)
     finally:
         os.close(descriptor)
 
 
 def sync_directory(path: Path) -> None:
     """Sync a folder, so that a new or renamed file is still in it after a power cut."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    files.sync_folder(path)
 
 
 def write_beside(path: Path, data: bytes) -> Path:
     """Write a new file in the same folder, to be renamed to `path`."""
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    files.make_private_folder(path.parent)
     # Several processes may write the same file at once.
     temporary = path.with_name(f".{path.name}.{os.getpid()}.{os.urandom(4).hex()}")
     try:

@@ -6,8 +6,8 @@ Writing is atomic: write a new file beside the old one, sync it, and rename it o
 from __future__ import annotations
 
 import os
-import pwd
 import re
+import socket
 import stat
 from collections.abc import Mapping
 from pathlib import Path
@@ -19,6 +19,7 @@ from majula.datadir import load_file, store_new_file
 from majula.errors import ConfigError, Conflict, DiskFull
 from majula.identity.settings import AUTHORITY_REGISTER, NODE_CERTIFICATE
 from majula.storage import DISK_FAULTS, sync_directory
+from majula.system import files
 
 MAX_SECRET_BYTES = 4_096
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,128}")
@@ -82,7 +83,7 @@ def expanded(text: str, base: Path, environment: Mapping[str, str], uid: int) ->
     begin, slash, rest = text.partition("/")
     if begin.startswith("~"):
         try:
-            home = pwd.getpwnam(begin[1:]).pw_dir if begin[1:] else environment.get("HOME") or pwd.getpwuid(uid).pw_dir
+            home = files.home_of(begin[1:], environment, uid)
         except KeyError:
             raise ValueError(f"{quote(begin)} is the home directory of a user who does not exist: write the whole path") from None
         text = home + slash + rest
@@ -140,7 +141,7 @@ def generated_name() -> str:
 
 def host_name() -> str:
     """The name of this host without its domain, as a valid name of a node."""
-    return re.sub(r"[^A-Za-z0-9._-]+", "-", os.uname().nodename.partition(".")[0])[:64].strip("-.") or "node"
+    return re.sub(r"[^A-Za-z0-9._-]+", "-", socket.gethostname().partition(".")[0])[:64].strip("-.") or "node"
 
 
 def has_certificate(data_dir: str) -> bool:

@@ -23,6 +23,7 @@ from majula.config.signaling_server import DEFAULT_SERVER_FILE, SignalingServerC
 from majula.config.stores import check_stores
 from majula.config.values import public_key
 from majula.errors import ConfigError
+from majula.system.files import user_id
 
 DEFAULT_NAME = "<default>"
 """The file name of the built-in configuration in messages."""
@@ -101,7 +102,7 @@ class Surroundings:
         """Those of this process, unless given."""
         return Surroundings(
             os.environ if environment is None else environment,
-            os.getuid() if uid is None else uid,
+            user_id() if uid is None else uid,
             (Path.cwd() if directory is None else directory).absolute(),
         )
 

@@ -1,0 +1,73 @@
+"""Files on macOS."""
+
+from __future__ import annotations
+
+import sys
+
+assert sys.platform != "win32"
+
+import errno
+import fcntl
+import os
+import pwd
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Literal
+
+from majula.system.files.posix import exposure_by_mode
+from majula.system.files.results import Exposure
+
+_F_FULLFSYNC: Final = 51  # sys/fcntl.h
+_NOT_OFFERED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
+_FOLDERS: Final = {"config": "Application Support/majula", "data": "Application Support/majula/data", "log": "Logs/majula"}
+_MAX_ROOT_BYTES: Final = 60  # leaves room for the name of a run directory, and for those of its sockets
+
+
+def exposure(path: Path | str, descriptor: int | None = None, *, allows_group: bool = False) -> Exposure | None:
+    """By the mode."""
+    return exposure_by_mode(path, descriptor, allows_group=allows_group)
+
+
+def sync(descriptor: int) -> None:
+    """`fsync` alone leaves the data in the cache of the drive."""
+    try:
+        fcntl.fcntl(descriptor, _F_FULLFSYNC)
+    except OSError as error:
+        if error.errno not in _NOT_OFFERED:
+            raise
+        os.fsync(descriptor)  # all that network disks offer
+
+
+def sync_folder(path: Path) -> None:
+    """As `sync`."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        sync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def allocate(descriptor: int, size_bytes: int) -> None:
+    """By writing: a file that is merely extended takes no room."""
+    view = memoryview(bytes(size_bytes))
+    while view:
+        view = view[os.write(descriptor, view) :]
+
+
+def usual_folder(kind: Literal["config", "data", "log"]) -> Path:
+    """Below `~/Library`."""
+    home = os.path.expanduser("~")
+    with suppress(OSError, KeyError):
+        if os.geteuid() == 0 and os.stat(home).st_uid != 0:  # `sudo` keeps HOME, and root's files there would lock that user out
+            home = pwd.getpwuid(0).pw_dir
+    return Path(home, "Library", _FOLDERS[kind]).absolute()
+
+
+def run_roots(uid: int) -> list[Path]:
+    """In the home directory, if its path is short enough for sockets: macOS deletes old files in all temporary folders."""
+    temporary = Path(f"/tmp/majula-{uid}")  # noqa: S108  # its users check owner and mode
+    try:
+        root = Path(pwd.getpwuid(uid).pw_dir, ".majula", "run")
+    except KeyError:
+        return [temporary]
+    return [root, temporary] if len(os.fsencode(root)) <= _MAX_ROOT_BYTES else [temporary]

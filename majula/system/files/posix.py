@@ -1,0 +1,98 @@
+"""Files on Linux and macOS."""
+
+from __future__ import annotations
+
+import sys
+
+assert sys.platform != "win32"
+
+import fcntl
+import os
+import pwd
+import stat
+from collections.abc import Mapping
+from pathlib import Path
+from shlex import quote
+from typing import Final
+
+from majula.system.files.results import Disk, Exposure
+
+MAX_SOCKET_PATH_BYTES: Final = 100
+"""Linux allows 107 bytes (sun_path, unix(7)), BSD and macOS 103. The rest is for a temporary name."""
+
+
+def user_id() -> int:
+    """The number of the user whose rights this process has. 0 is root."""
+    return os.geteuid()
+
+
+def owner_of(file: Path | str | int) -> int:
+    """The `user_id` of the owner of a path or descriptor."""
+    return os.stat(file).st_uid
+
+
+def home_of(name: str, environment: Mapping[str, str], uid: int) -> str:
+    """What `~name` means; without a name, the home directory of the user `uid`. Raises KeyError if there is no such user."""
+    return pwd.getpwnam(name).pw_dir if name else environment.get("HOME") or pwd.getpwuid(uid).pw_dir
+
+
+def open_private(path: Path | str, flags: int) -> int:
+    """As `os.open`, but always binary and never through a symbolic link. A file that it makes is private to this user.
+
+    Also an `opener` for `open`.
+    """
+    return os.open(path, flags | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+
+
+def open_to_read(path: Path | str) -> int:
+    """A binary descriptor. A link is followed, and a pipe without a writer does not block."""
+    return os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+
+
+def make_private_folder(path: Path) -> None:
+    """Make a folder that is private to this user, and its missing parents. One that exists stays as it is."""
+    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+
+
+def exposure_by_mode(path: Path | str, descriptor: int | None, *, allows_group: bool) -> Exposure | None:
+    """See `linux.exposure`."""
+    mode = os.stat(path if descriptor is None else descriptor).st_mode
+    if not mode & (0o007 if allows_group else 0o077):
+        return None
+    return Exposure(f"mode {stat.S_IMODE(mode):04o}", f"chmod {700 if stat.S_ISDIR(mode) else 600} {quote(str(path))}")
+
+
+def lock(descriptor: int, *, waits: bool = False) -> None:
+    """Lock a file against all other openings of it, until it is closed or the process ends. Others can still read and write it.
+
+    Raises:
+        BlockingIOError: it is locked, and `waits` is false.
+    """
+    fcntl.flock(descriptor, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def read_at(descriptor: int, size: int, position: int) -> bytes:
+    """As `os.pread`. Afterwards the descriptor's own position is undefined."""
+    return os.pread(descriptor, size, position)
+
+
+def write_at(descriptor: int, data: bytes, position: int) -> int:
+    """As `os.pwrite`. Afterwards the descriptor's own position is undefined."""
+    return os.pwrite(descriptor, data, position)
+
+
+def replace(source: Path, target: Path) -> None:
+    """Rename atomically, also over another file. Close both first: Windows waits only briefly for those who have them open."""
+    source.replace(target)
+
+
+def remove(path: Path) -> None:
+    """Delete a file, if there is one. Close it first, as for `replace`."""
+    path.unlink(missing_ok=True)
+
+
+def disk_of(folder: Path | str) -> Disk:
+    """The room on the disk of a folder."""
+    disk = os.statvfs(folder)
+    is_read_only = bool(disk.f_flag & os.ST_RDONLY)
+    return Disk(disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize, disk.f_files, disk.f_favail, is_read_only)

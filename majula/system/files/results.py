@@ -1,0 +1,25 @@
+"""What the functions of this package return on every system."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Disk(NamedTuple):
+    """The room on a disk. Some file systems report no size, or no inodes: then these are 0."""
+
+    size_bytes: int
+    free_bytes: int
+    """For this user: without what is reserved for root."""
+    inodes: int = 0
+    free_inodes: int = 0
+    is_read_only: bool = False
+
+
+class Exposure(NamedTuple):
+    """Other users have access to a file or folder."""
+
+    detail: str
+    """As `mode 0644`."""
+    command: str
+    """Makes it private."""
