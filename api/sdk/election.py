@@ -257,7 +257,7 @@ class Candidate:
         self._leaving = asyncio.create_task(self._leave(""), name="majula election")
 
     async def _beat(self, duty: Duty | None = None) -> tuple[CandidateAnswer, float]:
-        """One heartbeat. Returns the state, and until which `clock.now` a duty lasts. Raises TimeoutError if `duty` ends first."""
+        """One heartbeat. Returns the state, and the end of a duty by `clock.now`. Raises TimeoutError if `duty` ends first."""
         request = ElectionStatusRequest(self._request.group, self._request.candidate, self._token, self._wait_s)
         sent_at = clock.now()
         asking = self._begin(election.STATUS, request, self._wait_s + _ASK_S)
