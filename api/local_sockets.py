@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-import socket
+import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from majula.api import folders
+from majula.system import HAS_ALL_PARTS, files
+from majula.system.sockets import is_local_socket
 
 LOCK = "node.lock"
 """In the data directory and in the run directory of a node. It contains the pid, unless the disk is full."""
 
 _DELETED_LOCK = f"{LOCK} (deleted)"
 
-_CONNECT_S = 1.0
 _SERVER_MARK = "signaling-server"
 
 SERVICE_ROOT = Path("/run/majula/majula")
@@ -34,9 +35,11 @@ def run_roots(environment: Mapping[str, str], uid: int, *, temporary: Path = Pat
     Relative paths are ignored, as the XDG Base Directory Specification says: they would mean another place in each directory.
     """
     root, runtime = environment.get("MAJULA_RUN_ROOT", ""), environment.get("XDG_RUNTIME_DIR", "")
-    if root.startswith("/"):
+    if os.path.isabs(root):
         return [Path(root)]
-    usual = [Path(runtime) / "majula"] if runtime.startswith("/") else []
+    usual = [Path(runtime) / "majula"] if os.path.isabs(runtime) else []
+    if not HAS_ALL_PARTS:
+        return [*usual, *files.run_roots(uid)]
     return [*usual, temporary / f"majula-{uid}", spare_root(uid), *_service_roots()]
 
 
@@ -56,8 +59,8 @@ def find_sockets(roots: Iterable[Path], uid: int, name: str) -> list[Path]:
         is_service = uid == 0 and root in _service_roots()
         found = of_services if is_service else own
         for directory in sorted(root.glob("*")):
-            if is_service or _owner(directory) == uid:
-                found += sorted(path for path in directory.glob(name) if path.is_socket())
+            if is_service or _is_own(directory, uid):
+                found += sorted(path for path in directory.glob(name) if is_local_socket(path))
     return own or of_services
 
 
@@ -118,27 +121,16 @@ def lock_holders() -> Iterator[tuple[int, list[Path]]]:
 
 def locks_of(pid: int) -> list[Path]:
     """The lock files of nodes that a process has open. A deleted one has another name than `LOCK`."""
-    files = []
+    opened = []
     with suppress(OSError):  # it has ended, or belongs to another user
         for descriptor in Path(f"/proc/{pid}/fd").iterdir():
             with suppress(FileNotFoundError):  # closed meanwhile
-                files.append(descriptor.readlink())
-    return [file for file in files if file.name in (LOCK, _DELETED_LOCK)]
+                opened.append(descriptor.readlink())
+    return [file for file in opened if file.name in (LOCK, _DELETED_LOCK)]
 
 
-def _owner(directory: Path) -> int:
+def _is_own(directory: Path, uid: int) -> bool:
     try:
-        return directory.stat().st_uid
+        return files.owner_of(directory) == uid
     except OSError:  # it has gone, or is not ours to see
-        return -1
-
-
-def is_listening(path: Path) -> bool:
-    """Whether a process listens on the socket. A node that was killed leaves its sockets behind."""
-    with socket.socket(socket.AF_UNIX) as probe:
-        probe.settimeout(_CONNECT_S)
-        try:
-            probe.connect(str(path))
-        except OSError:
-            return False
-    return True
+        return False

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from shlex import quote
@@ -16,7 +15,6 @@ from majula.api import folders
 from majula.api.local_sockets import (
     LOCK,
     find_sockets,
-    is_listening,
     is_server,
     lock_holders,
     preferred,
@@ -24,6 +22,8 @@ from majula.api.local_sockets import (
     without_servers,
 )
 from majula.errors import Conflict, MajulaError, NoSuchNode, Unavailable, from_code
+from majula.system.files import user_id
+from majula.system.sockets import connect_local, is_listening
 
 CONTROL = "control.sock"
 _ADDRESS = "MAJULA_ADDRESS"
@@ -49,9 +49,7 @@ def ask(path: Path, question: dict[str, object], *, timeout_s: float = 5.0) -> d
     """
     received = bytearray()
     try:
-        with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(timeout_s)
-            connection.connect(str(path))
+        with connect_local(path, timeout_s) as connection:
             connection.sendall(json.dumps(question).encode() + b"\n")
             while not received.endswith(b"\n") and len(received) < _LIMIT_BYTES:
                 chunk = connection.recv(1 << 16)
@@ -82,10 +80,6 @@ def find_control_socket(
         Conflict: several nodes run; the message lists them.
     """
     address = environment.get(_ADDRESS, "")
-    if not hasattr(os, "getuid"):  # Windows
-        if address and run_dir is None:
-            return None
-        raise NoSuchNode(f"no node runs on this system, because a node needs Linux; give a node's address in {_ADDRESS}")
     if run_dir is not None:
         path = run_dir / CONTROL
         if not is_listening(path):
@@ -93,12 +87,12 @@ def find_control_socket(
             raise NoSuchNode(f"no node runs in {run_dir}")
         return path
     if address.startswith(_UNIX):
-        path = Path(address.removeprefix(_UNIX).removeprefix("//")).parent / CONTROL
+        path = _path_of(address).parent / CONTROL
         if is_listening(path):
             return path
         check_address(address)
-    searched = run_roots(os.environ, os.getuid()) if roots is None else roots
-    found = [path for path in find_sockets(searched, os.getuid(), CONTROL) if is_listening(path)]
+    searched = run_roots(os.environ, user_id()) if roots is None else roots
+    found = [path for path in find_sockets(searched, user_id(), CONTROL) if is_listening(path)]
     if address:
         statuses = {path: _status(path) for path in found}
         return next((path for key in ("addresses", "closed") for path in found if _line_of(statuses[path], key, address)), None)
@@ -117,7 +111,7 @@ def find_control_socket(
 
 def check_address(address: str) -> None:
     """Raise Unavailable if the address is a Unix socket that is gone while its node runs."""
-    path = Path(address.removeprefix(_UNIX).removeprefix("//"))
+    path = _path_of(address)
     if address.startswith(_UNIX) and not os.path.exists(path):
         _check_locks(lambda folder: folder == path.parent.resolve())
 
@@ -144,9 +138,7 @@ def _check_locks(is_meant: Callable[[Path], bool], *, or_of_up: bool = False) ->
 
 def find_server() -> str | None:
     """The address of the only mere signaling server that this user runs; None: there is none, or several."""
-    if not hasattr(os, "getuid"):
-        return None
-    sockets = find_sockets(run_roots(os.environ, os.getuid()), os.getuid(), "native-*.sock")
+    sockets = find_sockets(run_roots(os.environ, user_id()), user_id(), "native-*.sock")
     found = [path for path in sockets if is_server(path.parent) and is_listening(path)]
     return f"{_UNIX}{found[0]}" if len(found) == 1 else None
 
@@ -154,15 +146,19 @@ def find_server() -> str | None:
 def refuse_stranger(address: str) -> None:
     """Raise Unavailable if a node of this user should listen at this loopback address and cannot, and no other node of the user
     does. Whatever program answers there must get no token."""
-    if not hasattr(os, "getuid") or not any(host in address for host in (*_LOOPBACK, "127.")):
+    if not any(host in address for host in (*_LOOPBACK, "127.")):
         return
-    statuses = [_status(path) for path in find_sockets(run_roots(os.environ, os.getuid()), os.getuid(), CONTROL)]
+    statuses = [_status(path) for path in find_sockets(run_roots(os.environ, user_id()), user_id(), CONTROL)]
     if any(_line_of(status, "addresses", address) for status in statuses):
         return
     for status in statuses:
         if closed := _line_of(status, "closed", address):
             step = f"leave out --address and {_ADDRESS} to use its Unix socket"
             raise Unavailable(f"node {status['node_id']} is not at {address}; {step}. {closed['reason']}")
+
+
+def _path_of(address: str) -> Path:
+    return Path(address.removeprefix(_UNIX).removeprefix("//"))
 
 
 def _status(path: Path) -> dict[str, Any]:
@@ -182,7 +178,7 @@ def _line_of(status: Mapping[str, Any], key: str, address: str) -> dict[str, str
 def _is_same(given: str, listened: str) -> bool:
     """Whether a client with the address `given` reaches the socket at the address `listened` of this machine."""
     if given.startswith(_UNIX) or listened.startswith(_UNIX):
-        return given.replace("unix://", _UNIX) == listened
+        return given.startswith(_UNIX) and listened.startswith(_UNIX) and _path_of(given) == _path_of(listened)
     try:
         wanted, found = urlsplit(given), urlsplit(listened)
         if wanted.port != found.port:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import secrets
 import socket
-import struct
 from math import inf
 from typing import Protocol, cast
 
@@ -16,6 +14,8 @@ from majula.gateway.accounts import Identity, local
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.transport import GatewayContext
 from majula.inbound.meter import meter_of
+from majula.system.files import user_id
+from majula.system.sockets import peer_uid
 from majula.wire.frames import FrameReader, Span, encode_frame, read_header
 from majula.wire.headers import PROTOCOL_VERSION, Error, Hello, Ping
 
@@ -38,8 +38,6 @@ _PARTS = 4
 _CLOSE_S = 5.0
 _PING_S = 20.0
 _PINGS = 2
-
-_PEER = struct.Struct("iII")
 
 
 class ConnectionOwner(Protocol):
@@ -93,7 +91,7 @@ class NativeConnection(asyncio.Protocol):
         if not self._owner.opened(self):
             self._refuse(Overloaded("this gateway accepts no more connections", retry_after_s=1.0, limit="connections"))
         elif self._is_local:
-            _, self._uid, _ = _PEER.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))
+            self._uid = peer_uid(connection)
         else:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             peer = transport.get_extra_info("peername")
@@ -337,7 +335,7 @@ class NativeConnection(asyncio.Protocol):
         accounts = self._switch.accounts
         if not self._is_local:
             return accounts.identify(hello.token, self._address, self._loop.time())
-        if self._uid in (0, os.geteuid()):
+        if self._uid in (0, user_id()):
             return local(self._uid)
         return accounts.identify(hello.token, f"uid:{self._uid}", self._loop.time(), is_needed=True)
 

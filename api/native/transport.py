@@ -11,6 +11,7 @@ from majula.api.native.connection import NativeConnection
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
 from majula.inbound.meter import Meter, Turns
+from majula.system.sockets import Server, serve_local
 
 # Limits are in seconds, so one check a second is exact enough. A timer for each connection would cost a heap entry for each read.
 _SWEEP_S = 1.0
@@ -25,7 +26,7 @@ class NativeTransport:
     context: GatewayContext
 
     def __init__(self) -> None:
-        self._servers: list[asyncio.Server] = []
+        self._servers: list[Server] = []
         self._listener: TcpListener | None = None
         self._sockets: list[socket.socket] = []
         self._connections: set[NativeConnection] = set()
@@ -45,9 +46,7 @@ class NativeTransport:
             self._sockets.append(sock)
             turns = Turns(loop)
             self._servers.append(
-                await loop.create_unix_server(
-                    lambda: Meter(turns, NativeConnection(self, is_local=True)), sock=sock, backlog=_BACKLOG
-                )
+                await serve_local(loop, lambda: Meter(turns, NativeConnection(self, is_local=True)), sock, _BACKLOG)
             )
         if settings.native_tcp_socket in sockets:
             sock = sockets[settings.native_tcp_socket]

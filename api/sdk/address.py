@@ -11,8 +11,10 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from majula.api.local_sockets import find_sockets, is_listening, preferred, run_roots
+from majula.api.local_sockets import find_sockets, preferred, run_roots
 from majula.errors import Conflict, InvalidRequest, NoSuchNode
+from majula.system.files import user_id
+from majula.system.sockets import is_listening
 
 ENVIRONMENT = "MAJULA_ADDRESS"
 
@@ -112,11 +114,6 @@ def find_default_address() -> Address:
     """`find_address` for this process.
 
     Raises:
-        NoSuchNode, Conflict: as there. Systems without Unix users always need an address.
+        NoSuchNode, Conflict: as there.
     """
-    uid = getattr(os, "getuid", None)
-    if uid is None:
-        if os.environ.get(ENVIRONMENT):
-            return parse_address(os.environ[ENVIRONMENT])
-        raise NoSuchNode(f"give the address of a node, or set {ENVIRONMENT}")
-    return find_address(os.environ, uid=uid())
+    return find_address(os.environ, uid=user_id())

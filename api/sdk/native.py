@@ -11,7 +11,8 @@ from majula.api.sdk import forks
 from majula.api.sdk.address import Address
 from majula.api.sdk.transport import READ_LIMIT_BYTES, WRITE_HIGH_BYTES, Receiver
 from majula.api.sdk.trust import Trust, check_certificate, check_peer, tls_context
-from majula.errors import InvalidRequest, MajulaError
+from majula.errors import MajulaError
+from majula.system.sockets import open_local
 from majula.wire.frames import FrameReader
 
 
@@ -112,14 +113,11 @@ async def open_native(address: Address, receiver: Receiver, trust: Trust) -> Nat
     Raises:
         OSError: it cannot be reached.
         Distrusted: it is not trusted.
-        InvalidRequest: this system has no Unix sockets.
     """
     loop = asyncio.get_running_loop()
     connection = NativeConnection(receiver)
     if address.kind == "unix":
-        if not hasattr(socket, "AF_UNIX"):
-            raise InvalidRequest("this system has no Unix sockets; use majula://host:port or ws://host:port")
-        transport, _ = await loop.create_unix_connection(lambda: connection, address.path)
+        transport, uid = await open_local(loop, connection, address.path)
     elif address.is_encrypted:
         context = await asyncio.to_thread(tls_context, trust)  # the system's authorities are a file of 200 KB
         name = trust.server_name or address.host
@@ -130,7 +128,7 @@ async def open_native(address: Address, receiver: Receiver, trust: Trust) -> Nat
         transport, _ = await loop.create_connection(lambda: connection, address.host, address.port)
     try:
         if address.kind == "unix":
-            check_peer(transport.get_extra_info("socket"), address.path, trust)
+            check_peer(uid, address.path, trust)
         elif address.is_encrypted:
             check_certificate(transport.get_extra_info("ssl_object"), trust)
     except BaseException:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import socket
-import struct
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Mapping
 from concurrent.futures import Future
@@ -19,6 +17,8 @@ from msgspec import Struct
 from majula.api.sdk.address import Address
 from majula.api.sdk.pool import Pool
 from majula.errors import InvalidRequest, Unauthorized
+from majula.system.files import user_id
+from majula.system.sockets import uid_of
 
 if TYPE_CHECKING:
     import ssl  # loaded where it is used: a client on a Unix socket needs none of it
@@ -249,21 +249,13 @@ def check_certificate(connection: ssl.SSLObject | None, trust: Trust) -> None:
         raise Distrusted(f"the gateway's certificate is not the pinned one; its SHA-256 is {found.hex()}")
 
 
-def check_peer(endpoint: socket.socket, path: str, trust: Trust) -> None:
-    """Verify the owner of the process at the other end of a Unix socket: any user may listen in a directory such as `/tmp`.
+def check_peer(uid: int, path: str, trust: Trust) -> None:
+    """Verify the user of the process that serves a Unix socket: any user may listen in a directory such as `/tmp`.
 
     Raises:
         Distrusted: it is neither this user, nor root, nor `node_user`.
     """
-    getuid = getattr(os, "getuid", None)
-    if getuid is None:
-        return
-    peer_credentials = getattr(socket, "SO_PEERCRED", None)
-    if peer_credentials is not None:
-        _, uid, _ = struct.unpack("iII", endpoint.getsockopt(socket.SOL_SOCKET, peer_credentials, struct.calcsize("iII")))
-    else:
-        uid = Path(path).stat().st_uid
-    if uid not in {0, getuid(), _number_of(trust.node_user)}:
+    if uid not in {0, user_id(), _number_of(trust.node_user)}:
         raise Distrusted(
             f"the process at {path} belongs to user {uid}, not to you; if the node runs as that user, use Trust(node_user={uid})"
         )
@@ -276,10 +268,8 @@ def _number_of(user: str | int) -> int:
         return 0
     if user.isdecimal():
         return int(user)
-    import pwd  # noqa: PLC0415  # not on every system
-
     try:
-        return pwd.getpwnam(user).pw_uid
+        return uid_of(user)
     except KeyError:
         raise InvalidRequest(f"there is no user {user} on this machine") from None
 

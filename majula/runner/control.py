@@ -9,15 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from majula.actorsystem.sockets import peer_uid
+from majula.system.files import user_id
+from majula.system.sockets import Server, bind_local, peer_uid, serve_local
 
 NAME = "control.sock"
 _LINE_BYTES = 4_096
 _MOST_CONNECTIONS = 16
+_BACKLOG = 100
 _IDLE_S = 30.0
 
 StatusSource = Callable[[], Awaitable[dict[str, object]]]
@@ -35,17 +36,18 @@ class ControlSocket:
     def __init__(self, run_dir: Path, *, status: StatusSource, stop: Callable[[bool], None]) -> None:
         self._path = run_dir / NAME
         self._status, self._stop = status, stop
-        self._server: asyncio.Server | None = None
+        self._server: Server | None = None
         self._open = 0
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:
         self._path.unlink(missing_ok=True)
-        former = os.umask(0o177)
-        try:
-            self._server = await asyncio.start_unix_server(self._connected, str(self._path), limit=_LINE_BYTES)
-        finally:
-            os.umask(former)
+        loop = asyncio.get_running_loop()
+
+        def make() -> asyncio.Protocol:
+            return asyncio.StreamReaderProtocol(asyncio.StreamReader(_LINE_BYTES), self._connected)
+
+        self._server = await serve_local(loop, make, bind_local(self._path, _BACKLOG), _BACKLOG)
 
     async def close(self) -> None:
         if self._server is not None:
@@ -56,7 +58,7 @@ class ControlSocket:
         self._path.unlink(missing_ok=True)
 
     def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if len(self._tasks) >= _MOST_CONNECTIONS or peer_uid(writer.get_extra_info("socket")) not in (0, os.geteuid()):
+        if len(self._tasks) >= _MOST_CONNECTIONS or peer_uid(writer.get_extra_info("socket")) not in (0, user_id()):
             writer.close()
             return
         task = asyncio.ensure_future(self._serve(reader, writer))

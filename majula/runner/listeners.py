@@ -14,7 +14,6 @@ import asyncio
 import errno
 import os
 import socket
-import stat
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from itertools import islice, takewhile
@@ -25,6 +24,7 @@ from majula import findings
 from majula.findings import Finding
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
+from majula.system.sockets import bind_local, remove_stale
 
 # 1,024: connections that wait while their gateway restarts (two seconds). The kernel drops the SYN of further ones, and they
 # retry.
@@ -166,8 +166,8 @@ class Listeners:
     def _bind(self, listener: Listener) -> socket.socket:
         if listener.host:
             return _bind_inet(listener)
-        _remove_stale(listener.path)
-        bound = bind_unix(listener.path)
+        remove_stale(listener.path)
+        bound = bind_local(listener.path, BACKLOG)
         found = os.lstat(listener.path)
         self._paths[listener.name] = (listener.path, found.st_dev, found.st_ino)
         return bound
@@ -270,41 +270,3 @@ def _bind_inet(listener: Listener) -> socket.socket:
         bound.close()
         raise
     return bound
-
-
-def bind_unix(path: str, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
-    """A listening Unix socket, non-blocking, to which only this user can connect.
-
-    Raises:
-        OSError: the path is in use or cannot be written.
-    """
-    bound = socket.socket(socket.AF_UNIX, kind)
-    # By umask: with a chmod afterwards, other users could connect in between.
-    former = os.umask(0o177)
-    try:
-        bound.bind(path)
-        bound.listen(BACKLOG)
-        bound.setblocking(False)
-    except OSError:
-        bound.close()
-        raise
-    finally:
-        os.umask(former)
-    return bound
-
-
-def _remove_stale(path: str) -> None:
-    """Remove a socket file without a listener. Any other file stays, and then `bind` reports the address as in use."""
-    try:
-        if not stat.S_ISSOCK(os.lstat(path).st_mode):
-            return
-    except FileNotFoundError:
-        return
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
-        probe.setblocking(False)
-        try:
-            probe.connect(path)
-        except ConnectionRefusedError:
-            os.unlink(path)
-        except BlockingIOError:
-            return  # a full backlog: another process listens

@@ -11,7 +11,8 @@ from pathlib import Path
 import msgspec
 
 from majula.actorsystem.sockets import MOST_SOCKETS, NAME, PACKET_BYTES, Answer, fitted, peer_uid
-from majula.runner.listeners import bind_unix
+from majula.runner.listeners import BACKLOG
+from majula.system.sockets import bind_local
 
 # 32 simultaneous requests; each ends after its one packet.
 _MOST_CONNECTIONS = 32
@@ -40,7 +41,7 @@ class SocketPassing:
         self._sockets = sockets
         self._path = run_dir / NAME
         self._path.unlink(missing_ok=True)
-        self._listening = bind_unix(str(self._path), socket.SOCK_SEQPACKET)
+        self._listening = bind_local(self._path, BACKLOG, socket.SOCK_SEQPACKET)
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[socket.socket, asyncio.TimerHandle] = {}
         self._loop.add_reader(self._listening.fileno(), self._on_connection)

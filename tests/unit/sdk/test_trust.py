@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import socket
 import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -130,22 +129,15 @@ async def test_an_authority_file_that_is_not_there_is_named() -> None:
 
 
 def test_a_socket_of_another_user_is_not_believed_unless_named() -> None:
-    class Foreign:
-        """A Unix socket whose other end is a process of user 4242."""
-
-        def getsockopt(self, *_: int) -> bytes:
-            return (77).to_bytes(4, "little") + (4242).to_bytes(4, "little") + bytes(4)
-
-    foreign: socket.socket = Foreign()  # type: ignore[assignment]  # all that is asked of it
     with pytest.raises(Unauthorized, match="node_user=4242"):
-        check_peer(foreign, "/tmp/x.sock", Trust())
-    check_peer(foreign, "/tmp/x.sock", Trust(node_user=4242))
-    check_peer(foreign, "/tmp/x.sock", Trust(node_user="4242"))
+        check_peer(4242, "/tmp/x.sock", Trust())
+    check_peer(4242, "/tmp/x.sock", Trust(node_user=4242))
+    check_peer(4242, "/tmp/x.sock", Trust(node_user="4242"))
 
 
 def test_a_node_user_that_is_not_there_is_named() -> None:
     with pytest.raises(InvalidRequest, match="no-such-user"):
-        check_peer(socket.socketpair()[0], "x", Trust(node_user="no-such-user"))
+        check_peer(0, "x", Trust(node_user="no-such-user"))
 
 
 # --- the token

@@ -1,0 +1,97 @@
+"""Sockets on Linux and macOS."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import socket
+import stat
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import asyncio  # a command that asks the control socket needs none of it
+
+assert sys.platform != "win32"
+
+_PROBE_S = 1.0
+
+
+def bind_local(path: str | Path, backlog: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
+    """A listening local socket, non-blocking, to which only this user can connect. Its file stays when it is closed.
+
+    Raises:
+        OSError: the path is in use or cannot be written.
+    """
+    bound = socket.socket(socket.AF_UNIX, kind)
+    # By umask: with a chmod afterwards, other users could connect in between.
+    former = os.umask(0o177)
+    try:
+        bound.bind(str(path))
+        bound.listen(backlog)
+        bound.setblocking(False)
+    except OSError:
+        bound.close()
+        raise
+    finally:
+        os.umask(former)
+    return bound
+
+
+async def serve_local(
+    loop: asyncio.AbstractEventLoop, make: Callable[[], asyncio.BaseProtocol], bound: socket.socket, backlog: int
+) -> asyncio.Server:
+    """Accept connections on a socket of `bind_local`, or on its `dup()`. make: returns the protocol for one."""
+    return await loop.create_unix_server(make, sock=bound, backlog=backlog)
+
+
+def connect_local(path: str | Path, timeout_s: float) -> socket.socket:
+    """A blocking connection to a local socket, with this timeout for each call.
+
+    Raises:
+        OSError: there is no such socket, or no process listens on it.
+    """
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.settimeout(timeout_s)
+        connection.connect(str(path))
+    except OSError:
+        connection.close()
+        raise
+    return connection
+
+
+def uid_of(name: str) -> int:
+    """What `peer_uid` returns for the user with this name. Raises KeyError if there is none."""
+    return pwd.getpwnam(name).pw_uid
+
+
+def is_local_socket(path: Path) -> bool:
+    """Whether this is the file of a local socket, even a stale one."""
+    return path.is_socket()
+
+
+def is_listening(path: Path) -> bool:
+    """Whether a process listens on the local socket. A node that was killed leaves its sockets behind."""
+    try:
+        connect_local(path, _PROBE_S).close()
+    except OSError:
+        return False
+    return True
+
+
+def remove_stale(path: str | Path) -> None:
+    """Remove the file of a local socket without a listener. Any other file stays, and `bind_local` reports it as in use."""
+    try:
+        if not stat.S_ISSOCK(os.lstat(path).st_mode):
+            return
+    except FileNotFoundError:
+        return
+    try:
+        connect_local(path, 0.0).close()
+    except ConnectionRefusedError:
+        os.unlink(path)
+    except BlockingIOError:
+        return  # a full backlog: another process listens
