@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import socket
 import ssl
-import stat
 from collections.abc import Callable, Coroutine
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from math import inf
@@ -21,6 +19,7 @@ from majula.errors import ConfigError
 from majula.gateway.settings import GatewaySettings
 from majula.inbound.meter import Meter, Turns
 from majula.inbound.tls import TlsServer
+from majula.system import files
 
 _log = logging.getLogger(__name__)
 
@@ -207,11 +206,11 @@ def server_context(cert_file: str, key_file: str) -> ssl.SSLContext:
         ConfigError: a file cannot be read, they do not belong together, or others than its owner may read the key.
     """
     try:
-        mode = stat.S_IMODE(os.stat(key_file).st_mode)
+        exposure = files.exposure(key_file)
     except OSError as error:
         raise ConfigError(f"the key {key_file} cannot be read: {error.strerror}") from error
-    if mode & 0o077:
-        raise ConfigError(f"the key {key_file} can be read by others (mode {mode:04o}): chmod 600 it")
+    if exposure:
+        raise ConfigError(f"the key {key_file} can be read by others {exposure}")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     # TLS 1.2 only: a client that renegotiates again and again would keep the gateway busy.

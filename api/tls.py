@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import ssl
+
+from majula.system.files import SPARE_AUTHORITIES
 
 
 def verifying_context(ca_file: str | None = None, ca_folder: str | None = None) -> ssl.SSLContext:
@@ -16,6 +19,9 @@ def verifying_context(ca_file: str | None = None, ca_folder: str | None = None) 
     Raises:
         OSError: they cannot be read.
     """
+    if not (ca_file or ca_folder) and os.path.isfile(SPARE_AUTHORITIES):
+        usual = ssl.get_default_verify_paths()
+        ca_file = None if usual.cafile or usual.capath else SPARE_AUTHORITIES
     context = ssl.create_default_context(cafile=ca_file or None, capath=ca_folder or None)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context

@@ -19,7 +19,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from shlex import quote
 from typing import Any, Final, TypeVar
 from zlib import crc32
 
@@ -194,7 +193,7 @@ def load_file(
     """
     copied = _read_copy(path)
     try:
-        data = path.read_bytes()
+        data = files.read_bytes(path)
     except FileNotFoundError:
         return None
     try:
@@ -224,7 +223,7 @@ def find_damage(data_dir: Path, check: Callable[[Path, bytes], object] = lambda 
     for path in (path for pattern in FILES for path in sorted(data_dir.glob(pattern))):
         copied = _read_copy(path)  # first: of a file that is just being written, it is never the newer one
         with suppress(OSError):  # whoever needs the file says why it cannot be read
-            data = path.read_bytes()
+            data = files.read_bytes(path)
             try:
                 check(path, _checked(path, data, copied)[0])
             except ValueError as error:
@@ -281,7 +280,7 @@ def append_log(path: Path, lines: bytes) -> None:
         sync_directory(path.parent)
         return
     write_synced(path, lines, os.O_APPEND)
-    with copy_of(path).open("ab") as copy:  # not synced: after a power cut it is made anew
+    with open(copy_of(path), "ab", opener=files.open_private) as copy:  # not synced: after a power cut it is made anew
         copy.write(lines)
 
 
@@ -294,11 +293,11 @@ def cut_log(path: Path, size: int) -> None:
     for target in (copy_of(path), path):  # the copy first: it never has more than the log
         if target.exists() and target.stat().st_size > size:
             if not size:
-                target.unlink()
+                files.remove(target)
                 continue
             with target.open("r+b") as file:
                 file.truncate(size)
-                os.fsync(file.fileno())
+                files.sync(file.fileno())
 
 
 # --- checks
@@ -343,7 +342,7 @@ def _checked_log(data: bytes) -> bytes:
 
 def _read_copy(path: Path) -> bytes:
     try:
-        return copy_of(path).read_bytes()
+        return files.read_bytes(copy_of(path))
     except OSError:
         return b""
 
@@ -365,12 +364,12 @@ def _replace(path: Path, data: bytes) -> None:
     try:
         new = write_beside(path, data)
         try:
-            new_copy.replace(copy)
-            new.replace(path)
+            files.replace(new_copy, copy)
+            files.replace(new, path)
         finally:
-            new.unlink(missing_ok=True)
+            files.remove(new)
     finally:
-        new_copy.unlink(missing_ok=True)
+        files.remove(new_copy)
 
 
 def _unusable(path: Path, error: ValueError, *, has_copy: bool) -> ConfigError:
@@ -380,7 +379,7 @@ def _unusable(path: Path, error: ValueError, *, has_copy: bool) -> ConfigError:
             f"{path} was written by a newer version of Majula ({error}): start that version, or restore the file from a backup"
         )
     if has_copy:
-        repair = f"`cp -p {quote(str(copy_of(path)))} {quote(str(path))}` restores its last good copy"
+        repair = f"`{files.command_for('copy', copy_of(path), path)}` restores its last good copy"
     else:
         loss = next((loss for pattern, loss in FILES.items() if path.match(pattern)), "its content is lost")
         repair = f"restore it from a backup, or remove it: then {loss}"

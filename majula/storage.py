@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-from contextlib import suppress
 from pathlib import Path
 
 from majula.errors import DiskFull, Unavailable
@@ -32,7 +31,7 @@ def read_file(path: Path) -> bytes:
         OSError: it cannot be read.
     """
     try:
-        return path.read_bytes()
+        return files.read_bytes(path)
     except FileNotFoundError:
         return b""
 
@@ -47,8 +46,7 @@ def write_file(path: Path, data: bytes) -> None:
     try:
         files.replace(temporary, path)
     finally:
-        with suppress(FileNotFoundError):
-            temporary.unlink()
+        files.remove(temporary)
     sync_directory(path.parent)
 
 
@@ -60,38 +58,13 @@ def make_file(path: Path, data: bytes) -> bool:
     """
     temporary = write_beside(path, data)
     try:
-        _put_new(temporary, path)
+        files.rename_new(temporary, path)
     except FileExistsError:
         return False
     finally:
-        temporary.unlink(missing_ok=True)
+        files.remove(temporary)
     sync_directory(path.parent)
     return True
-
-
-def _put_new(temporary: Path, path: Path) -> None:
-    """Give a file the name `path`. Raises FileExistsError where a rename would replace another file."""
-    try:
-        os.link(temporary, path)
-    except FileExistsError:
-        raise
-    except OSError:  # FAT, exFAT and many shared folders have no hard links, and each says so by another code
-        _rename_locked(temporary, path)
-
-
-def _rename_locked(temporary: Path, path: Path) -> None:
-    guard = path.with_name(f".{path.name}.lock")  # not the folder: a running node has a shared lock on that
-    lock = files.open_private(guard, os.O_RDWR | os.O_CREAT)
-    try:
-        files.lock(lock, waits=True)
-        is_taken = os.path.lexists(path)
-        if not is_taken:
-            temporary.rename(path)
-        guard.unlink(missing_ok=True)  # now everybody finds the file, whichever guard they lock
-    finally:
-        os.close(lock)
-    if is_taken:
-        raise FileExistsError(path)
 
 
 def write_synced(path: Path, data: bytes, flags: int) -> None:
@@ -123,6 +96,15 @@ def write_beside(path: Path, data: bytes) -> Path:
     try:
         write_synced(temporary, data, os.O_EXCL)
     except OSError:
-        temporary.unlink(missing_ok=True)
+        files.remove(temporary)
         raise
     return temporary
+
+
+def other_case_of(path: Path) -> str:
+    """The name of a file that `path` would open, although the case of its letters differs; empty: there is none."""
+    try:
+        names = os.listdir(path.parent) if path.exists() else []
+    except OSError:  # whoever opens the path says why it cannot
+        return ""
+    return "" if path.name in names else next((name for name in names if files.folded(name) == files.folded(path.name)), "")

@@ -17,6 +17,7 @@ from majula.actors.io.late_write import LateWrite
 from majula.actorsystem.actor import MajulaActor
 from majula.config.live import LiveConfiguration
 from majula.errors import MajulaError
+from majula.system import files
 
 # A disk that takes longer refuses changes. The rest of the 10 s of an operation is for the audit and the roles.
 STALLED_S = 4.0
@@ -79,4 +80,4 @@ def _try_writing(folders: Iterable[Path]) -> None:
     for folder in folders:
         with suppress(OSError), TemporaryFile(dir=folder) as file:  # a refusal is an answer too
             os.write(file.fileno(), b"\n")
-            os.fsync(file.fileno())
+            files.sync(file.fileno())

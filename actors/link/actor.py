@@ -123,7 +123,7 @@ class LinkActor(MajulaActor):
     async def _prepare_accepting(self, config: LinkSettings, now: float) -> ConnectionAdmission:
         if config.tls == "on":
             self._certificate = Certificate(
-                config.cert_file, config.key_file, to_pem(self_signed(self._keys)) + self._keys.to_pem()
+                config.cert_file, config.key_file, (to_pem(self_signed(self._keys)), self._keys.to_pem())
             )
             await self._reload_certificate(self._certificate)
         admission = ConnectionAdmission(per_s=config.max_connections_per_sec, networks=config.ip_whitelist, now=now)

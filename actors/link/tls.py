@@ -8,22 +8,21 @@ from __future__ import annotations
 
 import os
 import ssl
-import stat
 
-from majula.system import linux
+from majula.system import files
 
 
 class Certificate:
     """The listener's certificate, from files or made from the node's key. New connections use the newest valid one.
 
     Args:
-        own: PEM of certificate and key, for a channel without files.
+        own: PEM of the certificate and of its key, for a channel without files.
     """
 
-    def __init__(self, cert_file: str, key_file: str, own: bytes) -> None:
+    def __init__(self, cert_file: str, key_file: str, own: tuple[bytes, bytes]) -> None:
         self._files = (cert_file, key_file) if cert_file else None
         self._own = own
-        self._stamp: tuple[tuple[int, int, int], ...] | None = None
+        self._stamp: tuple[object, ...] | None = None
         self.context: ssl.SSLContext | None = None
         """None: there is no valid certificate, so no connection is accepted."""
         self.der = b""
@@ -37,9 +36,9 @@ class Certificate:
 
     def set_files(self, cert_file: str, key_file: str) -> None:
         """Use other files; `reload` reads them."""
-        files = (cert_file, key_file) if cert_file else None
-        if files != self._files:
-            self._files, self._stamp = files, None
+        paths = (cert_file, key_file) if cert_file else None
+        if paths != self._files:
+            self._files, self._stamp = paths, None
 
     def reload(self) -> bool:
         """Read the files if they have changed. Returns whether the certificate or the problem has changed."""
@@ -53,8 +52,8 @@ class Certificate:
         try:
             self.context, self.der = self._read()
         except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
-            files = "made from the node's key" if self._files is None else " with the key ".join(self._files)
-            return self._failed(f"the certificate {files} cannot be used: {getattr(error, 'reason', None) or error}")
+            which = "made from the node's key" if self._files is None else " with the key ".join(self._files)
+            return self._failed(f"the certificate {which} cannot be used: {getattr(error, 'reason', None) or error}")
         self.problem = ""
         return True
 
@@ -69,28 +68,21 @@ class Certificate:
         # Each connection authenticates by the handshake inside TLS, so a resumed session gains nothing; a ticket costs 500 bytes.
         context.num_tickets = 0
         if self._files is None:
-            # OpenSSL reads certificates only from files, so this one gets a file in memory.
-            descriptor = linux.memfd_create("link")
-            try:
-                os.write(descriptor, self._own)
-                context.load_cert_chain(f"/proc/self/fd/{descriptor}")
-            finally:
-                os.close(descriptor)
-            return context, _first(self._own.decode())
+            files.load_key(context, *self._own)
+            return context, _first(self._own[0].decode())
         cert_file, key_file = self._files
-        mode = stat.S_IMODE(os.stat(key_file).st_mode)
-        if mode & 0o077:
-            raise ValueError(f"the key {key_file} can be read by others (mode {mode:04o}): chmod 600 it")
+        if exposure := files.exposure(key_file):
+            raise ValueError(f"the key {key_file} can be read by others {exposure}")
         # The empty password keeps OpenSSL from asking for one on the terminal.
         context.load_cert_chain(cert_file, key_file, password="")
         with open(cert_file, encoding="ascii", errors="replace") as file:
             return context, _first(file.read(1 << 20))
 
 
-def _stamp(path: str) -> tuple[int, int, int]:
-    """By the time of the last change of any kind, so that a chmod counts."""
+def _stamp(path: str) -> tuple[object, ...]:
+    """A change of the rights counts too. On Windows, `st_ctime` shows no change at all."""
     found = os.stat(path)
-    return found.st_ctime_ns, found.st_ino, found.st_size
+    return found.st_ctime_ns, found.st_mtime_ns, found.st_ino, found.st_size, files.exposure(path)
 
 
 def _first(pem: str) -> bytes:

@@ -22,6 +22,7 @@ from majula.election.operations import OVERTIME_MS, lock_group
 from majula.errors import InvalidRequest, NotFound
 from majula.raft import operations as groups
 from majula.raft.operations import BackupAnswer, BackupRequest, GroupsAnswer, StatusAnswer
+from majula.system import files
 from majula.wire.backup import START, pack_name, pack_part
 from majula.wire.headers import check_name
 
@@ -248,11 +249,11 @@ def backup(options: NodeOptions, group: str, file: Path) -> None:
     try:
         if str(file) == "-" or (file.exists() and not file.is_file()):  # renaming would replace a device or a pipe
             raise InvalidRequest(f"{file} is not a regular file; give the name of one")
-        with open(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
+        with open(unfinished, "wb", opener=files.open_private) as out:
             at = run_stoppable(_write_backup(options, group, out))
             out.flush()
-            os.fsync(out.fileno())
-        unfinished.replace(target)
+            files.sync(out.fileno())
+        files.replace(unfinished, target)
     except OSError as error:
         raise InvalidRequest(f"{file} cannot be written: {error.strerror}") from None
     finally:

@@ -25,6 +25,7 @@ from majula.api.cli.requests import (
 from majula.api.cli.values import Duration
 from majula.auth import operations as auth
 from majula.errors import Conflict, InvalidRequest
+from majula.system import files
 
 
 @click.group(cls=LazyGroup, words="token")
@@ -88,7 +89,7 @@ def create(
             os.unlink(str(output))
         raise
     if file is not None:
-        with open(file, "w", encoding="ascii") as opened:
+        with open(file, "w", encoding="ascii", newline="") as opened:
             opened.write(answer.secret + "\n")
         answer = replace(answer, secret="")
     if options.as_json:
@@ -109,7 +110,7 @@ def _new_file(path: Path) -> int:
         InvalidRequest: the file cannot be created.
     """
     try:
-        return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        return files.open_private(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
     except FileExistsError:
         raise Conflict(f"{path} exists; name another file, or remove it") from None
     except OSError as error:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import tempfile
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -21,6 +20,7 @@ from majula.errors import InvalidRequest, MajulaError
 from majula.operations import Operation
 from majula.store import operations as stores
 from majula.store.operations import BackupAnswer, RefusedLetter, RetryAnswer
+from majula.system import files
 
 STEP_S = ASK_S + stores.WHOLE_STORE_S
 
@@ -118,9 +118,9 @@ class _NewFile:
         # A running store always has this log beside its file, by whatever path the folder is reached.
         if Path(f"{str(target).removesuffix('-wal')}-wal").exists():
             raise InvalidRequest(f"{name} belongs to a database that is in use, such as the store itself; give another file")
-        descriptor, unfinished = tempfile.mkstemp(".part", f"{target.name[:50]}.", target.parent)
-        self._unfinished = Path(unfinished)
-        self._cleanup.callback(self._unfinished.unlink, missing_ok=True)
+        self._unfinished = target.with_name(f"{target.name[:50]}.{os.urandom(4).hex()}.part")
+        descriptor = files.open_private(self._unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+        self._cleanup.callback(files.remove, self._unfinished)
         self._out = self._cleanup.enter_context(os.fdopen(descriptor, "wb"))
 
     def write(self, part: bytes) -> None:
@@ -128,13 +128,11 @@ class _NewFile:
 
     def finish(self) -> None:
         self._out.flush()
-        os.fsync(self._out.fileno())
+        files.sync(self._out.fileno())
         self._out.close()
-        self._unfinished.replace(self._target)
-        with suppress(OSError):  # Windows and some shared folders cannot sync a folder
-            folder = os.open(self._target.parent, os.O_RDONLY)
-            self._cleanup.callback(os.close, folder)
-            os.fsync(folder)
+        files.replace(self._unfinished, self._target)
+        with suppress(OSError):  # some shared folders cannot sync a folder
+            files.sync_folder(self._target.parent)
 
     def discard(self) -> None:
         """Delete the file, unless it is finished."""

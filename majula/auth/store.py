@@ -32,6 +32,8 @@ from majula.auth.withdrawal import started_elsewhere, stored_by
 from majula.datadir import append_log, copy_of, cut_log, load_file, open_log, replace_stored_file
 from majula.errors import ConfigError, InvalidRequest, MajulaError, Unavailable
 from majula.storage import not_stored, read_file, sync_directory, write_file
+from majula.system.files import make_private_folder
+from majula.system.files import replace as replace_file
 
 # The time of the last use of tokens is written with the next change, or after this time.
 USES_WRITTEN_S = 300.0
@@ -124,7 +126,7 @@ class AuditFiles:
         for newer, older in reversed(list(pairwise(complete))):
             for source, target in ((copy_of(newer), copy_of(older)), (newer, older)):
                 if source.exists():
-                    source.replace(target)
+                    replace_file(source, target)
         self._end = self._former_end = 0
         sync_directory(self._paths[0].parent)
 
@@ -249,7 +251,7 @@ class TokenStore:
 
     def _make_directory(self) -> None:
         if not self.directory.exists():
-            self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_private_folder(self.directory)
             sync_directory(self.directory.parent)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import posixpath
+import os.path
 import shlex
 from collections.abc import Callable, Sequence
 from fnmatch import fnmatchcase
@@ -80,8 +80,8 @@ def shared(entries: Sequence[SharedFolder], request: ShareRequest) -> list[Share
         NotFound: the folder to withdraw is not shared with these nodes.
         Conflict: a pattern would leave a node with the access that it is to lose.
     """
-    path, nodes = posixpath.normpath(request.path), _names(request.to)
-    same = [entry for entry in entries if posixpath.normpath(entry.path) == path]
+    path, nodes = os.path.normpath(request.path), _names(request.to)
+    same = [entry for entry in entries if os.path.normcase(os.path.normpath(entry.path)) == os.path.normcase(path)]
     found: list[SharedFolder] = []
     missing = () if request.remove else nodes
     rights = {"write": request.write, "outward_links": request.outward_links, "hard_links": request.hard_links}

@@ -197,6 +197,8 @@ def _mark(mark: yaml.Mark | None) -> Mark:
 
 def _sentence(problem: str | None, context: str | None) -> str:
     text = ", ".join(part for part in (context, problem) if part) or "syntax error"
+    if context == "while scanning a double-quoted scalar" and "escape" in text:
+        text += ": write a path with \\ in single quotes"
     return text if text.isprintable() and len(text) <= 160 else quote(text)
 
 

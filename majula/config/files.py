@@ -5,6 +5,7 @@ Writing is atomic: write a new file beside the old one, sync it, and rename it o
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import socket
@@ -23,8 +24,9 @@ from majula.system import files
 
 MAX_SECRET_BYTES = 4_096
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,128}")
+_HOME = re.compile(rf"~([^/{re.escape(os.sep)}]*)")
 _VARIABLE = re.compile(r"\$(?:([A-Za-z_][A-Za-z0-9_]*)|\{([^}]+)\})")
-_FULL = (28, 122)  # ENOSPC, EDQUOT: numbers of Linux, where nodes run
+_FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
 def read_limited(path: Path) -> bytes:
@@ -45,16 +47,13 @@ def read_secret(path: Path, *, is_wrapped: bool = False) -> str:
     """
     name = shown(path)
     try:
-        # Non-blocking: a pipe without a writer must not block the start.
-        with os.fdopen(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
-            found = os.fstat(file.fileno())
-            if not stat.S_ISREG(found.st_mode):
+        with os.fdopen(files.open_to_read(path), "rb") as file:
+            if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 raise ValueError(f"{name} is not a regular file")
-            if found.st_mode & 0o077:
-                mode = stat.S_IMODE(found.st_mode)
-                raise ValueError(f"other users have access to the secret in {name} (mode {mode:04o}): run chmod 600 on it")
-            if found.st_uid not in (os.geteuid(), 0):
-                raise ValueError(f"the secret in {name} belongs to another user (uid {found.st_uid})")
+            if exposure := files.exposure(name, file.fileno()):
+                raise ValueError(f"other users have access to the secret in {name} {exposure}")
+            if (owner := files.owner_of(file.fileno())) not in (files.user_id(), 0):
+                raise ValueError(f"the secret in {name} belongs to another user (uid {owner})")
             data = file.read(MAX_SECRET_BYTES + 1)
     except OSError as error:
         raise ValueError(f"{name} cannot be read: {error.strerror}") from None
@@ -75,18 +74,22 @@ def expanded(text: str, base: Path, environment: Mapping[str, str], uid: int) ->
     Earlier versions took all characters literally: what exists under the literal name stays in use.
 
     Raises:
-        ValueError: a variable is not set, or there is no such user.
+        ValueError: a variable is not set, there is no such user, or a drive has no root.
     """
+    if Path(text).drive and not Path(text).root:  # Windows keeps a working directory for each drive
+        raise ValueError(f"{quote(text)} has no backslash after its drive: write the whole path")
     literal = base / text
     if not (text.startswith("~") or "$" in text) or os.path.lexists(literal):
         return literal
-    begin, slash, rest = text.partition("/")
-    if begin.startswith("~"):
+    home = ""
+    if begin := _HOME.match(text):
         try:
-            home = files.home_of(begin[1:], environment, uid)
+            home = files.home_of(begin[1], environment, uid)
         except KeyError:
-            raise ValueError(f"{quote(begin)} is the home directory of a user who does not exist: write the whole path") from None
-        text = home + slash + rest
+            raise ValueError(
+                f"{quote(begin[0])} is the home directory of a user who does not exist: write the whole path"
+            ) from None
+        text = text[begin.end() :]
 
     def value(found: re.Match[str]) -> str:
         name = found[1] or found[2]
@@ -94,7 +97,7 @@ def expanded(text: str, base: Path, environment: Mapping[str, str], uid: int) ->
             raise ValueError(f"the environment variable {quote(name)} is not set or empty")
         return environment[name]
 
-    return base / _VARIABLE.sub(value, text)
+    return base / (home + _VARIABLE.sub(value, text))
 
 
 def file_signature(path: Path | None) -> tuple[int, int, int] | None:
@@ -115,7 +118,7 @@ def shown(path: Path) -> str:
 def is_private(path: Path) -> bool:
     """Whether only its owner can read the file. True if that cannot be checked."""
     try:
-        return not path.stat().st_mode & 0o077
+        return files.exposure(path) is None
     except OSError:
         return True
 
@@ -125,12 +128,10 @@ def unusable(path: Path, *, is_secret: bool) -> str:
     name = shown(path)
     try:
         with path.open("rb") as file:
-            mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
+            exposure = files.exposure(name, file.fileno()) if is_secret else None
     except OSError as error:
         return f"{name} cannot be read: {error.strerror}"
-    if is_secret and mode & 0o077:
-        return f"other users have access to the private key {name} (mode {mode:04o}): run chmod 600 on it"
-    return ""
+    return f"other users have access to the private key {name} {exposure}" if exposure else ""
 
 
 def generated_name() -> str:
@@ -156,7 +157,7 @@ class _Register(msgspec.Struct):
 def has_members(data_dir: str) -> bool:
     """Whether the node of this data directory is an authority that other nodes have joined."""
     try:
-        return len(msgspec.json.decode(Path(data_dir, AUTHORITY_REGISTER).read_bytes(), type=_Register).members) > 1
+        return len(msgspec.json.decode(files.read_bytes(Path(data_dir, AUTHORITY_REGISTER)), type=_Register).members) > 1
     except FileNotFoundError:
         return False
     except (OSError, ValueError):  # it is an authority, and may have some
@@ -205,14 +206,11 @@ def replace_file(path: Path, data: bytes, *, mode: int | None = None) -> None:
     target = Path(os.path.realpath(path))
     beside = target.with_name(f".{target.name[:200]}.{os.getpid()}")
     try:
-        old = None if mode is not None else target.stat()
         try:
-            _write(beside, data, mode if old is None or mode is not None else stat.S_IMODE(old.st_mode))
-            if old is not None and (old.st_uid, old.st_gid) != (os.geteuid(), os.getegid()):
-                os.chown(beside, old.st_uid, old.st_gid)
-            beside.replace(target)
+            _write(beside, data, mode, target)
+            files.replace(beside, target)
         except BaseException:
-            beside.unlink(missing_ok=True)
+            files.remove(beside)
             raise
         sync_directory(target.parent)
     except OSError as error:
@@ -226,12 +224,13 @@ def write_error(path: Path, error: OSError) -> DiskFull | Conflict:
     return Conflict(f"{shown(path)} cannot be written ({error.strerror}); nothing was changed", path=str(path))
 
 
-def _write(path: Path, data: bytes, mode: int | None) -> None:
-    path.unlink(missing_ok=True)  # left by a process with this pid that died
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | os.O_NOFOLLOW
-    with os.fdopen(os.open(path, flags, 0o600), "wb") as file:
+def _write(path: Path, data: bytes, mode: int | None, old: Path) -> None:
+    files.remove(path)  # left by a process with this pid that died
+    with open(path, "xb", opener=files.open_private) as file:
         file.write(data)
         file.flush()
-        if mode is not None:
-            os.fchmod(file.fileno(), mode)
-        os.fsync(file.fileno())
+        if mode is None:
+            files.copy_access(old, path, file.fileno())
+        else:
+            files.set_mode(file.fileno(), mode)
+        files.sync(file.fileno())

@@ -253,8 +253,10 @@ class LiveConfiguration:
     def change_access(self, request: ShareRequest | AllowRequest | DenyRequest, *, who: str, at: float) -> Outcome:
         """Carry out `config.share`, `allow` or `deny`. Raises as `access_change` and `change`; NotFound without the folder."""
         if isinstance(request, ShareRequest):
-            if not request.path.startswith("/"):
-                raise InvalidRequest(f"the path of a shared folder begins with /, unlike {request.path!r}")
+            if not Path(request.path).is_absolute():
+                raise InvalidRequest(
+                    f"the path of a shared folder begins with {Path(self.config.data_dir).anchor}, unlike {request.path!r}"
+                )
             if not request.remove and not _is_folder(request.path):
                 raise NotFound(f"node {self.config.node_id} has no folder {request.path}: create it, or name another")
         change, notes = access_change(request, self._newest.config, self._newest.text)

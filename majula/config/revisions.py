@@ -17,6 +17,7 @@ import msgspec
 from majula.config.files import write_error
 from majula.datadir import copy_of, load_file, store_file
 from majula.errors import ConfigError
+from majula.system import files
 
 KEPT = 50
 """Number of stored revisions: 50 of at most 128 KiB take 6 MiB, and usually 100 KiB."""
@@ -69,8 +70,8 @@ class RevisionStore:
     def drop(self, number: int) -> None:
         """Remove a revision. If that fails, it stays."""
         with suppress(OSError):
-            self._path(number).unlink()
-            copy_of(self._path(number)).unlink(missing_ok=True)
+            files.remove(self._path(number))
+            files.remove(copy_of(self._path(number)))
 
     def read(self, number: int) -> tuple[Entry, bytes] | None:
         """One revision; None: it does not exist or cannot be read.

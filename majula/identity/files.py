@@ -50,6 +50,7 @@ from majula.identity.removals import RemovalList
 from majula.identity.settings import AUTHORITY_REGISTER, NODE_CERTIFICATE, IdentitySettings, Mode
 from majula.identity.trust import Identity, Trust
 from majula.storage import read_file, sync_directory, write_file
+from majula.system import files
 
 RandomBytes = Callable[[int], bytes]
 T = TypeVar("T")
@@ -210,17 +211,17 @@ def store_register(data_dir: Path, register: Register) -> None:
     try:
         replace_stored_file(data_dir / REGISTER, encode_register(replace(register, stamp=_stamp(stamp))))
     except OSError:
-        stamp.unlink(missing_ok=True)  # an empty file fits on a full disk, so each attempt would leave one
+        files.remove(stamp)  # an empty file fits on a full disk, so each attempt would leave one
         raise
     sync_directory(stamp.parent)
     # Last, so that a crash at any step leaves a register with its stamp.
     for path in former:
         with suppress(OSError):  # the register is stored, and the next change tries again
-            path.unlink()
+            files.remove(path)
 
 
 def _stamp(path: Path) -> str:
-    return f"{path.name} {path.stat().st_ctime_ns}"
+    return f"{path.name} {files.mark_of(path)}"
 
 
 def init_authority(data_dir: Path, node_id: str, random_bytes: RandomBytes, now_wall_s: float) -> Authority:
@@ -303,6 +304,6 @@ def _decode_certificate(path: Path, content: bytes) -> bytes:
 
 
 def _load_private(path: Path, decode: Callable[[bytes], T]) -> T | None:
-    if path.exists() and path.stat().st_mode & 0o077:
-        raise ConfigError(f"{path} can be read or written by others: chmod 600 it, and consider who may have read it")
+    if path.exists() and (exposure := files.exposure(path)):
+        raise ConfigError(f"{path} can be read or written by others {exposure}, and consider who may have read it")
     return load_file(path, decode)

@@ -17,6 +17,7 @@ from majula.raft.messages import MEMBERS, decode_members
 from majula.raft.splits import SPLIT
 from majula.raft.store import FILE, RETURNING, Damaged, Store
 from majula.storage import sync_directory
+from majula.system import files
 
 _ASIDE: Final = "destroyed-"
 
@@ -68,11 +69,11 @@ def put_aside(directory: Path, stamp: str) -> Path:
     """
     names = (directory / f"{_ASIDE}{stamp}-{number}" for number in count(1))
     aside = next(path for path in names if not path.exists())
-    aside.mkdir(mode=0o700)
+    files.make_private_folder(aside)
     # The database is the last: as long as it is here, a repeated command finds the directory.
     for path in (directory / RETURNING, directory / SPLIT, *directory.glob(f"{FILE}-*"), directory / FILE):
         if path.exists():
-            path.rename(aside / path.name)
+            files.replace(path, aside / path.name)
     sync_directory(aside)
     sync_directory(directory)
     return aside

@@ -24,6 +24,7 @@ from majula.raft.rows import Row, row_crc
 from majula.raft.state import Part, Snapshot, Summary, decode_part, encode_part
 from majula.raft.store import FILE, Store, read_state
 from majula.storage import sync_directory
+from majula.system import files
 
 # The first revision is the time in microseconds since 2025. No group writes a million times a second, so it is above those of all
 # lost writes, also of an earlier restore. Counted from 1970, older nodes would refuse it as the counter of a fencing token.
@@ -93,7 +94,7 @@ def restore(parts: Iterable[bytes], directory: Path, *, group: str, wall_clock_s
     shutil.rmtree(unfinished, ignore_errors=True)
     try:
         summary = _write(parts, unfinished, group, wall_clock_s, above)
-        (unfinished / FILE).replace(path)
+        files.replace(unfinished / FILE, path)
         sync_directory(directory)
     finally:
         shutil.rmtree(unfinished, ignore_errors=True)

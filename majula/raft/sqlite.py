@@ -14,6 +14,9 @@ import msgspec
 SPARE_BYTES: Final = 2 << 20
 """So much unused room in a file is not worth any work."""
 
+FULL_SYNCS: Final = "PRAGMA fullfsync=ON"
+"""Else a commit on macOS ends in the cache of the drive. Other systems ignore it."""
+
 _PAGE_BYTES: Final = 4_096
 # A file shrinks by so much at once, as writes wait meanwhile.
 _STEP_BYTES: Final = 32 << 20

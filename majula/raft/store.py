@@ -35,10 +35,11 @@ from majula.raft.effects import Stored, Write
 from majula.raft.messages import COMMAND, Entry
 from majula.raft.rows import Row, row_crc
 from majula.raft.splits import SPLIT, Claim
-from majula.raft.sqlite import SPARE_BYTES, LogTable, free_bytes, placed_crc, shrink
+from majula.raft.sqlite import FULL_SYNCS, SPARE_BYTES, LogTable, free_bytes, placed_crc, shrink
 from majula.raft.state import IDS_KEPT, Remembered, State, StateWrite, Summary, Sweep, decode_part
 from majula.raft.wal import has_lost_commits
 from majula.storage import not_stored, read_file, sync_directory, write_file
+from majula.system import files
 
 FORMAT: Final = 2
 FILE: Final = "raft.sqlite3"
@@ -124,8 +125,11 @@ class Store:
         self.has_free_pages = False
         """Another save of the state would shrink the file."""
         with self._explained():
-            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            os.close(os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))  # SQLite would let others read it
+            files.make_private_folder(directory)
+            if group and (exposure := files.exposure_by_folder(directory)):
+                raise ConfigError(f"other users have access to new files in {directory} {exposure}")
+            # SQLite would let others read it. The file may be a link to another disk.
+            os.close(files.open_private(os.path.realpath(self.path), os.O_RDWR | os.O_CREAT))
             self.is_returning = (directory / RETURNING).exists()
             self.claim = _read_claim(directory / SPLIT)
             """When the file was opened: see `set_claim`."""
@@ -152,6 +156,7 @@ class Store:
 
     def _open(self, group: str) -> None:
         self._run("PRAGMA locking_mode=EXCLUSIVE")
+        self._run(FULL_SYNCS)
         if not self.path.stat().st_size:
             self._run("PRAGMA auto_vacuum=INCREMENTAL")
         self._run("PRAGMA journal_mode=WAL")
@@ -305,7 +310,7 @@ class Store:
         """
         path = self.path.with_name(SPLIT)
         if claim is None:
-            path.unlink(missing_ok=True)
+            files.remove(path)
             sync_directory(path.parent)
         else:
             write_file(path, msgspec.json.encode(claim))
@@ -448,7 +453,7 @@ class Store:
         """Whether a write has failed because of a quota, or the limit of a file's size: SQLite does not tell."""
         try:
             with TemporaryFile(dir=self.path.parent) as file:
-                os.pwrite(file.fileno(), bytes(64 << 10), self._wal.stat().st_size)
+                files.write_at(file.fileno(), bytes(64 << 10), self._wal.stat().st_size)
         except OSError as error:
             return isinstance(not_stored(error), DiskFull)
         return False

@@ -17,13 +17,14 @@ import re
 import tarfile
 import zlib
 from importlib import import_module
-from pathlib import Path
+from pathlib import Path, PurePath, PurePosixPath, PureWindowsPath
 from typing import IO, Any, Final
 
 import msgspec
 
 from majula.datadir import with_checksum, without_checksum
 from majula.storage import sync_directory
+from majula.system import files
 
 FORMAT: Final = 1
 NODE_FILE: Final = "majula.yaml"
@@ -86,6 +87,18 @@ class Manifest(msgspec.Struct, kw_only=True):
     missing: list[str] = []
     left_out: list[str] = []
     sha256: dict[str, str] = {}
+
+
+def path_of_origin(path: str) -> PurePath:
+    """An absolute path of the machine that has made an archive, by the rules of its system."""
+    return PurePosixPath(path) if path.startswith("/") else PureWindowsPath(path)
+
+
+def entry_elsewhere(path: str) -> str:
+    """The entry of a file that does not lie beside the node's file. A drive or a server becomes a folder."""
+    if not path.startswith("/"):
+        path = "/" + "/".join(re.findall(r"[^\\/:?]+", path))
+    return f"{CONFIG}/{ELSEWHERE}{path}"
 
 
 class ArchiveWriter:
@@ -231,14 +244,14 @@ def _content(tar: tarfile.TarFile, entry: tarfile.TarInfo) -> IO[bytes]:
 
 def _store(content: IO[bytes], folder: Path, name: str) -> str:
     for parent in reversed(Path(name).parents):
-        (folder / parent).mkdir(mode=0o700, exist_ok=True)
+        files.make_private_folder(folder / parent)
     digest = hashlib.sha256()
-    with open(os.open(folder / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
+    with open(folder / name, "xb", opener=files.open_private) as out:
         while piece := content.read(_PIECE_BYTES):
             digest.update(piece)
             out.write(piece)
         out.flush()
-        os.fsync(out.fileno())
+        files.sync(out.fileno())
     return digest.hexdigest()
 
 

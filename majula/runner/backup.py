@@ -20,11 +20,11 @@ from dataclasses import replace
 from fnmatch import fnmatchcase
 from functools import partial
 from pathlib import Path
-from shlex import quote
-from tempfile import SpooledTemporaryFile, TemporaryDirectory, mkstemp
+from tempfile import SpooledTemporaryFile, TemporaryDirectory
 from typing import IO, Any, Final, cast
 
 import msgspec
+import psutil
 
 import majula
 from majula import findings
@@ -44,6 +44,7 @@ from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, Nod
 from majula.runner.stored_files import damaged_files
 from majula.storage import not_stored, sync_directory
 from majula.store.operations import DEAD
+from majula.system import files
 
 LEFT_OUT: Final = {
     LOCK: "it belongs to a process",
@@ -94,14 +95,14 @@ def backup(options: BackupOptions) -> None:
     manifest = Manifest(majula=majula.__version__, node_id=config.node_id, made_at=int(time.time()), directory=str(directory))
 
     def write(out: IO[bytes], scratch_parent: Path) -> None:
-        with TemporaryDirectory(prefix=".majula-backup-", dir=scratch_parent) as scratch:
-            _Collector(loaded, file, manifest, ArchiveWriter(out, manifest), Path(scratch)).run(options.without)
+        with _scratch_folder(scratch_parent) as scratch:
+            _Collector(loaded, file, manifest, ArchiveWriter(out, manifest), scratch).run(options.without)
 
     if options.file == "-":
         name = "standard output"
         _to_output(write)
     else:
-        name = quote(shown(_to_file(write, _target(options.file, file, loaded), manifest)))
+        name = files.quoted(shown(_to_file(write, _target(options.file, file, loaded), manifest)))
     _report(manifest, loaded, name, sys.stderr if options.file == "-" else sys.stdout)
 
 
@@ -122,6 +123,15 @@ def named_files(given: Any, key: str = "", place: tuple[str, ...] = ()) -> Itera
             yield place, given.removeprefix("file:")
 
 
+@contextmanager
+def _scratch_folder(parent: Path) -> Iterator[Path]:
+    """A private one. On Windows, not every Python makes a `TemporaryDirectory` private."""
+    with TemporaryDirectory(prefix=".majula-backup-", dir=parent) as outer:
+        scratch = Path(outer, secrets.token_hex(4))
+        files.make_private_folder(scratch)
+        yield scratch
+
+
 # --- the node
 
 
@@ -138,8 +148,9 @@ def _working_directory(file: Path) -> Path:
     """Where the relative paths of the file begin."""
     in_use = background.data_dir_in_use(file)
     if in_use is not None and (pid := background.pid_of(in_use)) is not None:
-        with suppress(OSError):
-            return Path(os.readlink(f"/proc/{pid}/cwd"))
+        with suppress(OSError, psutil.Error):
+            if directory := psutil.Process(pid).cwd():
+                return Path(directory)
     return file.parent if file == folders.node_file() else Path.cwd()
 
 
@@ -197,9 +208,10 @@ class _Collector:
             path = Path(os.path.abspath(around.path(text)))
             if path not in entries:
                 # A restore puts it beside the node's file, where its whole former path keeps it apart from others.
-                is_beside = path.is_relative_to(self._file.parent)
-                name = path.relative_to(self._file.parent) if is_beside else f"{archive.ELSEWHERE}{path}"
-                entries[path] = f"{archive.CONFIG}/{name}"
+                if path.is_relative_to(self._file.parent):
+                    entries[path] = f"{archive.CONFIG}/{path.relative_to(self._file.parent).as_posix()}"
+                else:
+                    entries[path] = archive.entry_elsewhere(str(path))
                 self._add_file(path, entries[path])
             if entries[path] in self._manifest.sha256:
                 self._manifest.named_files.append(NamedFile(place, str(path), entries[path]))
@@ -231,7 +243,7 @@ class _Collector:
                     return
                 if not stat.S_ISREG(path.stat().st_mode):
                     raise OSError(0, "it is not a regular file")
-                with path.open("rb") as source:
+                with open(files.open_to_read(path), "rb") as source:
                     shutil.copyfileobj(source, copy)
             except OSError as error:
                 if isinstance(not_stored(error), DiskFull):
@@ -243,16 +255,16 @@ class _Collector:
 
     def _add_stores(self, databases: Databases, without: tuple[str, ...]) -> None:
         configured = {store.name: store.engine for store in with_dead_letters(self._config.stores)}
-        files = {path.stem for path in (self._data_dir / STORES).glob("*.sqlite3")}
+        stored = {path.stem for path in (self._data_dir / STORES).glob("*.sqlite3")}
         # A store comes before its dead letters: a message that moves there meanwhile is in both, never in neither.
-        for name in sorted(files | configured.keys()):
+        for name in sorted(stored | configured.keys()):
             if name in without or (name.removesuffix(DEAD) in without and name in configured):
                 self._manifest.left_out.append(f"the store {name}")
                 continue
             if configured.get(name) == "nats":
                 advice = f"use `nats stream backup` for it, and `--without {name.removesuffix(DEAD)}` here"
                 self._manifest.missing.append(f"the store {name}: it is on JetStream; {advice}")
-            if name in files or configured[name] == "sqlite":
+            if name in stored or configured[name] == "sqlite":
                 with self._copying(f"the store {name}", f"{archive.DATA}/{STORES}/{name}.sqlite3") as copy:
                     databases.copy_store(name, copy)
 
@@ -285,7 +297,9 @@ _Write = Callable[[IO[bytes], Path], None]
 
 def _target(given: str, file: Path, loaded: LoadedConfig) -> Path:
     target = Path(os.path.realpath(given))  # a symbolic link stays one
-    if given.endswith("/") or (os.path.exists(given or ".") and not os.path.isfile(given)):  # renaming would replace a device
+    if given.endswith(("/", os.sep)) or (
+        os.path.exists(given or ".") and not os.path.isfile(given)
+    ):  # renaming would replace a device
         raise NodeExit(USAGE, f"{shown(Path(given))} is not a regular file: give the name of one, or - for a pipe")
     if (suffix := target.suffix.lower()) in _OTHER_SUFFIXES:
         raise NodeExit(USAGE, f"the command writes .tar and .tar.gz, not {suffix}: pipe `majula backup -` to the tool for that")
@@ -299,13 +313,13 @@ def _to_output(write: _Write) -> None:
     if sys.stdout.isatty():
         raise NodeExit(USAGE, "the archive has keys, and is not written to a terminal: give a FILE, or use a pipe")
     is_file = stat.S_ISREG(os.fstat(1).st_mode)
-    if is_file:
-        with suppress(PermissionError):  # the shell of another user has opened it, as before `sudo -u`
-            os.fchmod(1, 0o600)
     try:
-        write(sys.stdout.buffer, Path(os.environ.get("TMPDIR") or "/var/tmp"))  # noqa: S108 - /tmp is often memory
         if is_file:
-            os.fsync(1)
+            with suppress(PermissionError):  # the shell of another user has opened it, as before `sudo -u`
+                files.set_mode(1, 0o600)
+        write(sys.stdout.buffer, files.large_temporary_folder())
+        if is_file:
+            files.sync(1)
     except OSError as error:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes it once more at the end
         raise NodeExit(CANNOT_WRITE, f"{error.filename or 'the archive'} cannot be written: {error.strerror}") from error
@@ -314,23 +328,24 @@ def _to_output(write: _Write) -> None:
 def _to_file(write: _Write, target: Path, manifest: Manifest) -> Path:
     """Returns the file that was written."""
     try:
-        descriptor, unfinished = mkstemp(".part", f".{target.name[:50]}.", target.parent)
+        unfinished = target.parent / f".{target.name[:50]}.{secrets.token_hex(4)}.part"
+        descriptor = files.open_private(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         try:
             with open(descriptor, "wb") as out:
-                if os.fstat(descriptor).st_mode & 0o077:
-                    raise NodeExit(USAGE, f"the disk of {shown(target)} lets other users read keys: mount it with umask=077")
+                if files.exposure(unfinished, descriptor):
+                    raise NodeExit(USAGE, f"the disk of {shown(target)} lets other users read keys: {files.PRIVATE_DISK_ADVICE}")
                 if target.suffix.lower() in _GZIP_SUFFIXES:
                     with gzip.GzipFile("", "wb", compresslevel=6, fileobj=out) as compressed:
                         write(cast("IO[bytes]", compressed), target.parent)
                 else:
                     write(out, target.parent)
                 out.flush()
-                os.fsync(descriptor)
+                files.sync(descriptor)
             if manifest.missing and target.exists():  # that may be the last whole one
                 target = target.with_name(f"{target.name}.incomplete")
-            os.replace(unfinished, target)
+            files.replace(unfinished, target)
         finally:
-            Path(unfinished).unlink(missing_ok=True)
+            files.remove(unfinished)
         sync_directory(target.parent)
     except OSError as error:
         raise NodeExit(CANNOT_WRITE, f"{shown(target)} cannot be written: {error.strerror}; nothing was changed") from error

@@ -29,6 +29,7 @@ from majula.raft.store import FILE
 from majula.runner import background
 from majula.storage import not_stored
 from majula.store.file import FAILURES, StoreFile
+from majula.system import files
 from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.backup import START, pack_name, pack_part
 
@@ -102,7 +103,7 @@ class Databases:
         try:
             asyncio.run(run(self._socket))
         except MajulaError as error:
-            if (owner := self._data_dir.stat().st_uid) != os.geteuid():  # as after `sudo`
+            if (owner := files.owner_of(self._data_dir)) != files.user_id():  # as after `sudo`
                 raise Unavailable(f"the node gives it only to its own user: run this as user {owner}") from error
             raise Unavailable(f"{error.message}; {advice}") from error
 

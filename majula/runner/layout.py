@@ -30,6 +30,7 @@ from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, USAGE, NodeExit
 from majula.runner.listeners import Listener, Listeners
 from majula.runner.plan import make_plan
 from majula.storage import make_file, read_file, write_file
+from majula.system.files import folded, make_private_folder
 
 MAX_NODES = 64
 """Maximum number of nodes: each has a dozen processes."""
@@ -66,7 +67,7 @@ def prepare(files: tuple[Path, ...], state: Path) -> tuple[Member, ...]:
         ConfigError: a file cannot be used. NodeExit: two nodes have the same name (BAD_CONFIG), or a port is in use
             (CANNOT_BIND).
     """
-    state.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_private_folder(state)
     copies = state / COPIES
     # Until there is a copy, read the file of the layout, so that problems name that file.
     files = tuple(copies / path.name if _is_copied(path, copies) else path for path in files)
@@ -140,7 +141,7 @@ def _named_file(value: object, state: Path) -> Path | None:
     if not isinstance(value, str) or not value.startswith("file:"):
         return None
     path = Path(value.removeprefix("file:"))
-    is_inside = not path.is_absolute() and ".." not in path.parts and not value.startswith("file:~") and "$" not in value
+    is_inside = not path.anchor and ".." not in path.parts and not value.startswith("file:~") and "$" not in value
     return state / path if is_inside else None
 
 
@@ -180,9 +181,8 @@ def _check_names(loaded: dict[Path, LoadedConfig]) -> None:
     seen: dict[str, Path] = {}
     for path, found in loaded.items():
         name = found.config.node_id
-        if name in seen:
-            raise NodeExit(BAD_CONFIG, f"{shown(seen[name])} and {shown(path)} have the same node_id, {name}")
-        seen[name] = path
+        if (other := seen.setdefault(folded(name), path)) != path:  # the name is that of a folder too
+            raise NodeExit(BAD_CONFIG, f"{shown(other)} and {shown(path)} have the same node_id, {name}")
 
 
 def _check_ports(loaded: dict[Path, LoadedConfig]) -> None:

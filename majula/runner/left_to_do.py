@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
-from shlex import quote
 
 from majula.actors.io import proxy_file
 from majula.api import folders
@@ -23,6 +22,8 @@ from majula.routing.settings import PUBLIC_CHANNEL
 from majula.runner import archive
 from majula.runner.archive import Manifest
 from majula.signaling.forward_proxy import read_proxy, variables_of
+from majula.system import HAS_ALL_PARTS
+from majula.system.files import AND_THEN, command_for, quoted
 
 
 def left_to_do(
@@ -34,12 +35,12 @@ def left_to_do(
     yield from _moves(config)
     yield from _kept_proxy(config)
     if not has_service:
-        yield "to start the node at boot, run `majula up --service`"
+        yield f"to start the node at {'boot' if HAS_ALL_PARTS else 'logon'}, run `majula up --service`"
     for share in config.files:
         if not os.path.isdir(share.path):
-            yield f"the shared folder {quote(share.path)} is missing: bring it back, or change it in the node's file"
+            yield f"the shared folder {quoted(share.path)} is missing: bring it back, or change it in the node's file"
     for old, new in moved.items():
-        yield f"the node now uses {quote(str(new))}, a copy of {quote(old)}: if a tool renews that, name it again in the file"
+        yield f"the node now uses {quoted(new)}, a copy of {quoted(old)}: if a tool renews that, name it again in the file"
     yield "revoke again the tokens and rights that you withdrew after the backup; tokens made since are unknown"
     yield "repeat other changes since the backup, such as denials, exposed ports and sites"
     if Path(config.data_dir, AUTHORITY_KEY).exists():
@@ -129,22 +130,22 @@ def _group(group: RaftGroup, manifest: Manifest, archive_name: str) -> str:
     if not others and name in manifest.voters:
         return (
             f"the Raft group {name} has the keys of the backup. If it got other voters since, run `majula down`, move"
-            f" {quote(group.dbpath)} away, and name them in `peers`"
+            f" {quoted(group.dbpath)} away, and name them in `peers`"
         )
     if not others:
-        return f"the archive lacks the Raft group {name}, so it does not begin: `majula raft status {quote(name)}` says more"
+        return f"the archive lacks the Raft group {name}, so it does not begin: `majula raft status {quoted(name)}` says more"
     if len(others) == 1:
-        text = f"the Raft group {name} has no majority without this member: `majula raft status {quote(name)}` names the repair"
+        text = f"the Raft group {name} has no majority without this member: `majula raft status {quoted(name)}` names the repair"
     else:
-        text = f"the Raft group {name} gets its copy from {', '.join(others)}: check `majula raft status {quote(name)}`"
+        text = f"the Raft group {name} gets its copy from {', '.join(others)}: check `majula raft status {quoted(name)}`"
     if name not in manifest.voters:
         return text
-    entry, path = quote(f"{archive.RAFT}/{name}"), quote(group.dbpath)
+    entry = quoted(f"{archive.RAFT}/{name}")
     steps = (
-        f"tar -xf {'ARCHIVE' if archive_name == '-' else quote(archive_name)} {entry}",
+        f"tar -xf {'ARCHIVE' if archive_name == '-' else quoted(archive_name)} {entry}",
         "majula down",
-        f"mv {path} {path}.old",
-        f"majula raft restore {quote(name)} {entry} {quote(str(folders.node_file()))}",
+        command_for("move", Path(group.dbpath), Path(f"{group.dbpath}.old")),
+        f"majula raft restore {quoted(name)} {entry} {quoted(folders.node_file())}",
         "majula up",
     )
-    return f"{text}. Only if all its members were lost, run at one of them:\n      {' && '.join(steps)}"
+    return f"{text}. Only if all its members were lost, run at one of them:\n      {AND_THEN.join(steps)}"

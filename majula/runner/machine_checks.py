@@ -5,11 +5,9 @@ from __future__ import annotations
 
 import os
 import re
-import stat
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from shlex import quote
 from typing import Final, NamedTuple
 
 import majula
@@ -20,6 +18,7 @@ from majula.findings import Finding
 from majula.messages.config import WatchedPaths
 from majula.runner.control import NAME as CONTROL_SOCKET
 from majula.runner.stored_files import damaged_files
+from majula.system import files
 
 # A disk is low if it is below both limits: the share suits small disks, the size large ones.
 _FULL_SHARE, _FULL_BYTES = 0.01, 1 << 20
@@ -55,22 +54,24 @@ def disks(folders: Iterable[str]) -> Iterator[Finding]:
             device = os.stat(folder).st_dev
             if device not in seen:
                 seen.add(device)
-                yield from room(folder, os.statvfs(folder))
+                yield from room(folder, files.disk_of(folder))
 
 
-def room(folder: str, disk: os.statvfs_result) -> Iterator[Finding]:
+def room(folder: str, disk: files.Disk) -> Iterator[Finding]:
     """Judge one disk. Blocks that are reserved for root count as used, as in `df`: stores do not take them either."""
-    size_bytes, free_bytes = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
+    size_bytes, free_bytes = disk.size_bytes, disk.free_bytes
     # Some file systems report no size, or no inodes. Then no comparison holds.
     if free_bytes < min(size_bytes * _FULL_SHARE, _FULL_BYTES):
         yield findings.DISK_FULL(f"the disk of {folder} is full", subject=folder)
-    elif disk.f_files and not disk.f_favail:
+    elif disk.inodes and not disk.free_inodes:
         yield findings.DISK_FULL(f"the disk of {folder} is full: it has no inode left", subject=folder)
     elif free_bytes < min(size_bytes * _LOW_SHARE, _LOW_BYTES):
         left = f"{free_bytes / (1 << 20):,.1f} of {size_bytes / (1 << 20):,.0f} MiB are free"
         yield findings.DISK_NEARLY_FULL(f"the disk of {folder} is nearly full: {left}", subject=folder)
-    elif disk.f_favail < disk.f_files * _LOW_INODES:
-        yield findings.DISK_NEARLY_FULL(f"the disk of {folder} is nearly full: {disk.f_favail} inodes are free", subject=folder)
+    elif disk.free_inodes < disk.inodes * _LOW_INODES:
+        yield findings.DISK_NEARLY_FULL(
+            f"the disk of {folder} is nearly full: {disk.free_inodes} inodes are free", subject=folder
+        )
 
 
 def keys(data_dir: Path, paths: WatchedPaths) -> Iterator[Finding]:
@@ -78,13 +79,11 @@ def keys(data_dir: Path, paths: WatchedPaths) -> Iterator[Finding]:
     own = [str(path) for name in _OWN_KEYS for path in (data_dir / name, copy_of(data_dir / name))]
     with suppress(OSError):  # `directories` names that
         own += sorted(str(path) for pattern in _ACME_KEYS for path in data_dir.glob(pattern))
-    forbidden = dict.fromkeys(paths.group_keys, 0o007) | dict.fromkeys((*own, *paths.keys), 0o077)
-    for path, bits in forbidden.items():
+    is_for_group = dict.fromkeys(paths.group_keys, True) | dict.fromkeys((*own, *paths.keys), False)
+    for path, allows_group in is_for_group.items():
         with suppress(OSError):  # whoever needs the key says why it cannot be read
-            mode = stat.S_IMODE(os.stat(path).st_mode)
-            if mode & bits:
-                text = f"other users can read or change the key {path} (mode {mode:04o}): run `chmod 600 {quote(path)}`"
-                yield findings.KEY_READABLE(text, subject=path)
+            if exposure := files.exposure(path, allows_group=allows_group):
+                yield findings.KEY_READABLE(f"other users can read or change the key {path} {exposure}", subject=path)
 
 
 def lost_files(data_dir: Path, seen: dict[Path, str]) -> Iterator[Finding]:
@@ -109,7 +108,7 @@ def shares(paths: WatchedPaths, mounted: set[str]) -> Iterator[Finding]:
 def _share_problem(folder: str, mounted: set[str], *, is_written: bool) -> str:
     try:
         os.scandir(folder).close()
-        is_read_only = is_written and os.statvfs(folder).f_flag & os.ST_RDONLY
+        is_read_only = is_written and files.disk_of(folder).is_read_only
     except FileNotFoundError:
         return "is gone"
     except OSError as error:

@@ -13,7 +13,6 @@ import sys
 import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from shlex import quote
 from typing import Any, Final
 
 import msgspec
@@ -37,8 +36,9 @@ from majula.runner.backup import named_files
 from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit, unusable
 from majula.runner.left_to_do import left_to_do
 from majula.runner.lock import DirectoryLock
-from majula.runner.stored_files import damaged_files, unfit_for_keys
+from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
 from majula.storage import UNCHANGED, make_file, sync_directory, write_file
+from majula.system import HAS_ALL_PARTS, files
 from majula.wire.backup import read_backup
 
 _STAGE: Final = ".restore"
@@ -102,7 +102,7 @@ def place_files(options: RestoreOptions) -> tuple[Manifest, NodeConfig, dict[str
             _prepare_groups(stage, manifest, config, options.above)
             with held_interrupts():
                 for path in (stage / archive.DATA).iterdir():
-                    path.rename(data_dir / path.name)
+                    files.replace(path, data_dir / path.name)
                 shutil.rmtree(stage)
                 sync_directory(data_dir)
                 _put(file, text, undo)
@@ -131,16 +131,16 @@ def _refuse_a_node(file: Path, data_dir: Path) -> None:
             found.append(data_dir)
     if found:
         suffix = time.strftime("%Y%m%d-%H%M%S")
-        moves = [f"mv {quote(str(path))} {quote(f'{path}.{suffix}')}" for path in found]
-        advice = f"To replace it, put its files aside, and restore again:\n  {' && '.join(['majula down', *moves])}"
+        moves = [files.command_for("move", path, Path(f"{path}.{suffix}")) for path in found]
+        advice = f"To replace it, put its files aside, and restore again:\n  {files.AND_THEN.join(['majula down', *moves])}"
         raise NodeExit(USAGE, f"this user has a node already{UNCHANGED}. {advice}")
 
 
 def _unpack(name: str, stage: Path) -> Manifest:
     shutil.rmtree(stage, ignore_errors=True)  # of a restore that was killed
-    stage.mkdir(mode=0o700)
-    (stage / archive.DATA).mkdir(mode=0o700)
-    if reason := unfit_for_keys(stage):
+    files.make_private_folder(stage)
+    files.make_private_folder(stage / archive.DATA)
+    if reason := open_to_others(stage.parent) or unfit_for_keys(stage):
         raise NodeExit(BAD_CONFIG, reason + UNCHANGED)
     if name == "-" and sys.stdin.isatty():
         raise NodeExit(USAGE, "standard input is a terminal: give a FILE, or use a pipe")
@@ -178,8 +178,8 @@ def _relocate(stage: Path, manifest: Manifest, undo: ExitStack) -> tuple[bytes, 
             raise BadArchive("its manifest does not fit its configuration")
         prefix = "" if named.place[-1].endswith("_file") else "file:"
         meant = _meaning(written[named.place])
-        is_of_machine = named.entry == f"{archive.CONFIG}/{archive.ELSEWHERE}{named.path}"
-        if is_of_machine and meant is not None and _has(meant, content) and meant.stat().st_uid in (0, os.geteuid()):
+        is_of_machine = named.entry == archive.entry_elsewhere(named.path)
+        if is_of_machine and meant is not None and _has(meant, content) and files.owner_of(meant) in (0, files.user_id()):
             continue  # such as a certificate that a tool renews
         if not _has(target, content):
             _put(target, content, undo)
@@ -198,13 +198,17 @@ def _relocate(stage: Path, manifest: Manifest, undo: ExitStack) -> tuple[bytes, 
 
 def _change_of_folders(given: dict[str, Any], manifest: Manifest) -> Change:
     change: Change = {"node_id": manifest.node_id}
+    origin = archive.path_of_origin(manifest.directory)
+    has_other_paths = not Path(manifest.directory).is_absolute()  # one of the two machines has Windows
+    if "processes" in given and not HAS_ALL_PARTS:
+        change["processes"] = None
     if _meaning(str(given.get("data_dir", ""))) != folders.data_dir():
         change["data_dir"] = str(folders.data_dir())
-    if "run_dir" in given and not _can_be_made(given["run_dir"]):
+    if "run_dir" in given and (has_other_paths or not _can_be_made(given["run_dir"])):
         change["run_dir"] = None
     for gateway in given.get("majula_servers", ()):
         socket = gateway.get("native", {}).get("unix", "off")
-        if socket not in ("off", False) and not _can_be_made(socket):
+        if socket not in ("off", False) and (has_other_paths or not _can_be_made(socket)):
             _set(change, ("majula_servers", str(gateway["port"]), "native", "unix"), None)
     for group in given.get("raft", ()):
         name = str(group["group"])
@@ -217,8 +221,9 @@ def _change_of_folders(given: dict[str, Any], manifest: Manifest) -> Change:
     if Path(manifest.directory) != folders.node_file().parent:
         # A share stays the folder that it was: here the same relative path may lead to keys.
         for at, share in enumerate(given.get("files", ())):
-            if not str(share["path"]).startswith(("/", "~", "$")):
-                _set(change, ("files", str(at), "path"), str(Path(manifest.directory, str(share["path"]))))
+            path = str(share["path"])
+            if not (path.startswith(("/", "~", "$")) or type(origin)(path).is_absolute()):
+                _set(change, ("files", str(at), "path"), str(origin / path))
     return change
 
 
@@ -258,8 +263,8 @@ def _prepare_groups(stage: Path, manifest: Manifest, config: NodeConfig, above: 
     """
     for group in config.raft:
         folder = Path(group.default_dbpath(str(stage / archive.DATA)))
-        folder.parent.mkdir(mode=0o700, exist_ok=True)
-        folder.mkdir(mode=0o700)
+        files.make_private_folder(folder.parent)
+        files.make_private_folder(folder)
         if manifest.voters.get(group.group) == (config.node_id,):
             parts = read_backup((stage / archive.RAFT / group.group).read_bytes())[1]
             restore_group(parts, folder, group=group.group, wall_clock_s=time.time(), above=above)
@@ -274,7 +279,7 @@ def _prepare_groups(stage: Path, manifest: Manifest, config: NodeConfig, above: 
 def _make_folder(folder: Path, undo: ExitStack) -> None:
     for path in (*reversed(folder.parents), folder):
         if not path.is_dir():
-            path.mkdir(mode=0o700)
+            files.make_private_folder(path)
             undo.callback(_remove_if_empty, path)
             sync_directory(path.parent)
 
@@ -284,7 +289,7 @@ def _put(path: Path, content: bytes, undo: ExitStack) -> None:
         _make_folder(path.parent, undo)
         if not make_file(path, content):
             raise NodeExit(USAGE, f"{shown(path)} exists, and the archive has another one: move it away{UNCHANGED}")
-        undo.callback(path.unlink)
+        undo.callback(files.remove, path)
 
 
 def _remove_if_empty(folder: Path) -> None:
@@ -301,4 +306,4 @@ def _empty(data_dir: Path) -> None:
             if path.is_dir():
                 shutil.rmtree(path)
             else:
-                path.unlink()
+                files.remove(path)

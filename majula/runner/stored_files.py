@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from majula.datadir import Edited, find_damage
 from majula.proxy.entries import decode_entries
 from majula.runner.exits import unusable
 from majula.storage import DISK_FAULTS, write_beside
+from majula.system import files
 
 
 def damaged_files(data_dir: Path, node_id: str) -> tuple[str, ...]:
@@ -34,6 +36,14 @@ def _check(node_id: str, path: Path, content: bytes) -> None:
         check_identity_file(path, content)
 
 
+def open_to_others(data_dir: Path) -> str:
+    """Why other users could add tokens of their own to the directory, or read new files in it; empty: they cannot."""
+    with suppress(OSError):  # it is made later, or its lock says why it cannot be used
+        if exposure := files.exposure_by_folder(data_dir, allows_reading=True):
+            return f"other users have access to the data directory {data_dir} {exposure}, or change data_dir"
+    return ""
+
+
 def unfit_for_keys(data_dir: Path) -> str:
     """Why the directory cannot hold a private key; empty: it can. On FAT and exFAT the mount decides the mode of all files.
 
@@ -43,12 +53,12 @@ def unfit_for_keys(data_dir: Path) -> str:
     key = data_dir / "identity.key"
     try:
         probe = write_beside(key, b"\n")
-        mode = probe.stat().st_mode
-        probe.unlink()
+        exposure = files.exposure(probe)
+        files.remove(probe)
     except OSError as error:
         if error.errno in DISK_FAULTS and not os.path.exists(key):
             raise unusable(key, error) from error
         return ""  # whoever needs to write says why it cannot
-    if mode & 0o077:
-        return f"the disk of {data_dir} lets other users read the node's key: mount it with umask=077, or change data_dir"
+    if exposure:
+        return f"the disk of {data_dir} lets other users read the node's key: {files.PRIVATE_DISK_ADVICE}, or change data_dir"
     return ""

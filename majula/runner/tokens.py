@@ -8,7 +8,6 @@ a process list. The data directory is locked meanwhile. If a node holds the lock
 
 from __future__ import annotations
 
-import os
 import secrets
 import sys
 import time
@@ -23,6 +22,7 @@ from majula.config import load_node_config
 from majula.errors import ConfigError, InternalError, MajulaError
 from majula.runner.exits import BAD_CONFIG, USAGE, NodeExit
 from majula.runner.lock import DirectoryLock
+from majula.system import files
 
 REQUEST_BYTES = 1 << 20
 
@@ -41,7 +41,7 @@ def create_token(data_dir: Path, request: TokenCreateRequest, *, who: str = "") 
     lock = DirectoryLock(data_dir)
     try:
         token_store = TokenStore(data_dir, secrets.token_bytes)
-        (result,) = token_store.commit([Create(request, who or f"uid:{os.geteuid()}")], time.time())
+        (result,) = token_store.commit([Create(request, who or f"uid:{files.user_id()}")], time.time())
     finally:
         lock.release()
     if isinstance(result, ChangeResult) and isinstance(result.answer, TokenCreateAnswer):

@@ -23,12 +23,13 @@ from typing import Final
 import msgspec
 
 from majula.errors import DiskFull, MajulaError, Unavailable
-from majula.raft.sqlite import placed_crc
+from majula.raft.sqlite import FULL_SYNCS, placed_crc
 from majula.raft.wal import has_lost_commits
-from majula.storage import not_stored, sync_directory
+from majula.storage import not_stored, other_case_of, sync_directory
 from majula.store.lineage import Counter, is_foreign
 from majula.store.operations import Kind, accept_command
 from majula.store.progress import Progress
+from majula.system import files
 
 FORMAT: Final = 2
 TOTALS: Final = ""
@@ -47,6 +48,7 @@ CREATE INDEX due ON waiting (consumer, due_at, sequence);
 PRAGMA user_version=2;
 """
 _SCHEMA: Final = f"""
+{FULL_SYNCS};
 PRAGMA auto_vacuum=INCREMENTAL;
 BEGIN;
 CREATE TABLE messages (sequence INTEGER PRIMARY KEY, stored_at REAL, data BLOB, crc INTEGER);
@@ -60,6 +62,8 @@ _WAL_BYTES: Final = 8 << 20
 # Free pages that stay in the file for the next messages (16 MiB), and those that one step gives back, as requests wait meanwhile.
 _SPARE_PAGES: Final = 4_096
 _STEP_PAGES: Final = 4_096
+# SQLite locks these bytes and stores nothing in them. Windows lets nobody read what is locked.
+_LOCKED: Final = range(1 << 30, (1 << 30) + 512)
 _DAMAGED: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR)  # the last one: no such table
 
 FAILURES: Final = (sqlite3.Error, OSError, ValueError)
@@ -140,23 +144,23 @@ class StoreFile:
     @contextmanager
     def building(self) -> Iterator[sqlite3.Connection]:
         """Fill the tables of a new file. `install` gives it its name when it is whole, so an empty file is a damaged one."""
-        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        files.make_private_folder(self.path.parent)
         for left_over in (self._new, self._new.with_name(f"{self._new.name}-journal")):
-            left_over.unlink(missing_ok=True)
-        self._new.touch(0o600)  # SQLite would let others read it
+            files.remove(left_over)
+        os.close(files.open_private(self._new, os.O_WRONLY | os.O_CREAT))  # SQLite would let others read it
         try:
             with closing(sqlite3.connect(self._new, isolation_level=None)) as connection:
                 connection.executescript(_SCHEMA)
                 yield connection
                 connection.execute("COMMIT")
         except BaseException:
-            self._new.unlink(missing_ok=True)  # it may have filled the disk
+            files.remove(self._new)  # it may have filled the disk
             raise
 
     def install(self) -> None:
         """Put the file of `building` in place."""
-        self._wal.unlink(missing_ok=True)
-        self._new.rename(self.path)
+        files.remove(self._wal)
+        files.replace(self._new, self.path)
         sync_directory(self.path.parent)
         sync_directory(self.path.parent.parent)
 
@@ -171,25 +175,35 @@ class StoreFile:
                     shutil.copy(source, target)
         return kept
 
+    def check_place(self) -> None:
+        """Raises Unavailable if the file is that of another store, or others could read SQLite's log beside it."""
+        if other := other_case_of(self.path):
+            raise Unavailable(
+                f"{self.path} would be the file {other} of another store, as the disk ignores case: rename one of them"
+            )
+        if exposure := files.exposure_by_folder(self.path.parent):
+            raise Unavailable(f"other users have access to new files in {self.path.parent} {exposure}", retry_after_s=1.0)
+
     def open(self) -> sqlite3.Connection:
         """A connection that has the file for itself, and syncs each commit."""
+        self.check_place()
         found = self.path.stat()
         if not found.st_size:
             raise ValueError("it is empty")
         self._inode, self._room_bytes = found.st_ino, None
         with ExitStack() as on_failure:
-            descriptor = os.open(self.path, os.O_RDONLY)
+            descriptor = files.open_to_read(self.path)
             on_failure.callback(os.close, descriptor)
-            if is_foreign(self._wal, os.pread(descriptor, 100, 0)):
-                self._wal.replace(self._wal.with_name(f"{self._wal.name}.foreign"))
+            if is_foreign(self._wal, files.read_at(descriptor, 100, 0)):
+                files.replace(self._wal, self._wal.with_name(f"{self._wal.name}.foreign"))
             connection = on_failure.enter_context(closing(sqlite3.connect(self.path, isolation_level=None, timeout=0)))
             connection.execute("PRAGMA locking_mode=EXCLUSIVE")
+            connection.execute(FULL_SYNCS)
             version = self._check(connection)
             connection.execute(f"PRAGMA journal_size_limit={_WAL_BYTES}")
             connection.execute("PRAGMA temp_store=MEMORY")  # to make an index; the node may have no folder for temporary files
             connection.execute("PRAGMA secure_delete=OFF")  # on Debian it is on: deleted rows would be overwritten
-            disk = os.statvfs(self.path.parent)
-            self._reserve_bytes = min(_RESERVE_BYTES, disk.f_blocks * disk.f_frsize // 16) or _RESERVE_BYTES
+            self._reserve_bytes = min(_RESERVE_BYTES, files.disk_of(self.path.parent).size_bytes // 16) or _RESERVE_BYTES
             self._resume_checkpoints(connection)
             counter = Counter(connection)
             if version == 1:
@@ -255,7 +269,12 @@ class StoreFile:
 
     def read(self, position: int, size: int) -> bytes:
         """Of the frozen file."""
-        return os.pread(self._descriptor, size, position)
+        size = max(0, min(size, os.fstat(self._descriptor).st_size - position))
+        start, end = max(position, _LOCKED.start), min(position + size, _LOCKED.stop)
+        if start >= end:
+            return files.read_at(self._descriptor, size, position)
+        before = files.read_at(self._descriptor, start - position, position) if start > position else b""
+        return before + bytes(end - start) + files.read_at(self._descriptor, position + size - end, end)
 
     def has_space_for_its_log(self) -> bool:
         """Whether the disk could take a checkpoint of twice the present log."""
@@ -281,7 +300,7 @@ class StoreFile:
     def spend_reserve(self) -> None:
         """The disk is full."""
         self.is_full = True
-        self._reserve.unlink(missing_ok=True)
+        files.remove(self._reserve)
 
     def restore_reserve(self) -> None:
         """Take messages again if the disk has room for the reserve, and as much beside it."""
@@ -292,7 +311,7 @@ class StoreFile:
         if self._free_bytes() < 2 * self._reserve_bytes:
             return False
         with self._reserve.open("wb") as file:
-            os.posix_fallocate(file.fileno(), 0, self._reserve_bytes)
+            files.allocate(file.fileno(), self._reserve_bytes)
         return True
 
     def claim(self, size_bytes: int) -> None:
@@ -311,8 +330,8 @@ class StoreFile:
             raise self.no_room()
 
     def _free_bytes(self) -> float:
-        disk = os.statvfs(self.path.parent)
-        return disk.f_bavail * disk.f_frsize if disk.f_blocks else inf  # some file systems report nothing
+        disk = files.disk_of(self.path.parent)
+        return disk.free_bytes if disk.size_bytes else inf  # some file systems report nothing
 
     def shrink(self, connection: sqlite3.Connection) -> None:
         """Give some free pages back to the file system. Not within a transaction."""

@@ -34,6 +34,7 @@ def salvage(file: StoreFile, kind: Kind, wall: float) -> str:
         Damaged: not even the table of messages is found.
         sqlite3.Error, OSError: the damaged file is still in its place.
     """
+    file.check_place()
     with closing(sqlite3.connect(file.path, isolation_level=None, timeout=0)) as old:
         old.text_factory = lambda text: text.decode(errors="replace")
         try:

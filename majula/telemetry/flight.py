@@ -18,6 +18,7 @@ from majula.datadir import copy_of, store_file
 from majula.messages.base import Role
 from majula.messages.supervision import Figure
 from majula.messages.telemetry import Event
+from majula.system import files
 from majula.telemetry.clients import wall_time
 from majula.telemetry.events import is_selected
 from majula.telemetry.operations import EventLine, EventsAnswer, EventsRequest, RoleLine, is_about_command
@@ -192,6 +193,6 @@ def write_recording(directory: Path, stamp: str, content: bytes) -> Path:
     path = directory / f"flight-{stamp}-{number:03d}.json"
     store_file(path, content)
     for old in sorted(directory.glob("flight-*.json"))[:-KEPT_FILES]:
-        old.unlink(missing_ok=True)
-        copy_of(old).unlink(missing_ok=True)
+        files.remove(old)
+        files.remove(copy_of(old))
     return path

@@ -4,7 +4,8 @@
 
 - `results`: what the functions return.
 - `posix`, `linux`, `macos`, `windows`: the functions.
-- `windows_acl`: users, owners and access lists of Windows.
+- `macos_acl`, `windows_acl`: access lists, and the users of Windows.
+- `encrypted_key`: `load_key` for macOS and Windows.
 """
 
 from __future__ import annotations
@@ -15,21 +16,35 @@ from pathlib import Path
 from majula.system.files.results import Disk, Exposure
 
 if sys.platform == "win32":
+    from majula.system.files.encrypted_key import load_key
     from majula.system.files.windows import (
+        AND_THEN,
         MAX_SOCKET_PATH_BYTES,
+        PRIVATE_DISK_ADVICE,
+        SPARE_AUTHORITIES,
         allocate,
+        command_for,
+        copy_access,
         disk_of,
         exposure,
+        exposure_by_folder,
+        folded,
         home_of,
+        large_temporary_folder,
         lock,
         make_private_folder,
+        mark_of,
         open_private,
         open_to_read,
         owner_of,
+        quoted,
         read_at,
+        read_bytes,
         remove,
+        rename_new,
         replace,
         run_roots,
+        set_mode,
         sync,
         sync_folder,
         user_id,
@@ -38,43 +53,89 @@ if sys.platform == "win32":
     )
 else:
     from majula.system.files.posix import (
+        AND_THEN,
         MAX_SOCKET_PATH_BYTES,
+        PRIVATE_DISK_ADVICE,
+        command_for,
+        copy_access,
         disk_of,
         home_of,
+        large_temporary_folder,
         lock,
         make_private_folder,
+        mark_of,
         open_private,
         open_to_read,
         owner_of,
+        quoted,
         read_at,
+        read_bytes,
         remove,
+        rename_new,
         replace,
+        set_mode,
         user_id,
         write_at,
     )
 
     if sys.platform == "linux":
-        from majula.system.files.linux import allocate, exposure, run_roots, sync, sync_folder, usual_folder
+        from majula.system.files.linux import (
+            SPARE_AUTHORITIES,
+            allocate,
+            exposure,
+            exposure_by_folder,
+            folded,
+            load_key,
+            run_roots,
+            sync,
+            sync_folder,
+            usual_folder,
+        )
     else:
-        from majula.system.files.macos import allocate, exposure, run_roots, sync, sync_folder, usual_folder
+        from majula.system.files.encrypted_key import load_key
+        from majula.system.files.macos import (
+            SPARE_AUTHORITIES,
+            allocate,
+            exposure,
+            exposure_by_folder,
+            folded,
+            run_roots,
+            sync,
+            sync_folder,
+            usual_folder,
+        )
 
 __all__ = [
+    "AND_THEN",
     "MAX_SOCKET_PATH_BYTES",
+    "PRIVATE_DISK_ADVICE",
+    "SPARE_AUTHORITIES",
     "Disk",
     "Exposure",
     "allocate",
+    "command_for",
+    "copy_access",
     "disk_of",
     "exposure",
+    "exposure_by_folder",
+    "folded",
     "home_of",
+    "large_temporary_folder",
+    "load_key",
     "lock",
     "make_private_folder",
+    "mark_of",
     "open_private",
     "open_to_read",
     "owner_of",
+    "quoted",
     "read_at",
+    "read_bytes",
     "remove",
+    "rename_new",
     "replace",
     "run_roots",
+    "set_mode",
     "sync",
     "sync_folder",
     "user_id",
@@ -93,5 +154,5 @@ def why_not_private(path: Path | str, descriptor: int | None = None) -> str:
     if (owner := owner_of(path if descriptor is None else descriptor)) not in (user_id(), 0):
         return f"{path} belongs to another user (uid {owner})"
     if found := exposure(path, descriptor):
-        return f"other users have access to {path} ({found.detail}): run `{found.command}`"
+        return f"other users have access to {path} {found}"
     return ""

@@ -8,10 +8,16 @@ assert sys.platform == "linux"
 
 import os
 from pathlib import Path
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 from majula.system.files.posix import exposure_by_mode
 from majula.system.files.results import Exposure
+
+if TYPE_CHECKING:
+    import ssl
+
+SPARE_AUTHORITIES: Final[str] = ""
+"""A file with the system's certificate authorities, for a Python that finds none; empty: there is no such file."""
 
 _XDG_DEFAULTS: Final = {"config": ".config", "data": ".local/share", "log": ".local/state"}
 
@@ -24,6 +30,32 @@ def exposure(path: Path | str, descriptor: int | None = None, *, allows_group: b
         allows_group: access for a chosen group is no exposure.
     """
     return exposure_by_mode(path, descriptor, allows_group=allows_group)  # the mode covers the entries of an ACL too
+
+
+def exposure_by_folder(folder: Path, *, allows_reading: bool = False) -> Exposure | None:
+    """How a folder gives other users access to new files in it, which on Linux only their own modes do; None: it does not.
+
+    Args:
+        allows_reading: only the right to add or change files counts.
+    """
+    return None
+
+
+def folded(name: str) -> str:
+    """The same text for all names or paths that the system's usual disks take for the same."""
+    return name
+
+
+def load_key(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
+    """As `load_cert_chain`, but from PEM in memory. No disk gets the key in plain text."""
+    from majula.system import linux  # noqa: PLC0415 - it loads ctypes
+
+    descriptor = linux.memfd_create("link")  # OpenSSL reads keys only from files
+    try:
+        os.write(descriptor, certificate + key)
+        context.load_cert_chain(f"/proc/self/fd/{descriptor}")
+    finally:
+        os.close(descriptor)
 
 
 def sync(descriptor: int) -> None:

@@ -14,18 +14,44 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Literal
 
-from majula.system.files.posix import exposure_by_mode
+from majula.system.files import macos_acl
+from majula.system.files.posix import exposure_by_mode, quoted
 from majula.system.files.results import Exposure
+
+SPARE_AUTHORITIES: Final[str] = "/etc/ssl/cert.pem"
+"""The Python of python.org has no authorities until its user installs some."""
 
 _F_FULLFSYNC: Final = 51  # sys/fcntl.h
 _NOT_OFFERED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
-_FOLDERS: Final = {"config": "Application Support/majula", "data": "Application Support/majula/data", "log": "Logs/majula"}
+_FOLDERS: Final = {"config": "Application Support/majula/config", "data": "Application Support/majula/data", "log": "Logs/majula"}
 _MAX_ROOT_BYTES: Final = 60  # leaves room for the name of a run directory, and for those of its sockets
 
 
 def exposure(path: Path | str, descriptor: int | None = None, *, allows_group: bool = False) -> Exposure | None:
-    """By the mode."""
-    return exposure_by_mode(path, descriptor, allows_group=allows_group)
+    """By the mode and by the ACL."""
+    return exposure_by_mode(path, descriptor, allows_group=allows_group) or _exposure_by_acl(path, descriptor)
+
+
+def _exposure_by_acl(path: Path | str, descriptor: int | None) -> Exposure | None:
+    others = macos_acl.others_in(macos_acl.text_of(path, descriptor), os.geteuid())
+    return Exposure(f"its ACL allows {', '.join(others)}", f"chmod -N {quoted(path)}") if others else None
+
+
+def exposure_by_folder(folder: Path, *, allows_reading: bool = False) -> Exposure | None:
+    """New files inherit from its ACL, whatever their modes. And external disks ignore owners unless they are told not to."""
+    import psutil  # noqa: PLC0415 - slow to import
+
+    real = folder.resolve()
+    mounts = [mount for mount in psutil.disk_partitions(all=True) if real.is_relative_to(mount.mountpoint)]
+    mount = max(mounts, key=lambda mount: len(mount.mountpoint), default=None)
+    if mount is not None and "ignore-ownership" in mount.opts.split(","):
+        return Exposure("its disk ignores owners", f"sudo diskutil enableOwnership {quoted(mount.mountpoint)}")
+    return _exposure_by_acl(folder, None)
+
+
+def folded(name: str) -> str:
+    """APFS ignores case unless it was formatted otherwise."""
+    return name.casefold()
 
 
 def sync(descriptor: int) -> None:

@@ -13,12 +13,18 @@ import stat
 from collections.abc import Mapping
 from pathlib import Path
 from shlex import quote
-from typing import Final
+from typing import Final, Literal
 
 from majula.system.files.results import Disk, Exposure
 
 MAX_SOCKET_PATH_BYTES: Final = 100
 """Linux allows 107 bytes (sun_path, unix(7)), BSD and macOS 103. The rest is for a temporary name."""
+
+AND_THEN: Final = " && "
+"""Joins commands that the user is told to run."""
+
+PRIVATE_DISK_ADVICE: Final = "mount it with umask=077"
+"""For a disk on which no file is private."""
 
 
 def user_id() -> int:
@@ -49,6 +55,11 @@ def open_to_read(path: Path | str) -> int:
     return os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
 
 
+def read_bytes(path: Path) -> bytes:
+    """As `Path.read_bytes`, for a file that somebody may `replace` at this moment."""
+    return path.read_bytes()
+
+
 def make_private_folder(path: Path) -> None:
     """Make a folder that is private to this user, and its missing parents. One that exists stays as it is."""
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -59,7 +70,25 @@ def exposure_by_mode(path: Path | str, descriptor: int | None, *, allows_group: 
     mode = os.stat(path if descriptor is None else descriptor).st_mode
     if not mode & (0o007 if allows_group else 0o077):
         return None
-    return Exposure(f"mode {stat.S_IMODE(mode):04o}", f"chmod {700 if stat.S_ISDIR(mode) else 600} {quote(str(path))}")
+    return Exposure(f"mode {stat.S_IMODE(mode):04o}", f"chmod {700 if stat.S_ISDIR(mode) else 600} {quoted(path)}")
+
+
+def set_mode(descriptor: int, mode: int) -> None:
+    """As `os.fchmod`."""
+    os.fchmod(descriptor, mode)
+
+
+def copy_access(source: Path, target: Path, descriptor: int) -> None:
+    """Let the same users use `target`, which is open as `descriptor`, as `source`."""
+    old = source.stat()
+    os.fchmod(descriptor, stat.S_IMODE(old.st_mode))
+    if (old.st_uid, old.st_gid) != (os.geteuid(), os.getegid()):
+        os.fchown(descriptor, old.st_uid, old.st_gid)
+
+
+def mark_of(path: Path) -> int:
+    """A number that a file keeps while nobody touches it, and that no copy of it has."""
+    return path.stat().st_ctime_ns
 
 
 def lock(descriptor: int, *, waits: bool = False) -> None:
@@ -86,6 +115,31 @@ def replace(source: Path, target: Path) -> None:
     source.replace(target)
 
 
+def rename_new(source: Path, target: Path) -> None:
+    """Give a file the name `target`; it may keep its old one too. Raises FileExistsError where `replace` would replace a file."""
+    try:
+        os.link(source, target)
+    except FileExistsError:
+        raise
+    except OSError:  # FAT, exFAT and many shared folders have no hard links, and each says so by another code
+        _rename_locked(source, target)
+
+
+def _rename_locked(source: Path, target: Path) -> None:
+    guard = target.with_name(f".{target.name}.lock")  # not the folder: a running node has a shared lock on that
+    descriptor = open_private(guard, os.O_RDWR | os.O_CREAT)
+    try:
+        lock(descriptor, waits=True)
+        is_taken = os.path.lexists(target)
+        if not is_taken:
+            source.rename(target)
+        guard.unlink(missing_ok=True)  # now everybody finds the file, whichever guard they lock
+    finally:
+        os.close(descriptor)
+    if is_taken:
+        raise FileExistsError(target)
+
+
 def remove(path: Path) -> None:
     """Delete a file, if there is one. Close it first, as for `replace`."""
     path.unlink(missing_ok=True)
@@ -96,3 +150,18 @@ def disk_of(folder: Path | str) -> Disk:
     disk = os.statvfs(folder)
     is_read_only = bool(disk.f_flag & os.ST_RDONLY)
     return Disk(disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize, disk.f_files, disk.f_favail, is_read_only)
+
+
+def large_temporary_folder() -> Path:
+    """For temporary files of any size."""
+    return Path(os.environ.get("TMPDIR") or "/var/tmp")  # noqa: S108 - /tmp is often memory
+
+
+def quoted(path: Path | str) -> str:
+    """A path as one word of a command that the user is told to run."""
+    return quote(str(path))
+
+
+def command_for(action: Literal["copy", "move"], source: Path, target: Path) -> str:
+    """The command that the user is told to run."""
+    return f"{'cp -p' if action == 'copy' else 'mv'} {quoted(source)} {quoted(target)}"

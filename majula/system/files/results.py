@@ -23,3 +23,7 @@ class Exposure(NamedTuple):
     """As `mode 0644`."""
     command: str
     """Makes it private."""
+
+    def __str__(self) -> str:
+        """The end of a sentence that names the file."""
+        return f"({self.detail}): run `{self.command}`"

@@ -13,6 +13,7 @@ import msvcrt
 import os
 import shutil
 import stat
+import tempfile
 import time
 from collections.abc import Callable, Mapping
 from ctypes import byref, c_void_p
@@ -26,6 +27,10 @@ from majula.system.files.windows_acl import declared, kernel32, last_error, own_
 
 MAX_SOCKET_PATH_BYTES: Final = 240
 """A local socket is a plain file here. Paths have at most 259 characters, unless the administrator allows more."""
+
+AND_THEN: Final = "\n  "  # the PowerShell that Windows comes with has no &&
+PRIVATE_DISK_ADVICE: Final = "use a disk with NTFS"
+SPARE_AUTHORITIES: Final[str] = ""
 
 _READ, _WRITE, _READ_ATTRIBUTES, _READ_CONTROL = 0x80000000, 0x40000000, 0x80, 0x20000
 _SHARE_ALL: Final = 0x7
@@ -113,6 +118,12 @@ def open_to_read(path: Path | str) -> int:
     return _descriptor(_patiently(lambda: _handle(path, _READ, _OPEN_EXISTING, 0), _SHARING_VIOLATION), os.O_RDONLY)
 
 
+def read_bytes(path: Path) -> bytes:
+    """By `open_to_read`."""
+    with open(open_to_read(path), "rb") as file:
+        return file.read()
+
+
 def _handle(path: Path | str, access: int, creation: int, flags: int) -> int:
     handle: int = _create_file(_name(path), access, _SHARE_ALL, byref(private_attributes(is_folder=False)), creation, flags, None)
     if handle == HANDLE(-1).value:
@@ -147,27 +158,54 @@ def make_private_folder(path: Path) -> None:
 
 
 def exposure(path: Path | str, descriptor: int | None = None, *, allows_group: bool = False) -> Exposure | None:
-    """By the ACL. Of a folder, also what new files in it would inherit."""
+    """By the ACL; of a folder, also by what new files in it inherit. Another user who owns it counts too: they set the ACL."""
     access = _access(path if descriptor is None else descriptor)
-    others = [sid for sid in access.others if sid != access.owner or sid in _WIDE_GROUPS]
     if allows_group:
-        others = [sid for sid in others if sid in _WIDE_GROUPS or sid.endswith(_DOMAIN_USERS)]
-    if not others:
-        return None
-    rights = "(OI)(CI)F" if os.path.isdir(path) else "F"
-    removed = " ".join(f"*{sid}" for sid in others)
-    command = f'icacls "{path}" /inheritance:r /grant:r "*{own_sid()}:{rights}" /remove:g {removed}'
-    return Exposure(f"its ACL allows {', '.join(_WIDE_GROUPS.get(sid, sid) for sid in others)}", command)
+        access = access._replace(others=[sid for sid in access.others if sid in _WIDE_GROUPS or sid.endswith(_DOMAIN_USERS)])
+    return _exposure(path, access)
 
 
-def _access(file: Path | str | int) -> windows_acl.Access:
+def exposure_by_folder(folder: Path, *, allows_reading: bool = False) -> Exposure | None:
+    """Files that SQLite makes inherit its ACL. And outside of profiles, all users can write to a new folder."""
+    return _exposure(folder, _access(folder, allows_reading=allows_reading))
+
+
+def _exposure(path: Path | str, access: windows_acl.Access) -> Exposure | None:
+    if access.others:
+        rights = "(OI)(CI)F" if os.path.isdir(path) else "F"
+        removed = " ".join(f"*{sid}" for sid in access.others)
+        command = f'icacls {quoted(path)} /inheritance:r /grant:r "*{own_sid()}:{rights}" /remove:g {removed}'
+        return Exposure(f"its ACL allows {', '.join(_WIDE_GROUPS.get(sid, sid) for sid in access.others)}", command)
+    if access.owner not in (own_sid(), *windows_acl.ROOTS):
+        return Exposure(f"it belongs to {access.owner}", f"takeown /f {quoted(path)}")
+    return None
+
+
+def _access(file: Path | str | int, *, allows_reading: bool = False) -> windows_acl.Access:
     if isinstance(file, int):
-        return windows_acl.access_of(msvcrt.get_osfhandle(file))
+        return windows_acl.access_of(msvcrt.get_osfhandle(file), allows_reading=allows_reading)
     handle = _handle(file, _READ_CONTROL, _OPEN_EXISTING, _ALSO_FOLDERS)
     try:
-        return windows_acl.access_of(handle)
+        return windows_acl.access_of(handle, allows_reading=allows_reading)
     finally:
         windows_acl.close_handle(handle)
+
+
+def set_mode(descriptor: int, mode: int) -> None:
+    """There are no modes. It fails if the mode is a private one, and the file is not private already."""
+    if not mode & 0o077 and _access(descriptor).others:
+        raise OSError(errno.EINVAL, "other users have access to the file")
+
+
+def copy_access(source: Path, target: Path, descriptor: int) -> None:
+    """The ACL. The owner stays this user."""
+    windows_acl.copy_acl(_name(source), _name(target))
+
+
+def mark_of(path: Path) -> int:
+    """With the id of the file: tools copy all its times, and a new file gets the time of creation of one just deleted."""
+    found = path.stat()
+    return found.st_mtime_ns << 64 | found.st_ino % (1 << 64)
 
 
 def lock(descriptor: int, *, waits: bool = False) -> None:
@@ -197,12 +235,17 @@ def write_at(descriptor: int, data: bytes, position: int) -> int:
 
 def replace(source: Path, target: Path) -> None:
     """The new name is on the disk when this returns."""
+    _patiently(lambda: _move(source, target, _MOVE_REPLACING), _ACCESS_DENIED, _SHARING_VIOLATION)
 
-    def move() -> None:
-        if not _move_file(_name(source), _name(target), _MOVE_REPLACING | _MOVE_SYNCED):
-            raise last_error(target)
 
-    _patiently(move, _ACCESS_DENIED, _SHARING_VIOLATION)
+def rename_new(source: Path, target: Path) -> None:
+    """As `replace`."""
+    _patiently(lambda: _move(source, target, 0), _ACCESS_DENIED, _SHARING_VIOLATION)
+
+
+def _move(source: Path, target: Path, flags: int) -> None:
+    if not _move_file(_name(source), _name(target), flags | _MOVE_SYNCED):
+        raise last_error(target)
 
 
 def remove(path: Path) -> None:
@@ -245,10 +288,29 @@ def disk_of(folder: Path | str) -> Disk:
 def usual_folder(kind: Literal["config", "data", "log"]) -> Path:
     """Below %LOCALAPPDATA%. %APPDATA% roams, and the key of a node must not get to another machine."""
     local = os.environ.get("LOCALAPPDATA", "")
-    folder = (Path(local) if os.path.isabs(local) else Path.home() / "AppData" / "Local") / "majula"
-    return folder / "data" if kind == "data" else folder
+    return (Path(local) if os.path.isabs(local) else Path.home() / "AppData" / "Local") / "majula" / kind
 
 
 def run_roots(uid: int) -> list[Path]:
     """In the user's profile."""
-    return [usual_folder("config") / "run"]
+    return [usual_folder("config").with_name("run")]
+
+
+def large_temporary_folder() -> Path:
+    """The usual one is on a disk."""
+    return Path(tempfile.gettempdir())
+
+
+def folded(name: str) -> str:
+    """NTFS ignores case, and `/` means `\\`."""
+    return os.path.normcase(name)
+
+
+def quoted(path: Path | str) -> str:
+    """For cmd and PowerShell. No path contains a double quote."""
+    return f'"{path}"'
+
+
+def command_for(action: Literal["copy", "move"], source: Path, target: Path) -> str:
+    """cmd and PowerShell both know these names."""
+    return f"{action} {quoted(source)} {quoted(target)}"

@@ -22,8 +22,9 @@ _OWNER_ALIASES: Final = ("S-1-3-0", "S-1-3-4")
 _APP_PREFIX: Final = "S-1-15-"
 # All but these rights: read attributes, extended attributes and the ACL, pass through a folder, wait for the handle.
 _ACCESS: Final = ~(0x80 | 0x8 | 0x20000 | 0x20 | 0x100000)
+_READING: Final = 0x1 | 0x80000000 | 0x20000000  # FILE_READ_DATA, GENERIC_READ, GENERIC_EXECUTE
 _ALLOWING: Final = (0, 9)  # ACCESS_ALLOWED_ACE_TYPE, and the same with a condition
-_OWNER_AND_DACL: Final = 0x1 | 0x4
+_OWNER, _DACL = 0x1, 0x4
 _SE_FILE_OBJECT: Final = 1
 _TOKEN_QUERY: Final = 0x8
 _TOKEN_USER: Final = 1
@@ -51,6 +52,8 @@ _read_token = declared(_advapi32.GetTokenInformation, BOOL, HANDLE, DWORD, c_voi
 _sid_to_text = declared(_advapi32.ConvertSidToStringSidW, BOOL, c_void_p, c_void_p)
 _from_sddl = declared(_advapi32.ConvertStringSecurityDescriptorToSecurityDescriptorW, BOOL, LPCWSTR, DWORD, c_void_p, c_void_p)
 _get_security = declared(_advapi32.GetSecurityInfo, DWORD, HANDLE, DWORD, DWORD, *[c_void_p] * 5)
+_read_security = declared(_advapi32.GetFileSecurityW, BOOL, LPCWSTR, DWORD, c_void_p, DWORD, c_void_p)
+_write_security = declared(_advapi32.SetFileSecurityW, BOOL, LPCWSTR, DWORD, c_void_p)
 _get_entry = declared(_advapi32.GetAce, BOOL, c_void_p, DWORD, c_void_p)
 
 
@@ -101,15 +104,16 @@ def private_attributes(*, is_folder: bool) -> ctypes.Structure:
     return _Attributes(ctypes.sizeof(_Attributes), descriptor, 0)
 
 
-def access_of(handle: int) -> Access:
+def access_of(handle: int, *, allows_reading: bool = False) -> Access:
     """Entries that deny are ignored, so this may name too many, but never too few."""
     owner, entries, descriptor = c_void_p(), POINTER(_List)(), c_void_p()
     if code := _get_security(
-        handle, _SE_FILE_OBJECT, _OWNER_AND_DACL, byref(owner), None, byref(entries), None, byref(descriptor)
+        handle, _SE_FILE_OBJECT, _OWNER | _DACL, byref(owner), None, byref(entries), None, byref(descriptor)
     ):
         raise last_error(code=code)
     try:
-        allowed = _allowed(entries) if entries else [EVERYONE]  # FAT and exFAT have no ACLs
+        rights = _ACCESS & ~_READING if allows_reading else _ACCESS
+        allowed = _allowed(entries, rights) if entries else [EVERYONE]  # FAT and exFAT have no ACLs
         harmless = (own_sid(), *ROOTS, *_OWNER_ALIASES)
         others = [sid for sid in dict.fromkeys(allowed) if sid not in harmless and not sid.startswith(_APP_PREFIX)]
         return Access(_text(owner.value) if owner else EVERYONE, others)
@@ -117,16 +121,25 @@ def access_of(handle: int) -> Access:
         _free(descriptor)
 
 
-def _allowed(entries: ctypes._Pointer[_List]) -> list[str]:
+def _allowed(entries: ctypes._Pointer[_List], rights: int) -> list[str]:
     allowed = []
     for index in range(entries.contents.count):
         pointer = POINTER(_Entry)()
         if not _get_entry(entries, index, byref(pointer)):
             raise last_error()
         entry = pointer.contents
-        if entry.type in _ALLOWING and entry.rights & _ACCESS:
+        if entry.type in _ALLOWING and entry.rights & rights:
             allowed.append(_text(ctypes.addressof(entry) + _Entry.sid.offset))
     return allowed
+
+
+def copy_acl(source: str, target: str) -> None:
+    """Give a file the ACL of another one."""
+    descriptor = ctypes.create_string_buffer(1 << 17)  # an ACL has at most 64 KiB
+    if not _read_security(source, _DACL, descriptor, len(descriptor), byref(DWORD())):
+        raise last_error(source)
+    if not _write_security(target, _DACL, descriptor):
+        raise last_error(target)
 
 
 def _text(sid: int | None) -> str:

@@ -33,7 +33,7 @@ def test_secret_comes_from_the_environment_and_the_variable_is_named(files: File
 def test_a61_secret_that_others_may_read_is_refused_at_its_line(files: Files, mode: int) -> None:
     files.secret("mesh.token", SECRET, mode=mode)
     (problem,) = files.problems("node_id: n\ntoken: file:mesh.token")
-    assert problem.startswith("2:8: ") and f"(mode {mode:04o}): run chmod 600 on it" in problem and SECRET not in problem
+    assert problem.startswith("2:8: ") and f"(mode {mode:04o}): run `chmod 600 " in problem and SECRET not in problem
 
 
 def test_secret_that_only_its_owner_may_read_is_taken(files: Files) -> None:

@@ -58,7 +58,7 @@ class Peer(asyncio.Protocol):
 
 async def serve(is_encrypted, end):
     keys = NodeKeys(bytes(32))
-    certificate = Certificate("", "", to_pem(self_signed(keys)) + keys.to_pem())
+    certificate = Certificate("", "", (to_pem(self_signed(keys)), keys.to_pem()))
     certificate.reload()
     context = certificate.context if is_encrypted else None
     return await asyncio.get_running_loop().create_server(lambda: Peer(end), "127.0.0.1", 0, ssl=context)

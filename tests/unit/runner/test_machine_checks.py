@@ -14,14 +14,14 @@ from majula.config import NodeConfig
 from majula.messages.config import WatchedPaths
 from majula.runner import machine_checks as checks
 from majula.runner import machine_watch
+from majula.system import files
 from tests.small_disk import mounted
 
 MIB, GIB = 1 << 20, 1 << 30
 
 
 def disk(size_bytes, free_bytes, inodes=1_000, free_inodes=500):
-    blocks, free = size_bytes // 4_096, free_bytes // 4_096
-    return os.statvfs_result((4_096, 4_096, blocks, free, free, inodes, free_inodes, free_inodes, 0, 255))
+    return files.Disk(size_bytes, free_bytes, inodes, free_inodes)
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ def test_disk_is_judged_by_its_share_and_by_its_size(found, codes):
 
 
 def test_disk_with_several_folders_is_named_once(tmp_path, monkeypatch):
-    monkeypatch.setattr(os, "statvfs", lambda _: disk(GIB, 0))
+    monkeypatch.setattr(files, "disk_of", lambda _: disk(GIB, 0))
     (tmp_path / "inner").mkdir()
     found = checks.disks([str(tmp_path / "missing"), str(tmp_path), str(tmp_path / "inner")])
     assert [one.subject for one in found] == [str(tmp_path)]
