@@ -33,7 +33,7 @@ with paused_collector():
     from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, USAGE, NodeExit
     from majula.runner.plan import make_plan
     from majula.runner.process import forget_variables
-    from majula.runner.stored_files import damaged_files, unfit_for_keys
+    from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
     from majula.system.linux import kernel_problem
 
 _COMMANDS = ("check", "template", "init", "authority", "join", "cluster", "restore", "machine", "archive")
@@ -135,6 +135,8 @@ def _count_start(config: NodeConfig) -> int:
     Raises:
         NodeExit: a node with channels cannot store it, or has no certificate although `mesh.auth` requires one (BAD_CONFIG).
     """
+    if reason := open_to_others(Path(config.data_dir)):
+        raise NodeExit(BAD_CONFIG, reason)
     has_key = has_links(config) or isinstance(config, ServerNode)
     if has_key and (reason := unfit_for_keys(Path(config.data_dir))):
         raise NodeExit(BAD_CONFIG, reason)
