@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from majula.api import folders
-from majula.system import HAS_ALL_PARTS, files
+from majula.system import HAS_ALL_PARTS, files, holders
 from majula.system.sockets import is_local_socket
 
 LOCK = "node.lock"
 """In the data directory and in the run directory of a node. It contains the pid, unless the disk is full."""
-
-_DELETED_LOCK = f"{LOCK} (deleted)"
 
 _SERVER_MARK = "signaling-server"
 
@@ -92,41 +90,28 @@ def without_servers(run_dirs: list[Path]) -> list[Path]:
 
 def _locked_by(directory: Path) -> int | None:
     try:
-        return int((directory / LOCK).read_bytes())
+        return int((directory / LOCK).read_bytes().partition(b"\n")[0])
     except (OSError, ValueError):
         return None
 
 
 def holder_of(directory: Path) -> int | None:
-    """The pid of the process that has locked the directory, also if that was deleted since.
-
-    This does not try the lock, which would refuse a starting node.
-    """
-    real = directory.resolve()
-    pid = _locked_by(directory)  # after a crash, another program may have this pid now
-    if pid is not None and any(lock.parent == real for lock in locks_of(pid)):
-        return pid
-    return next((pid for pid, locks in lock_holders() if any(lock.parent == real for lock in locks)), None)
+    """The pid of the process that has locked the directory; on Linux also if that was deleted since."""
+    return holders.holder_of(directory / LOCK)
 
 
 def lock_holders() -> Iterator[tuple[int, list[Path]]]:
-    """The processes that hold any lock, each with its `locks_of`."""
-    try:
-        listed = [line.split() for line in Path("/proc/locks").read_text().splitlines()]  # `1: FLOCK ADVISORY WRITE pid ...`
-    except OSError:
-        return
-    for pid in sorted({int(words[4]) for words in listed if words[1] == "FLOCK" and words[3] == "WRITE"}):
-        yield pid, locks_of(pid)
+    """The holders of the data directory of `majula up` and of this user's run directories, each with its `locks_of`.
+
+    On Linux also all other processes that hold any lock.
+    """
+    run_dirs = (directory for root in run_roots(os.environ, files.user_id()) for directory in root.glob("*"))
+    return holders.all_holders(LOCK, chain([folders.data_dir()], run_dirs))
 
 
-def locks_of(pid: int) -> list[Path]:
-    """The lock files of nodes that a process has open. A deleted one has another name than `LOCK`."""
-    opened = []
-    with suppress(OSError):  # it has ended, or belongs to another user
-        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-            with suppress(FileNotFoundError):  # closed meanwhile
-                opened.append(descriptor.readlink())
-    return [file for file in opened if file.name in (LOCK, _DELETED_LOCK)]
+def locks_of(pid: int, directory: Path) -> list[Path]:
+    """The lock files of nodes that the holder of a directory has. A deleted one has another name than `LOCK`."""
+    return holders.locks_of(pid, directory / LOCK)
 
 
 def _is_own(directory: Path, uid: int) -> bool:

@@ -28,7 +28,7 @@ from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
 from majula.runner.machine_file import CHANNEL
 from majula.runner.process import LOG_FILE
-from majula.system import linux
+from majula.system import holders, linux
 from majula.telemetry.operations import COMMAND_AGENT
 
 READY_S = 120.0
@@ -109,7 +109,7 @@ def until_ready(config: NodeConfig, check_alive: Callable[[], None] | None = Non
             check_alive()
         elif (pid := holder_of(Path(config.data_dir))) is None:
             raise NodeExit(NOT_READY, f"{config.node_id} has stopped meanwhile: run `majula up`")
-        elif not status and any(lock.name != LOCK for lock in locks_of(pid)):
+        elif not status and any(lock.name != LOCK for lock in locks_of(pid, Path(config.data_dir))):
             raise NodeExit(NOT_READY, f"{config.node_id} runs, but its sockets were deleted: run `majula restart`")
         if status.get("state") == "degraded" or time.monotonic() > deadline:
             if status:
@@ -138,7 +138,7 @@ def status_of(config: NodeConfig) -> dict[str, Any]:
     """Empty: the node does not answer. Its run directory depends on who has started it."""
     pid = holder_of(Path(config.data_dir))
     if pid is not None:
-        for lock in locks_of(pid):
+        for lock in locks_of(pid, Path(config.data_dir)):
             with suppress(Unavailable):
                 return dict(control.ask(lock.parent / control.CONTROL, {"command": "status"})["status"])
     return {}
@@ -190,7 +190,7 @@ async def _await_link(address: str, channel: str, patience_s: float, public_node
 
 def pid_of(data_dir: Path) -> int | None:
     """The running node of this data directory, also if the directory was moved together with its lock."""
-    if (pid := holder_of(data_dir)) is not None or (data_dir / LOCK).exists():
+    if (pid := holder_of(data_dir)) is not None or (holders.ASKS_KERNEL and (data_dir / LOCK).exists()):
         return pid
     return next((int(status["pid"]) for status in _statuses() if Path(status["data_dir"]) == data_dir), None)
 

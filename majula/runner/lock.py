@@ -1,23 +1,24 @@
-"""Allow one node for each directory, by flock: the kernel releases the lock whenever the process ends."""
+"""Allow one node for each directory. The kernel releases the lock whenever the process ends."""
 
 from __future__ import annotations
 
-import fcntl
 import os
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 from majula.api.local_sockets import LOCK, holder_of
 from majula.runner.exits import ALREADY_RUNNING, NodeExit, unusable
 from majula.storage import DISK_FAULTS
+from majula.system import files, holders
 
 
 class DirectoryLock:
     """Creates `directory` if necessary, and locks it. Once its lock file exists, this needs no room on the disk.
 
-    The lock file contains the pid of its holder, if that can be written. The directory itself gets a shared lock, which keeps
-    systemd's cleaner of temporary files out of it (tmpfiles.d(5), "Age").
+    The lock file contains the pid of its holder, if that can be written.
 
+    Attributes:
+        descriptors: those that hold it.
     Raises:
         NodeExit: another process holds the lock (ALREADY_RUNNING, with its pid), or as `unusable`.
     """
@@ -26,23 +27,20 @@ class DirectoryLock:
         self.path = directory / LOCK
         with ExitStack() as opened:
             try:
-                directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-                folder = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-                opened.callback(os.close, folder)
-                with suppress(OSError):  # some network disks lock no directories
-                    fcntl.flock(folder, fcntl.LOCK_SH)  # waits for a cleaner that is in it now
+                files.make_private_folder(directory)
+                of_folder = opened.enter_context(holders.kept_from_cleaner(directory))
                 self._file = _open(self.path)
                 opened.callback(os.close, self._file)
-                fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                files.lock(self._file)
             except BlockingIOError:
-                holder = holder_of(directory) or os.pread(self._file, 32, 0).decode("ascii", "replace").strip() or "unknown"
+                noted = files.read_at(self._file, 32, 0).partition(b"\n")[0].decode("ascii", "replace")
+                holder = holder_of(directory) or noted or "unknown"
                 raise NodeExit(ALREADY_RUNNING, f"{directory} is in use by the node with pid {holder}") from None
             except OSError as error:
                 raise unusable(self.path, error) from error
+            opened.enter_context(holders.announced(self.path, self._file))
+            self.descriptors = (*of_folder, self._file)
             self._opened = opened.pop_all()
-        with suppress(OSError):  # `holder_of` asks the kernel then
-            os.ftruncate(self._file, 0)
-            os.pwrite(self._file, b"%d\n" % os.getpid(), 0)
 
     def release(self) -> None:
         """Release the lock. The file stays, because another process may have opened it already to lock it.
@@ -54,10 +52,9 @@ class DirectoryLock:
 
 def _open(path: Path) -> int:
     """Without O_TRUNC: a process that does not get the lock reads the pid of its holder."""
-    flags = os.O_CLOEXEC | os.O_NOFOLLOW
     try:
-        return os.open(path, flags | os.O_RDWR | os.O_CREAT, 0o600)
+        return files.open_private(path, os.O_RDWR | os.O_CREAT)
     except OSError as error:
         if error.errno not in DISK_FAULTS or not path.exists():
             raise
-        return os.open(path, flags | os.O_RDONLY)
+        return files.open_private(path, os.O_RDONLY)
