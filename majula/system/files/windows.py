@@ -96,7 +96,7 @@ def open_private(path: Path | str, flags: int) -> int:
     """The file can be renamed or deleted while it is open, but not replaced."""
     access = _READ | _WRITE if flags & os.O_RDWR else _WRITE | _READ_ATTRIBUTES if flags & os.O_WRONLY else _READ
     creation = _OPEN_EXISTING if not flags & os.O_CREAT else _CREATE_NEW if flags & os.O_EXCL else _OPEN_ALWAYS
-    descriptor = _descriptor(_patiently(lambda: _handle(path, access, creation, _NO_FOLLOW), _SHARING_VIOLATION), flags)
+    descriptor = _descriptor(patiently(lambda: _handle(path, access, creation, _NO_FOLLOW), _SHARING_VIOLATION), flags)
     try:
         if os.fstat(descriptor).st_file_attributes & stat.FILE_ATTRIBUTE_REPARSE_POINT and _is_link(path):
             raise OSError(errno.ELOOP, "It is a link", str(path))
@@ -115,7 +115,7 @@ def _is_link(path: Path | str) -> bool:
 
 def open_to_read(path: Path | str) -> int:
     """Unlike `open`, it does not fail while another process renames the file."""
-    return _descriptor(_patiently(lambda: _handle(path, _READ, _OPEN_EXISTING, 0), _SHARING_VIOLATION), os.O_RDONLY)
+    return _descriptor(patiently(lambda: _handle(path, _READ, _OPEN_EXISTING, 0), _SHARING_VIOLATION), os.O_RDONLY)
 
 
 def read_bytes(path: Path) -> bytes:
@@ -235,12 +235,12 @@ def write_at(descriptor: int, data: bytes, position: int) -> int:
 
 def replace(source: Path, target: Path) -> None:
     """The new name is on the disk when this returns."""
-    _patiently(lambda: _move(source, target, _MOVE_REPLACING), _ACCESS_DENIED, _SHARING_VIOLATION)
+    patiently(lambda: _move(source, target, _MOVE_REPLACING), _ACCESS_DENIED, _SHARING_VIOLATION)
 
 
 def rename_new(source: Path, target: Path) -> None:
     """As `replace`."""
-    _patiently(lambda: _move(source, target, 0), _ACCESS_DENIED, _SHARING_VIOLATION)
+    patiently(lambda: _move(source, target, 0), _ACCESS_DENIED, _SHARING_VIOLATION)
 
 
 def _move(source: Path, target: Path, flags: int) -> None:
@@ -250,10 +250,10 @@ def _move(source: Path, target: Path, flags: int) -> None:
 
 def remove(path: Path) -> None:
     """It waits briefly for others who have the file open."""
-    _patiently(lambda: path.unlink(missing_ok=True), _SHARING_VIOLATION)
+    patiently(lambda: path.unlink(missing_ok=True), _SHARING_VIOLATION)
 
 
-def _patiently(call: Callable[[], T], *passing: int) -> T:
+def patiently(call: Callable[[], T], *passing: int) -> T:
     """Repeat a call while it fails with one of the codes that mean: another process has the file open."""
     for pause_s in _PAUSES_S:
         try:

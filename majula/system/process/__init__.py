@@ -19,6 +19,7 @@ if sys.platform == "linux":
         cpu_seconds,
         keep_freed_memory,
         resident_bytes,
+        share_heap,
         trim_memory,
         wipe_variables,
     )
@@ -30,6 +31,7 @@ else:
         cpu_seconds,
         keep_freed_memory,
         resident_bytes,
+        share_heap,
         trim_memory,
         wipe_variables,
     )
@@ -50,6 +52,7 @@ __all__ = [
     "new_loop",
     "raise_descriptor_limit",
     "resident_bytes",
+    "share_heap",
     "trim_memory",
     "untouched_memory",
     "wipe_variables",

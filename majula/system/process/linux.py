@@ -18,6 +18,7 @@ assert sys.platform == "linux"
 
 _NO_LIMIT_BYTES: Final = 1 << 62  # version 1 of the control groups writes 2^63 less a page
 
+_M_ARENA_MAX: Final = -8  # malloc.h
 _M_TRIM_THRESHOLD: Final = -1  # malloc.h
 _M_MMAP_THRESHOLD: Final = -3
 # A gateway reads chunks of up to 256 KB and messages of up to 1 MiB; below this size both come from the heap, which is reused.
@@ -49,6 +50,12 @@ def keep_freed_memory() -> bool:
     if mallopt is None:
         return False
     return bool(mallopt(_M_MMAP_THRESHOLD, _MMAP_BYTES)) and bool(mallopt(_M_TRIM_THRESHOLD, _KEPT_BYTES))
+
+
+def share_heap() -> None:
+    """Let all threads allocate from one heap. By default glibc gives each its own, which stays as large as it once was."""
+    if mallopt := getattr(_libc, "mallopt", None):
+        mallopt(_M_ARENA_MAX, 1)
 
 
 def container_bytes(root: Path = Path("/")) -> int:

@@ -15,6 +15,10 @@ def keep_freed_memory() -> bool:
     return False
 
 
+def share_heap() -> None:
+    """Only glibc needs it."""
+
+
 def container_bytes() -> int:
     """0: there are no control groups."""
     return 0
