@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import secrets
 import time
 from collections import Counter
@@ -20,7 +19,7 @@ from msgspec.structs import replace
 
 from majula import findings
 from majula.actors.io.streams import LinkedStreams
-from majula.actors.transfer.pipe import StreamPipe, in_thread, share_heap
+from majula.actors.transfer.pipe import StreamPipe, in_thread
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import serves
 from majula.auth.withdrawal import Withdrawals, can_be_withdrawn
@@ -45,7 +44,8 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller
 from majula.storage import not_stored
 from majula.stream import Closed, Event, Requested, Stream, StreamLimits
-from majula.system.process import keep_freed_memory
+from majula.system.files import user_id
+from majula.system.process import keep_freed_memory, share_heap
 from majula.transfer.browsing import ask_for_page, serve_page
 from majula.transfer.folders import own_place, shared_place
 from majula.transfer.job import Job, incomplete, options_in_audit
@@ -67,7 +67,7 @@ from majula.transfer.protocol import Done, Entry, Offer, Progress, Request, expe
 from majula.transfer.receiving import receive
 from majula.transfer.sending import send
 from majula.transfer.settings import Place, TransferSettings, names_of, shown
-from majula.transfer.targets import Targets
+from majula.transfer.targets import Targets, owner_name
 
 RUNNING = 8
 _UNFINISHED, _FINISHED = 900, 100  # transfers that are kept
@@ -184,8 +184,8 @@ class TransferActor(MajulaActor):
         key = secrets.token_hex(8)
         job = Job(request.id or key, request, caller.who, time.time(), random_key=key if request.id else "")
         names_of(request.remote_path)
-        if not job.may_name_any_path(os.geteuid()):
-            job.shared_place(self._settings, os.geteuid())
+        if not job.may_name_any_path(user_id()):
+            job.shared_place(self._settings, user_id())
         self._check_peer(request.peer)
         if len(self._jobs) - len(self._finished()) >= _UNFINISHED:
             raise LimitReached(f"{_UNFINISHED} transfers have not ended yet", limit="transfers")
@@ -318,7 +318,7 @@ class TransferActor(MajulaActor):
 
     def _copy(self, job: Job, progress: Progress, pipe: StreamPipe) -> None:
         """In a thread."""
-        given, options, uid = job.request, job.options, os.geteuid()
+        given, options, uid = job.request, job.options, user_id()
         place = own_place(given.local_path) if job.may_name_any_path(uid) else self._shared(job.shared_place(self._settings, uid))
         place = replace(place, outward_links=options.outward_links)
         is_upload = given.direction == "upload"
@@ -329,7 +329,7 @@ class TransferActor(MajulaActor):
         if is_upload:
             send(pipe, place, progress, request=request)
         else:
-            receive(pipe, place, progress, request=request, owner=f"{self.node_id}.{job.key}", targets=self._targets)
+            receive(pipe, place, progress, request=request, owner=owner_name(self.node_id, job.key), targets=self._targets)
 
     def _shared(self, place: Place) -> Place:
         """In a thread."""
@@ -354,7 +354,7 @@ class TransferActor(MajulaActor):
     async def _discard(self, job: Job) -> None:
         """Remove partial files. If this fails, the node that has them does it after `give_up_s`."""
         if job.request.direction == "download":
-            await in_thread(partial(self._targets.discard, f"{self.node_id}.{job.key}"), self.node_id)
+            await in_thread(partial(self._targets.discard, owner_name(self.node_id, job.key)), self.node_id)
             return
 
         def ask(pipe: StreamPipe) -> None:
@@ -408,7 +408,7 @@ class TransferActor(MajulaActor):
     def _serve(self, pipe: StreamPipe, node: str) -> None:
         """In a thread."""
         request = expect(pipe, Request)
-        owner = f"{node}.{request.id}"
+        owner = owner_name(node, request.id)
         if request.action == "discard":
             self._targets.discard(owner)
             put(pipe, Done())

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
 import logging
 import threading
 from collections import deque
@@ -19,13 +18,6 @@ from majula.transfer.protocol import BLOCK_BYTES, PIECE_BYTES, code_of, error_of
 _log = logging.getLogger(__name__)
 
 _STEP_WRITES = 256  # bounds the work of the event loop for tiny files
-_M_ARENA_MAX = -8  # malloc.h
-
-
-def share_heap() -> None:
-    """Let all threads allocate from one heap. By default glibc gives each its own, which stays as large as it once was."""
-    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
-        mallopt(_M_ARENA_MAX, 1)
 
 
 def in_thread(work: Callable[[], None], node: str) -> asyncio.Future[MajulaError | None]:

@@ -46,9 +46,3 @@ def points_outward(entry: Entry) -> bool:
     steps = [step for step in entry.link.split(b"/") if step not in (b"", b".")]
     climbs = steps.count(b"..")
     return entry.link.startswith(b"/") or climbs >= len(entry.names) or b".." in steps[climbs:]
-
-
-def read_umask() -> int:
-    """Of this process. `os.umask` would change it for a moment, also for other threads."""
-    with open("/proc/self/status", "rb") as status:
-        return next((int(line.split()[1], 8) for line in status if line.startswith(b"Umask:")), 0o077)

@@ -19,7 +19,8 @@ from msgspec import Struct
 
 from majula.errors import InvalidRequest, NotBuilt, ProtocolError
 from majula.operations import rfc3339
-from majula.transfer.folders import Tree, check_not_own, closing, is_own, is_plain, status_of
+from majula.system.folders import names_in, read_link
+from majula.transfer.folders import Tree, check_not_own, is_own, is_plain, status_of
 from majula.transfer.operations import FileLine, FilesAnswer, FilesRequest, PageLimit
 from majula.transfer.protocol import Pipe, Request, expect, put
 from majula.transfer.settings import JOURNAL, PARTIAL, Names, Place, TransferSettings, shown
@@ -113,8 +114,7 @@ def _contents(tree: Tree, place: Place, after: bytes) -> _Lines:
 
 
 def _names_after(folder: int, after: bytes) -> Iterator[bytes]:
-    with closing(os.open(".", os.O_DIRECTORY, dir_fd=folder)) as readable, os.scandir(readable) as entries:
-        names = [name for entry in entries if (name := os.fsencode(entry.name)) > after]
+    names = [name for name in names_in(folder) if name > after]
     heapq.heapify(names)  # a page needs only the first ones in order
     while names:
         yield heapq.heappop(names)
@@ -134,7 +134,7 @@ def _line(place: Place, folder: int, names: Names) -> FileLine | None:
     if not stat.S_ISLNK(found.st_mode):
         return FileLine(_text(name), "other", 0, 0, "")
     try:
-        return FileLine(_text(name), "link", 0, mode, modified, _text(os.readlink(name, dir_fd=folder)))
+        return FileLine(_text(name), "link", 0, mode, modified, _text(read_link(folder, name)))
     except OSError:  # it was removed or replaced just now
         return None
 

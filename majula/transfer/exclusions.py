@@ -7,13 +7,13 @@ pattern that another node has sent; here each character of a path takes one step
 from __future__ import annotations
 
 import fnmatch
-import os
 import re
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
 from majula.errors import InvalidRequest
+from majula.system.folders import spelling
 from majula.transfer.settings import Names
 
 _MOST_WILDCARDS: Final = 256  # different ones; each is tried for a new character
@@ -36,18 +36,25 @@ class Exclusions:
     Args:
         source: its name. A pattern may begin with it, as for rsync without a slash behind the source.
         has_namesake: the source contains that name, so `/NAME/x` means only what lies in there.
+        is_local: the names are on this machine. Where its disks ignore case and Unicode form, the patterns do too.
     """
 
-    def __init__(self, patterns: Iterable[str], source: bytes = b"", *, has_namesake: bool = False) -> None:
+    def __init__(
+        self, patterns: Iterable[str], source: bytes = b"", *, has_namesake: bool = False, is_local: bool = False
+    ) -> None:
+        self._is_local = is_local
         self._length = 0  # bit N of a state: token N comes next; one more bit ends each pattern
         self._literals: defaultdict[str, list[int]] = defaultdict(list)  # where each character stands
         self._wildcards: defaultdict[str, int] = defaultdict(int)  # the bits of each
         self._anchored = self._floating = self._stars = self._file_ends = self._folder_ends = 0
         self._masks: dict[str, tuple[int, int]] = {}
-        for pattern in patterns:
+        for given in patterns:
+            pattern = self._text(given.encode(errors="surrogateescape"))
+            if self._text(b"A") == "a":
+                pattern = pattern.replace("[:upper:]", "[:lower:]")
             self._add(pattern)
             first, _, rest = pattern.removeprefix("./").lstrip("/").partition("/")
-            if first == os.fsdecode(source) and not (has_namesake and pattern.startswith(("/", "./"))):
+            if first == self._text(source) and not (has_namesake and pattern.startswith(("/", "./"))):
                 self._add(f"/{rest}")
         self._last_folder: tuple[Names, int] = ((), self._anchored | self._floating)
 
@@ -63,6 +70,9 @@ class Exclusions:
     def excludes_source(self, name: bytes, *, is_folder: bool) -> bool:
         """Whether a pattern matches the name of the source itself, as one may after `majula cp *`."""
         return self._has_ended(self._after(self._floating, name), is_folder)
+
+    def _text(self, name: bytes) -> str:
+        return (spelling(name) if self._is_local else name).decode(errors="surrogateescape")
 
     def _add(self, pattern: str) -> None:
         is_for_folders = pattern.endswith(("/", "/***"))
@@ -97,7 +107,7 @@ class Exclusions:
 
     def _after(self, state: int, text: bytes) -> int:
         state |= (state & self._stars) << 1  # a star may match nothing
-        for character in os.fsdecode(text):
+        for character in self._text(text):
             advancing, staying = self._masks.get(character) or self._masks_of(character)
             state = (state & advancing) << 1 | state & staying
             if character == "/":

@@ -13,10 +13,23 @@ from typing import Final
 from msgspec.structs import replace
 
 from majula.errors import Conflict, DiskFull, InternalError, InvalidRequest, MajulaError, NotFound, Overloaded, PermissionDenied
-from majula.transfer.own_files import OwnFiles
+from majula.system.folders import (
+    ROOT_ALIASES,
+    free_bytes,
+    make_folder,
+    names_in,
+    open_file,
+    open_folder,
+    open_root,
+    split_root,
+    status_at,
+    status_of_open,
+    sync_folder,
+    with_slashes,
+)
+from majula.transfer.own_files import OwnFiles, caseless
 from majula.transfer.settings import MOST_LEVELS, Names, Place, Share, is_folder_path, names_of, shown
 
-_FOLDER: Final = os.O_DIRECTORY | os.O_NOFOLLOW
 _ERRORS: Final[dict[int | None, type[MajulaError]]] = {
     errno.ENOENT: NotFound,
     errno.EISDIR: Conflict,
@@ -31,7 +44,7 @@ class Tree:
     """The folders below one root. It keeps the last one open, as files come folder by folder. Methods raise OSError."""
 
     def __init__(self, root: str) -> None:
-        self._root = os.open(root, os.O_PATH | os.O_DIRECTORY)
+        self._root = open_root(root)
         self._last: tuple[Names, int] | None = None
 
     def close(self) -> None:
@@ -39,7 +52,7 @@ class Tree:
         os.close(self._root)
 
     def folder(self, names: Names, *, creates: bool = False) -> int:
-        """The descriptor of a folder, valid until the next call. It only serves to name files in it (O_PATH)."""
+        """The descriptor of a folder, valid until the next call. It only serves to name files in it."""
         if self._last is not None and self._last[0] == names:
             return self._last[1]
         self._forget()
@@ -48,16 +61,16 @@ class Tree:
             with closing(found) as parent:
                 if creates and status_of(parent, name) is None:
                     with contextlib.suppress(FileExistsError):  # another transfer was faster
-                        os.mkdir(name, dir_fd=parent)
+                        make_folder(parent, name)
                     sync_folder(parent)
-                found = os.open(name, os.O_PATH | _FOLDER, dir_fd=parent)
+                found = open_folder(parent, name)
         self._last = (names, found)
         return found
 
     def status(self, names: Names) -> os.stat_result | None:
         """None: there is nothing of this name."""
         try:
-            return status_of(self.folder(names[:-1]), names[-1]) if names else os.fstat(self._root)
+            return status_of(self.folder(names[:-1]), names[-1]) if names else status_of_open(self._root)
         except FileNotFoundError:
             return None
 
@@ -75,8 +88,8 @@ class Tree:
         """What is in a folder, with its path from the root."""
         if len(names) >= MOST_LEVELS:
             raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
-        with closing(os.open(".", _FOLDER, dir_fd=self.folder(names))) as folder, os.scandir(folder) as entries:
-            for name in (os.fsencode(entry.name) for entry in entries):
+        with closing(os.dup(self.folder(names))) as folder:  # the caller may ask for other folders meanwhile
+            for name in names_in(folder):
                 if found := status_of(folder, name):
                     yield (*names, name), found
 
@@ -84,8 +97,8 @@ class Tree:
         """On the disk on which this folder is, or would be."""
         while self.status(names) is None:
             names = names[:-1]
-        found = os.statvfs(self.folder(names))
-        return found.f_bavail * found.f_frsize if found.f_blocks else 1 << 62  # some file systems do not tell
+        free = free_bytes(self.folder(names))
+        return 1 << 62 if free is None else free
 
     def _forget(self) -> None:
         if self._last is not None:
@@ -105,7 +118,7 @@ def closing(descriptor: int) -> Iterator[int]:
 def status_of(folder: int, name: bytes) -> os.stat_result | None:
     """Of a link itself. None: there is nothing of this name."""
     try:
-        return os.stat(name, dir_fd=folder, follow_symlinks=False)
+        return status_at(folder, name)
     except FileNotFoundError:
         return None
 
@@ -117,7 +130,7 @@ def is_plain(found: os.stat_result, *, may_be_linked: bool = False) -> bool:
 
 def open_plain(folder: int, name: bytes, flags: int, *, may_be_linked: bool = False) -> int:
     """Open a regular file. Raises InvalidRequest for anything else; a pipe does not block."""
-    found = os.open(name, flags | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=folder)
+    found = open_file(folder, name, flags)
     if not is_plain(os.fstat(found), may_be_linked=may_be_linked):
         os.close(found)
         raise not_plain((name,))
@@ -129,23 +142,14 @@ def not_plain(names: Names) -> InvalidRequest:
     return InvalidRequest(f"a link or a special file is neither copied nor replaced: {shown(names)}")
 
 
-def sync_folder(folder: int) -> None:
-    """Put its names on the disk."""
-    with closing(os.open(".", _FOLDER, dir_fd=folder)) as readable:
-        os.fsync(readable)
-
-
-def set_mode(descriptor: int, mode: int) -> None:
-    """Of exactly what was opened. `fchmod` refuses a descriptor of O_PATH, and by name a link could be followed."""
-    os.chmod(f"/proc/self/fd/{descriptor}", mode)
-
-
 def own_place(path: str) -> Place:
     """An absolute path that the node's own user has named. It may lead through links."""
     if "\0" in path:
         raise InvalidRequest("a path cannot contain NUL")
     name = os.fsencode(os.path.basename(os.path.normpath(path)))
-    return Place("/", names_of(os.path.realpath(path)), is_folder_path(path), is_trusted=True, name=name)
+    root, below = split_root(path)
+    names = names_of(below)
+    return Place(root, names, is_folder_path(with_slashes(path)) or not names, is_trusted=True, name=name)
 
 
 def shared_place(place: Place, *private: str, own_paths: Sequence[str] = (), shares: Sequence[Share] = ()) -> Place:
@@ -175,7 +179,7 @@ def shared_place(place: Place, *private: str, own_paths: Sequence[str] = (), sha
 
 
 def _ways_below(root: str, paths: Sequence[str]) -> frozenset[Names]:
-    """Each name below the root that Linux looks up when it opens one of the paths, also those within the links on the way."""
+    """Each name below the root that the system looks up when it opens one of the paths, also within the links on the way."""
     waiting, steps = list(paths), set()
     while waiting:
         folder = "/"
@@ -187,16 +191,17 @@ def _ways_below(root: str, paths: Sequence[str]) -> frozenset[Names]:
                     waiting.append(os.path.join(folder, os.readlink(step)))
             folder = os.path.realpath(step)
     ways = ((_names_below(root, os.path.dirname(step)), os.path.basename(step)) for step in steps - {"/"})
-    return frozenset(tuple(map(bytes.lower, (*above, os.fsencode(name)))) for above, name in ways if above is not None)
+    return frozenset(tuple(map(caseless, (*above, os.fsencode(name)))) for above, name in ways if above is not None)
 
 
 def _names_below(folder: str, path: str) -> Names | None:
     """The names that lead from a folder to an absolute path, which need not exist; None: it is not within the folder."""
     wanted = _inode(folder)
-    names = os.fsencode(path).split(b"/")
-    for level in range(1, len(names) + 1):
-        if wanted is not None and _inode(b"/".join(names[:level]) or b"/") == wanted:
-            return tuple(names[level:])
+    for alias in ("", *ROOT_ALIASES):
+        names = os.fsencode(alias + path).split(b"/")
+        for level in range(1, len(names) + 1):
+            if wanted is not None and _inode(b"/".join(names[:level]) or b"/") == wanted:
+                return tuple(names[level:])
     return None
 
 

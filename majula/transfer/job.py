@@ -10,6 +10,7 @@ from msgspec.structs import asdict, replace
 
 from majula.errors import ConnectionLost, DiskFull, Incomplete, InvalidRequest, MajulaError, Overloaded
 from majula.operations import rfc3339
+from majula.system.folders import is_absolute, with_slashes
 from majula.transfer.operations import FINAL, ChangeLine, OmissionLine, State, TransferLine, TransferStartRequest
 from majula.transfer.protocol import Options, Progress, SourceChanged, WrongDigest
 from majula.transfer.settings import Place, TransferSettings
@@ -74,14 +75,14 @@ class Job(Struct):
     @property
     def destination(self) -> tuple[str, str, str]:
         """Node, path and the source's name. If they are equal, two transfers have one target, be the path a folder or not."""
-        local, remote = normpath(self.request.local_path), normpath(self.request.remote_path)
+        local, remote = normpath(with_slashes(self.request.local_path)), normpath(self.request.remote_path)
         if self.request.direction == "upload":
             return self.request.peer, remote, basename(local)
         return "", local, basename(remote)
 
     def may_name_any_path(self, own_uid: int) -> bool:
         """The node's own user and root, on its Unix socket, may name any absolute path. Others are limited to `files`."""
-        return self._is_of_own_user(own_uid) and self.request.local_path.startswith("/")
+        return self._is_of_own_user(own_uid) and is_absolute(self.request.local_path)
 
     def _is_of_own_user(self, own_uid: int) -> bool:
         return self.who in (f"uid:{own_uid}", "uid:0")

@@ -9,12 +9,12 @@ import stat
 from blake3 import blake3
 
 from majula.errors import InvalidRequest, LimitReached
+from majula.system.folders import read_link, stored_bytes
 from majula.transfer.exclusions import Exclusions
 from majula.transfer.folders import Tree, cause_of, check_not_own, is_own, is_plain, not_plain, open_plain, stops_all
 from majula.transfer.protocol import MOST_FILES, MOST_OTHERS, VERSION, Entry, Offer, Options, Progress, Request
-from majula.transfer.settings import JOURNAL, PARTIAL, Names, Place, shown
+from majula.transfer.settings import JOURNAL, NAME_BYTES, PARTIAL, Names, Place, shown
 
-_SECTOR_BYTES = 512  # the unit of `st_blocks`
 _TIMES_NS = range(-(1 << 63), 1 << 63)  # that an `Entry` can carry
 
 
@@ -35,14 +35,18 @@ class Listing:
         self.others: list[Entry] = []
         found = tree.status(source.names)
         check_not_own(source, source.names, found)
-        if found is None:
-            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), "/" * source.is_trusted + shown(source.names))
         path = os.path.join(os.fsencode(source.root), *source.names)
+        if found is None:
+            raise FileNotFoundError(
+                errno.ENOENT, os.strerror(errno.ENOENT), shown((path,) if source.is_trusted else source.names)
+            )
         self._name = source.name or os.path.basename(path)
         is_folder = stat.S_ISDIR(found.st_mode)
         has_namesake = is_folder and bool(self._options.exclude and tree.status((*source.names, self._name)))
-        self._exclusions = Exclusions(self._options.exclude, self._name, has_namesake=has_namesake)
-        self.is_excluded = self._exclusions.excludes_source(self._name, is_folder=is_folder)
+        self._exclusions = Exclusions(self._options.exclude, self._name, has_namesake=has_namesake, is_local=True)
+        # In a download the receiver reports that, so both must come to the same answer.
+        for_source = self._exclusions if request.action == "receive" else Exclusions(self._options.exclude)
+        self.is_excluded = for_source.excludes_source(self._name, is_folder=is_folder)
         if is_folder and not self.is_excluded:
             self._walk(found)
         elif is_plain(found, may_be_linked=self.may_be_linked):
@@ -94,10 +98,12 @@ class Listing:
                 self._leave_out(names, "it belongs to the node's own configuration, keys and data", is_error=False)
             elif found.st_mtime_ns not in _TIMES_NS:
                 self._leave_out(names, "its time is not between the years 1678 and 2261: `touch` it")
+            elif len(names[-1]) > NAME_BYTES:  # Windows and macOS count characters
+                self._leave_out(names, f"its name has more than {NAME_BYTES} bytes")
             elif is_folder:
                 return True
             elif stat.S_ISLNK(found.st_mode):
-                link = os.readlink(names[-1], dir_fd=self._tree.folder(names[:-1]))
+                link = read_link(self._tree.folder(names[:-1]), names[-1])
                 self.others.append(Entry(self._path(names), 0, found.st_mtime_ns, False, kind="link", link=link))
             elif is_plain(found, may_be_linked=self.may_be_linked):
                 self._add_file(names, found)
@@ -112,7 +118,7 @@ class Listing:
     def _add_file(self, names: Names, found: os.stat_result) -> None:
         if self._options.dry_run:  # a real copy learns it when it sends the file
             os.close(open_plain(self._tree.folder(names[:-1]), names[-1], os.O_RDONLY, may_be_linked=self.may_be_linked))
-        mode, holes = stat.S_IMODE(found.st_mode), max(0, found.st_size - found.st_blocks * _SECTOR_BYTES)
+        mode, holes = stat.S_IMODE(found.st_mode), max(0, found.st_size - stored_bytes(found))
         self.files.append(
             Entry(self._path(names), found.st_size, found.st_mtime_ns, bool(mode & stat.S_IXUSR), mode, hole_bytes=holes)
         )

@@ -7,6 +7,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from majula.system.folders import spelling
+
 # What editors, package managers and operators append to the name of a copy.
 _COPY_ENDING: Final = re.compile(rb"~*|\.(?:bak|backup|old|orig|new|save|tmp|swp|rpm[a-z]+|dpkg-[a-z]+|~?\d)[-._~\d]*")
 
@@ -15,7 +17,7 @@ class OwnFiles(Struct, frozen=True):
     """paths: from the root of the share, as names; they need not exist. inodes: device and inode of those that exist anywhere, as
     a mount can give a file a second path. ways: folders and links through which the node reaches them; no transfer changes their
     mode, or puts a link there. share_ways: those through which it reaches the entries of `files`; they get no link either.
-    Both are in lower case."""
+    Both are `caseless`."""
 
     paths: frozenset[tuple[bytes, ...]] = frozenset()
     inodes: frozenset[tuple[int, int]] = frozenset()
@@ -31,15 +33,20 @@ class OwnFiles(Struct, frozen=True):
     def has_path(self, names: tuple[bytes, ...]) -> bool:
         """Whether it is one of `paths`, a copy beside one, or below these. Case does not count, as on some file systems."""
         for path in self.paths:
-            *folder, name = (part.lower() for part in path)
-            given = [part.lower() for part in names[: len(path)]]
+            *folder, name = (caseless(part) for part in path)
+            given = [caseless(part) for part in names[: len(path)]]
             if len(given) == len(path) and given[:-1] == folder and _is_name_or_copy(given[-1], name):
                 return True
         return False
 
 
+def caseless(name: bytes) -> bytes:
+    """In lower case, and on macOS in one Unicode form."""
+    return spelling(name).lower()
+
+
 def _lower(names: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    return tuple(name.lower() for name in names)
+    return tuple(caseless(name) for name in names)
 
 
 def _is_name_or_copy(name: bytes, original: bytes) -> bool:

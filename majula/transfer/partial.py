@@ -9,7 +9,6 @@ of one block has no journal.
 from __future__ import annotations
 
 import contextlib
-import errno
 import functools
 import os
 import stat
@@ -24,6 +23,19 @@ import msgpack
 from blake3 import blake3
 
 from majula.errors import Conflict
+from majula.system.files import read_at, sync
+from majula.system.folders import (
+    create_file,
+    release_cache,
+    remove_file,
+    rename,
+    set_file_time,
+    set_size,
+    start_sync,
+    sync_data,
+    take_owner,
+    try_mode,
+)
 from majula.transfer.folders import closing, open_plain, status_of
 from majula.transfer.protocol import BLOCK_BYTES, PIECE_BYTES, Entry, Pipe, WrongDigest
 from majula.transfer.settings import JOURNAL, PARTIAL, shown
@@ -32,9 +44,7 @@ _FORMAT: Final = 1
 _SYNC_BYTES, _SYNC_S = 64 << 20, 1.0
 _CACHED_BYTES: Final = 32 << 20
 _RESET_S: Final = 0.1  # how soon a wait for the check notices that its stream was reset
-_REFUSED: Final = (errno.EPERM, errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)  # by a disk without owners or modes, such as FAT
 _PAGE_BYTES: Final = 4_096
-_NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND
 
 
 def hidden_names(name: bytes) -> tuple[bytes, bytes]:
@@ -47,7 +57,7 @@ def remove(folder: int, *names: bytes) -> None:
     """Remove files, if they exist."""
     for name in names:
         with contextlib.suppress(FileNotFoundError):
-            os.unlink(name, dir_fd=folder)
+            remove_file(folder, name)
 
 
 def recover(folder: int, name: bytes, origin: bytes, entry: Entry) -> int:
@@ -66,8 +76,8 @@ def recover(folder: int, name: bytes, origin: bytes, entry: Entry) -> int:
                 break
             blocks, journal_end = blocks + 1, end
         offset = min(blocks * BLOCK_BYTES, entry.size)
-        os.ftruncate(journal, journal_end)
-        os.ftruncate(data, offset)
+        set_size(journal, journal_end)
+        set_size(data, offset)
         return offset
 
 
@@ -105,7 +115,7 @@ def _digest_at(data: int, offset: int, size: int) -> bytes:
     """Of the block that begins there, in a file that is to have this size."""
     digest, end = blake3(), min(offset + BLOCK_BYTES, size)
     for at in range(offset, end, PIECE_BYTES):
-        digest.update(os.pread(data, min(PIECE_BYTES, end - at), at))
+        digest.update(read_at(data, min(PIECE_BYTES, end - at), at))
     return digest.digest()
 
 
@@ -127,7 +137,7 @@ class _ResumedBlocks(threading.Thread):
                 if digest is not None:
                     if _digest_at(self._data, self.good_bytes, self._resumed_bytes) != digest:
                         return
-                    os.posix_fadvise(self._data, self.good_bytes, BLOCK_BYTES, os.POSIX_FADV_DONTNEED)
+                    release_cache(self._data, self.good_bytes, BLOCK_BYTES)
                     self.good_bytes += BLOCK_BYTES
                 self.journal_end = end
 
@@ -159,23 +169,26 @@ class PartialFile:
                 self._data = stack.enter_context(closing(open_plain(folder, data, os.O_WRONLY | os.O_APPEND)))
                 self._journal = stack.enter_context(closing(open_plain(folder, journal, os.O_WRONLY | os.O_APPEND)))
                 blocks, digests = [stack.enter_context(closing(open_plain(folder, one, os.O_RDONLY))) for one in self._names]
-                _try_mode(self._data, 0o600)
+                try_mode(self._data, 0o600)
                 self._resumed = _ResumedBlocks(blocks, digests, _head(origin, entry), offset)
                 self._resumed.start()
                 stack.callback(self._resumed.stop)
             else:
                 self._data = stack.enter_context(closing(self._create()))
                 if entry.size > BLOCK_BYTES:
-                    self._journal = stack.enter_context(closing(os.open(journal, _NEW, 0o600, dir_fd=folder)))
+                    self._journal = stack.enter_context(closing(create_file(folder, journal)))
                     _write(self._journal, msgpack.packb(_head(origin, entry)))
             self.close = stack.pop_all().close
 
     def _create(self) -> int:
+        def create() -> int:
+            return create_file(self._folder, self._names[0], final_name=self.name, final_mode=self._entry.usual_mode)
+
         if self._entry.size <= BLOCK_BYTES:
             with contextlib.suppress(FileExistsError):  # the usual small file needs no more than this
-                return os.open(self._names[0], _NEW, 0o600, dir_fd=self._folder)
+                return create()
         remove(self._folder, *reversed(self._names))
-        return os.open(self._names[0], _NEW, 0o600, dir_fd=self._folder)
+        return create()
 
     def append(self, piece: bytes) -> None:
         """Add a piece of a block. Until `note_block`, `recover` would cut it off. In a sparse file, zeros become holes."""
@@ -188,7 +201,7 @@ class PartialFile:
             content = b"".join(run)
             self._offset += len(content)
             if is_hole:
-                os.ftruncate(self._data, self._offset)
+                set_size(self._data, self._offset)
             else:
                 _write(self._data, content)
 
@@ -196,7 +209,7 @@ class PartialFile:
         """Add a whole block of zeros, and note it."""
         self._offset += size
         self._synced += size  # it adds nothing to sync
-        os.ftruncate(self._data, self._offset)
+        set_size(self._data, self._offset)
         self.note_block(_digest_of_zeros(size))
 
     def note_block(self, digest: bytes) -> None:
@@ -205,12 +218,12 @@ class PartialFile:
             return
         self._refuse_damage()
         # Linux begins to write the new pages, so a sync is short. It frees the written ones, so a copy does not fill the cache.
-        os.posix_fadvise(self._data, max(0, self._offset - _CACHED_BYTES), 0, os.POSIX_FADV_DONTNEED)
+        release_cache(self._data, max(0, self._offset - _CACHED_BYTES), 0)
         _write(self._journal, msgpack.packb(digest))
         if self._offset - self._synced >= _SYNC_BYTES or time.monotonic() - self._synced_at >= _SYNC_S:
-            os.fdatasync(self._data)
+            sync_data(self._data)
             _write(self._journal, msgpack.packb(True))
-            os.fdatasync(self._journal)
+            sync_data(self._journal)
             self._synced, self._synced_at = self._offset, time.monotonic()
 
     def verify(self, pipe: Pipe) -> None:
@@ -227,14 +240,14 @@ class PartialFile:
     def _refuse_damage(self) -> None:
         if self._resumed is None or self._journal is None or not self._resumed.has_found_damage:
             return
-        os.ftruncate(self._journal, self._resumed.journal_end)
+        set_size(self._journal, self._resumed.journal_end)
         number = self._resumed.good_bytes // BLOCK_BYTES
         block = f"{crc32(self._entry.path):08x}.{number}"
         raise WrongDigest(f"block {number} of the partial file was damaged on the disk: {shown((self.name,))}", block=block)
 
     def complete(self) -> None:
         """Set its time."""
-        os.utime(self._data, ns=(time.time_ns(), self._entry.modified_ns))
+        set_file_time(self._data, self._entry.modified_ns)
 
     def discard(self) -> None:
         """Remove it, if the folder still allows that."""
@@ -243,25 +256,14 @@ class PartialFile:
 
     def take_owner(self, replaced: os.stat_result) -> bool:
         """Take owner and group of a file, as far as the node may. False: the group is another one."""
-        own = os.fstat(self._data)
-        if (own.st_uid, own.st_gid) == (replaced.st_uid, replaced.st_gid):
-            return True
-        for user in (replaced.st_uid, -1):
-            try:
-                os.fchown(self._data, user, replaced.st_gid)
-            except OSError as error:
-                if error.errno not in _REFUSED:
-                    raise
-            else:
-                return True
-        return own.st_gid == replaced.st_gid
+        return take_owner(self._data, replaced)
 
     def start_sync(self) -> None:
-        """Let Linux begin to write it, so that the `sync` of several files waits only once."""
-        os.posix_fadvise(self._data, 0, 0, os.POSIX_FADV_DONTNEED)
+        """Let the system begin to write it, so that the `sync` of several files waits only once."""
+        start_sync(self._data)
 
     def sync(self) -> None:
-        os.fsync(self._data)
+        sync(self._data)
 
     def rename(self, mode: int) -> int:
         """Give it its mode and final name, after `sync`. Returns the mode that the disk has kept. The caller syncs the folder.
@@ -269,22 +271,14 @@ class PartialFile:
         Raises:
             Conflict: another program has replaced or extended it, such as a second node that shares the folder.
         """
-        _try_mode(self._data, mode)
+        try_mode(self._data, mode)
         named = status_of(self._folder, self._names[0])
         if named is None or not os.path.samestat(named, os.fstat(self._data)) or named.st_size != self._entry.size:
             raise Conflict(f"another program has changed the partial file of {shown((self.name,))}")
-        os.rename(self._names[0], self.name, src_dir_fd=self._folder, dst_dir_fd=self._folder)
+        rename(self._folder, self._names[0], self.name)
         if self._journal is not None:
             remove(self._folder, self._names[1])
         return stat.S_IMODE(named.st_mode)
-
-
-def _try_mode(descriptor: int, mode: int) -> None:
-    try:
-        os.fchmod(descriptor, mode)
-    except OSError as error:
-        if error.errno not in _REFUSED:
-            raise
 
 
 @functools.lru_cache(maxsize=2)

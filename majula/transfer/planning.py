@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
-import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from typing import Final
@@ -13,6 +12,8 @@ from typing import Final
 from msgspec import Struct
 
 from majula.errors import Conflict, InvalidRequest
+from majula.system import NAME
+from majula.system.folders import HAS_LINKS, folded, name_problem, read_link, stored_bytes
 from majula.transfer.attributes import exact_mode, has_time, is_copy, points_outward
 from majula.transfer.exclusions import Exclusions
 from majula.transfer.folders import Tree, cause_of, check_not_own, not_plain, stops_all
@@ -64,7 +65,8 @@ class Plan:
     def add(self, entries: list[Entry]) -> None:
         """Raises MajulaError and OSError if the whole transfer is refused."""
         paths = [self.top + entry.names for entry in entries]
-        keys = [(names[:-1], _folded(names[-1])) for names in paths]
+        # Some file systems take two names for one: by case, by Unicode form, or by dots and spaces at the end.
+        keys = [(names[:-1], folded(names[-1]).rstrip(b". ")) for names in paths]
         counts = Counter(keys)
         self._twins = {names for names, key in zip(paths, keys, strict=True) if counts[key] > 1}
         patterns = self.options.exclude if self.offer.version < VERSION else ()  # a newer sender has applied them
@@ -178,7 +180,7 @@ class Plan:
                 grown += min(whole, max(step.entry.size, LEAST_BYTES) - step.offset)
             peak = max(peak, grown)
             for found in (step.found for step in batch if step.found is not None):
-                grown -= found.st_blocks * 512 * (found.st_nlink == 1) if on_disk else max(found.st_size, LEAST_BYTES)
+                grown -= stored_bytes(found) * (found.st_nlink == 1) if on_disk else max(found.st_size, LEAST_BYTES)
         return peak
 
     def _look(self, step: Step) -> bool:
@@ -186,6 +188,8 @@ class Plan:
         try:
             if len(step.names) > MOST_LEVELS:
                 raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
+            if problem := name_problem(step.names[-1].decode(errors="surrogateescape")):
+                raise InvalidRequest(problem if step.entry.path else f"{problem}: {shown(step.names[-1:])}")
             if step.entry.kind != "folder" and self.place.own.is_way(step.names):
                 raise InvalidRequest(f"the node reaches its own files through {shown(step.names)}")
             if step.names[:-1] not in self._missing:
@@ -216,6 +220,9 @@ class Plan:
         self.folders.append(step)
 
     def _add_link(self, step: Step) -> None:
+        if not HAS_LINKS:
+            self.leave_out(step, f"it is a symbolic link, and those are not copied to {NAME}")
+            return
         if points_outward(step.entry) and not self._allows_outward:
             remedy = "outward_links: true in the target's entry of `files`"
             if self.request.action == "send":
@@ -223,7 +230,7 @@ class Plan:
             self.leave_out(step, f"the link points outward, to {shown((step.entry.link,))}: that needs {remedy}")
             return
         is_link = step.found is not None and stat.S_ISLNK(step.found.st_mode)
-        if is_link and os.readlink(step.names[-1], dir_fd=self.tree.folder(step.names[:-1])) == step.entry.link:
+        if is_link and read_link(self.tree.folder(step.names[:-1]), step.names[-1]) == step.entry.link:
             step.offset = SKIP
         elif self.place.own.is_way_to_share(step.names):
             self.leave_out(step, "the node reaches an entry of `files` through it, which a link would move")
@@ -263,8 +270,3 @@ def _check_kind(step: Step, found: os.stat_result) -> None:
         raise Conflict(f"the target is a folder: {shown(step.names)}")
     elif not stat.S_ISREG(found.st_mode) and not (stat.S_ISLNK(found.st_mode) and step.entry.path):
         raise not_plain(step.names)
-
-
-def _folded(name: bytes) -> str:
-    """Equal for names that some file system takes for one: by case, by Unicode form, or by dots and spaces at the end."""
-    return unicodedata.normalize("NFD", os.fsdecode(name)).upper().casefold().rstrip(". ")

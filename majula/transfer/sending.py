@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
 from typing import Final
 
 from blake3 import blake3
 
 from majula.errors import InvalidRequest, ProtocolError
+from majula.system.files import read_at
+from majula.system.folders import is_hole
 from majula.transfer.folders import Tree, cause_of, closing, open_plain, stops_all
 from majula.transfer.listing import Listing
 from majula.transfer.protocol import (
@@ -133,9 +134,9 @@ def _send_file(pipe: Pipe, file: int, entry: Entry, offset: int, progress: Progr
     """False: it is not as it was listed. That is seen at the next block, not only at the end of a long copy."""
     while _is_unchanged(file, entry):
         if offset == entry.size:
-            return not os.pread(file, 1, offset)  # a file of /proc is longer than its size
+            return not read_at(file, 1, offset)  # a file of /proc is longer than its size
         end = min(offset + BLOCK_BYTES, entry.size)
-        if has_holes and entry.hole_bytes and _is_hole(file, offset, end):
+        if has_holes and entry.hole_bytes and is_hole(file, offset, end):
             put(pipe, Hole())
         elif not _send_block(pipe, file, entry, offset, end, pads=has_holes and bool(entry.path)):
             return False
@@ -147,7 +148,7 @@ def _send_file(pipe: Pipe, file: int, entry: Entry, offset: int, progress: Progr
 def _send_block(pipe: Pipe, file: int, entry: Entry, offset: int, end: int, *, pads: bool) -> bool:
     """False: the file has changed. pads: fill up a block that cannot be completed, so that the stream can go on."""
     if end - offset <= PIECE_BYTES:
-        piece = os.pread(file, end - offset, offset)
+        piece = read_at(file, end - offset, offset)
         if len(piece) != end - offset:
             return False
         put(pipe, Block(blake3(piece).digest()))
@@ -156,12 +157,12 @@ def _send_block(pipe: Pipe, file: int, entry: Entry, offset: int, end: int, *, p
     # The block is read twice, the second time from the cache, so that it is not in memory while the pipe has no room.
     digest = blake3()
     for at in range(offset, end, PIECE_BYTES):
-        digest.update(os.pread(file, min(PIECE_BYTES, end - at), at))
+        digest.update(read_at(file, min(PIECE_BYTES, end - at), at))
     put(pipe, Block(digest.digest()))
     for at in range(offset, end, PIECE_BYTES):
         is_good = False
         try:
-            piece = os.pread(file, min(PIECE_BYTES, end - at), at)
+            piece = read_at(file, min(PIECE_BYTES, end - at), at)
             is_good = len(piece) == min(PIECE_BYTES, end - at) and _is_unchanged(file, entry)
         finally:
             if pads and not is_good:
@@ -175,10 +176,3 @@ def _send_block(pipe: Pipe, file: int, entry: Entry, offset: int, end: int, *, p
 def _is_unchanged(file: int, entry: Entry) -> bool:
     found = os.fstat(file)
     return (found.st_size, found.st_mtime_ns) == (entry.size, entry.modified_ns)
-
-
-def _is_hole(file: int, offset: int, end: int) -> bool:
-    try:
-        return os.lseek(file, offset, os.SEEK_DATA) >= end
-    except OSError as error:
-        return error.errno == errno.ENXIO  # no data follows; after another error, the block is read

@@ -11,13 +11,17 @@ from msgspec import Struct
 
 from majula.auth.remote_policy import RemoteRule, is_shut_out
 from majula.errors import InvalidRequest, PermissionDenied
+from majula.system import NAME
+from majula.system.folders import HAS_SHARES, spelling
 from majula.transfer.own_files import OwnFiles
 
 PARTIAL, JOURNAL = b".majula-part", b".majula-journal"
 """Endings of the hidden files beside a target. No transfer may name them."""
 
 MOST_LEVELS: Final = 64
-_NAME_BYTES: Final = 255
+NAME_BYTES: Final = 255
+
+NO_SHARES: Final = f"shared folders need Linux or macOS, and this is {NAME}"
 
 Names = tuple[bytes, ...]
 """A path as its names. They are bytes, as on the disk."""
@@ -90,6 +94,9 @@ class TransferSettings(Struct, frozen=True, kw_only=True):
         """
         if node and is_shut_out(self.remote_policy, node):
             raise PermissionDenied(f"node {self.node_id} shares no folder with node {node}: its mesh.remote_policy denies it *:*")
+        if not HAS_SHARES:
+            step = "run `majula cp` on that machine, as the node's user and with an absolute local path"
+            raise InvalidRequest(f"node {self.node_id} shares no folder ({NO_SHARES}): {step}")
         names = names_of(path)
         usable = self.shares_of(node)
         if not usable:
@@ -146,9 +153,9 @@ def checked(names: Names) -> Names:
     if len(names) > MOST_LEVELS:
         raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
     for name in names:
-        if len(name) > _NAME_BYTES:
-            raise InvalidRequest(f"a name has at most {_NAME_BYTES} bytes")
-        if name in (b"", b".", b"..") or b"\0" in name or b"/" in name or name.endswith((PARTIAL, JOURNAL)):
+        if len(name) > NAME_BYTES:
+            raise InvalidRequest(f"a name has at most {NAME_BYTES} bytes")
+        if name in (b"", b".", b"..") or b"\0" in name or b"/" in name or spelling(name).endswith((PARTIAL, JOURNAL)):
             raise InvalidRequest(f"a path cannot contain {shown((name,))!r}")
     return names
 

@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from majula.errors import Conflict, DiskFull, MajulaError, Overloaded
 from majula.storage import read_file, write_file
+from majula.system.folders import name_problem, spelling
 from majula.transfer.folders import Tree
 from majula.transfer.partial import hidden_names, remove
 from majula.transfer.protocol import Progress
@@ -27,6 +28,12 @@ from majula.transfer.settings import JOURNAL, PARTIAL, Names, shown
 
 _FORMER_S: Final = 5.0  # for the thread of a former attempt to end
 _OTHER_S: Final = 0.5  # for a transfer that was just cancelled to let go of its target
+
+
+def owner_name(node: str, key: str) -> str:
+    """Of a transfer, by the node that was asked. It names a file, and for Windows `con.KEY` would be a device."""
+    name = f"{node}.{key}"
+    return f"+{name}" if name_problem(name) else name
 
 
 class Target(Struct, frozen=True):
@@ -38,8 +45,8 @@ class Target(Struct, frozen=True):
 
     @property
     def path(self) -> bytes:
-        """It ends with a slash, so that it is a prefix of exactly the paths below it."""
-        return os.path.join(os.fsencode(self.root), *self.names, b"")
+        """In one spelling, and with a slash at its end, so that it is a prefix of exactly the paths below it."""
+        return spelling(os.path.join(os.fsencode(self.root), *self.names, b""))
 
     def overlaps(self, other: Target) -> bool:
         return self.path.startswith(other.path) or other.path.startswith(self.path)
@@ -74,7 +81,7 @@ class _Idle(Struct, frozen=True, array_like=True):
 
 
 class Targets:
-    """The targets of all transfers to this node. An owner is `NODE.ID`, by the node that was asked."""
+    """The targets of all transfers to this node. An owner is an `owner_name`."""
 
     def __init__(self, notes: Path) -> None:
         self._notes = notes

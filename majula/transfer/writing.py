@@ -5,15 +5,27 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
-import time
 from collections import defaultdict
 from zlib import crc32
 
 from blake3 import blake3
 
 from majula.errors import Conflict, InvalidRequest, ProtocolError
-from majula.transfer.attributes import exact_mode, has_time, read_umask, replacing_mode
-from majula.transfer.folders import cause_of, closing, set_mode, status_of, stops_all, sync_folder
+from majula.system.folders import (
+    BulkSync,
+    can_read,
+    make_folder,
+    make_link,
+    open_for_mode,
+    read_umask,
+    rename,
+    set_folder_time,
+    set_mode,
+    status_of_open,
+    sync_folder,
+)
+from majula.transfer.attributes import exact_mode, has_time, replacing_mode
+from majula.transfer.folders import cause_of, closing, status_of, stops_all
 from majula.transfer.partial import PartialFile, hidden_names, remove
 from majula.transfer.planning import Plan, Step
 from majula.transfer.protocol import (
@@ -29,7 +41,6 @@ from majula.transfer.protocol import (
     expect_any,
 )
 from majula.transfer.settings import Names, shown
-from majula.transfer.syncing import BulkSync
 
 
 class Writer:
@@ -106,7 +117,7 @@ class Writer:
         if step.found is None:
             plan.check_spelling(step.names, status_of(parent, name))
             with contextlib.suppress(FileExistsError):  # whatever it is, the next line opens only a folder
-                os.mkdir(name, entry.usual_mode & 0o1777 | stat.S_IRWXU, dir_fd=parent)
+                make_folder(parent, name, entry.usual_mode & 0o1777 | stat.S_IRWXU)
             self._unsynced.update((step.names[:-1], step.names))
         elif plan.request.is_resumed:
             self._unsynced.add(step.names)  # the attempt that has broken off has not synced its names
@@ -190,7 +201,6 @@ class Writer:
 
     def _make_link(self, step: Step) -> None:
         folder, name = self._tree.folder(step.names[:-1]), step.names[-1]
-        times = (time.time_ns(), step.entry.modified_ns)
         if step.offset == SKIP and step.found is not None:
             if has_time(step.found, step.entry):
                 return
@@ -200,13 +210,12 @@ class Writer:
             self._plan.check_replaceable(step, found)
         hidden, _ = hidden_names(name)
         remove(folder, hidden)
-        os.symlink(step.entry.link, hidden, dir_fd=folder)
-        os.utime(hidden, ns=times, dir_fd=folder, follow_symlinks=False)
-        os.rename(hidden, name, src_dir_fd=folder, dst_dir_fd=folder)
+        make_link(folder, hidden, step.entry.link, step.entry.modified_ns)
+        rename(folder, hidden, name)
         self._unsynced.add(step.names[:-1])
 
     def _set_file_mode(self, step: Step) -> None:
-        with closing(os.open(step.names[-1], os.O_PATH | os.O_NOFOLLOW, dir_fd=self._tree.folder(step.names[:-1]))) as file:
+        with closing(open_for_mode(self._tree.folder(step.names[:-1]), step.names[-1])) as file:
             found = os.fstat(file)
             if step.found is None or not stat.S_ISREG(found.st_mode) or not os.path.samestat(found, step.found):
                 raise Conflict("another program has replaced it")
@@ -219,7 +228,7 @@ class Writer:
             return
         try:
             folder = self._tree.folder(step.names)
-            found = os.fstat(folder)
+            found = status_of_open(folder)
             mode = stat.S_IMODE(found.st_mode)
             if plan.is_exact:
                 wanted = exact_mode(entry)
@@ -229,7 +238,7 @@ class Writer:
                 wanted = stat.S_IMODE(step.found.st_mode)
             if not has_time(found, entry):
                 self._unsynced.add(step.names)
-                os.utime(".", ns=(time.time_ns(), entry.modified_ns), dir_fd=folder)
+                set_folder_time(folder, entry.modified_ns)
             if wanted != mode:
                 if plan.place.own.is_way(step.names):
                     raise Conflict("the node's own files are in it")
@@ -248,7 +257,7 @@ class Writer:
             # A folder whose mode now shuts the node out cannot be opened; its file system commits it with its parent.
             with contextlib.suppress(PermissionError):
                 folder = self._tree.folder(names)
-                if os.access(".", os.R_OK, dir_fd=folder):
+                if can_read(folder):
                     disks[os.fstat(folder).st_dev].append(names)
         for folders in disks.values():
             if not self._bulk.sync(self._tree.folder(folders[0]), len(folders)):
@@ -258,5 +267,5 @@ class Writer:
 
 def _set_exact_mode(descriptor: int, mode: int) -> None:
     set_mode(descriptor, mode)
-    if stat.S_IMODE(os.fstat(descriptor).st_mode) != mode:
+    if stat.S_IMODE(status_of_open(descriptor).st_mode) != mode:
         raise Conflict(f"the disk of the target does not keep the mode {mode:o}")

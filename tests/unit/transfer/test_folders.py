@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from majula.errors import Conflict, ConnectionLost, DiskFull, InvalidRequest, MajulaError, PermissionDenied, ProtocolError
-from majula.transfer import planning, syncing, writing
+from majula.transfer import planning, writing
 from majula.transfer.exclusions import Exclusions
 from majula.transfer.folders import Tree, status_of
 from majula.transfer.protocol import (
@@ -410,7 +410,7 @@ def test_overwrite_needs_room_only_for_the_file_under_way(ends):
 def test_many_files_are_synced_before_their_names_and_their_folders_after(ends, monkeypatch):
     make(ends.source, *(f"a/{number}/file" for number in range(20)))
     named = []
-    monkeypatch.setattr(syncing.BulkSync, "sync", lambda *_: not named.append(len(list(ends.target.rglob("file")))))
+    monkeypatch.setattr(writing.BulkSync, "sync", lambda *_: not named.append(len(list(ends.target.rglob("file")))))
     ends.copy("a", "a")
     assert named == [0, 20]
 

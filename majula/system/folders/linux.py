@@ -1,0 +1,121 @@
+"""Files below a folder on Linux."""
+
+from __future__ import annotations
+
+import sys
+
+assert sys.platform == "linux"
+
+import errno
+import os
+import time
+from functools import cache
+from typing import Any, Final
+
+ROOT_ALIASES: Final[tuple[str, ...]] = ()
+"""Folders below which the system shows the paths of `/` once more."""
+
+# ext4, XFS, Btrfs, F2FS (linux/magic.h). On others, such as FUSE, `syncfs` may do less than `fsync`.
+_TRUSTED: Final = frozenset({0xEF53, 0x58465342, 0x9123683E, 0xF2F52010})
+_REPORTS_ERRORS: Final = (5, 8)  # the `syncfs` of an older Linux hides failed writes
+_STATFS_LONGS: Final = 32
+_LEAST: Final = 16
+_SLOW_S: Final = 1.0
+
+
+def spelling(name: bytes) -> bytes:
+    """Equal for names that the usual disks of this system take for one."""
+    return name
+
+
+def open_root(path: str) -> int:
+    """Open a folder by a path, which may lead through links. The descriptor only serves the functions of this package."""
+    return os.open(path, os.O_PATH | os.O_DIRECTORY)
+
+
+def open_folder(parent: int, name: bytes) -> int:
+    """As `open_root`. A link or a file raises ENOTDIR or ELOOP."""
+    return os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+
+
+def open_for_mode(folder: int, name: bytes) -> int:
+    """Open a file for `set_mode` and `status_of_open`."""
+    return os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=folder)
+
+
+def set_mode(descriptor: int, mode: int) -> None:
+    """Of exactly what was opened. `fchmod` refuses a descriptor of O_PATH, and by name a link could be followed."""
+    os.chmod(f"/proc/self/fd/{descriptor}", mode)
+
+
+def read_umask() -> int:
+    """Of this process. `os.umask` would change it for a moment, also for other threads."""
+    with open("/proc/self/status", "rb") as status:
+        return next((int(line.split()[1], 8) for line in status if line.startswith(b"Umask:")), 0o077)
+
+
+def is_hole(file: int, offset: int, end: int) -> bool:
+    """Whether these bytes are known to be zeros."""
+    try:
+        return os.lseek(file, offset, os.SEEK_DATA) >= end
+    except OSError as error:
+        return error.errno == errno.ENXIO  # no data follows; after another error, the block is read
+
+
+def release_cache(file: int, offset: int, size: int) -> None:
+    """Begin to write the new pages, and free the written ones. size: 0: up to the end."""
+    os.posix_fadvise(file, offset, size, os.POSIX_FADV_DONTNEED)
+
+
+def start_sync(file: int) -> None:
+    """Begin to write it, so that the syncs of several files wait only once."""
+    release_cache(file, 0, 0)
+
+
+def sync_data(file: int) -> None:
+    """Put its bytes and its size on the disk."""
+    os.fdatasync(file)
+
+
+def sync_folder(folder: int) -> None:
+    """Put its names on the disk."""
+    readable = os.open(".", os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
+    try:
+        os.fsync(readable)
+    finally:
+        os.close(readable)
+
+
+class BulkSync:
+    """One `syncfs` costs about as much as a few `fsync`. But it also waits for what other programs have written, so a transfer
+    stops using it once it was slow."""
+
+    def __init__(self) -> None:
+        release = os.uname().release.partition("-")[0].split(".")[:2]
+        self._is_useful = tuple(int(part) for part in release if part.isdigit()) >= _REPORTS_ERRORS
+
+    def sync(self, folder: int, count: int) -> bool:
+        """Sync the file system of a folder for so many files. False: the caller must sync each."""
+        if count < _LEAST or not self._is_useful:
+            return False
+        import ctypes  # noqa: PLC0415 - clients do not need it
+
+        found = (ctypes.c_ulong * _STATFS_LONGS)()
+        if _libc().fstatfs(folder, found) or found[0] not in _TRUSTED:
+            return False
+        began_at = time.monotonic()
+        readable = os.open(".", os.O_DIRECTORY, dir_fd=folder)
+        try:
+            if _libc().syncfs(readable):
+                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        finally:
+            os.close(readable)
+        self._is_useful = time.monotonic() - began_at < _SLOW_S
+        return True
+
+
+@cache
+def _libc() -> Any:
+    import ctypes  # noqa: PLC0415
+
+    return ctypes.CDLL(None, use_errno=True)

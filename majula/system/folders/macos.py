@@ -1,0 +1,54 @@
+"""Files below a folder on macOS. It has no O_PATH, so a folder must be readable to be used."""
+
+from __future__ import annotations
+
+import sys
+
+assert sys.platform != "win32"
+
+import os
+from typing import Final
+
+from majula.system.files import sync
+from majula.system.folders.posix import open_file
+
+ROOT_ALIASES: Final[tuple[str, ...]] = ("/System/Volumes/Data",)
+"""`/Users` and others are firmlinks into this volume, which `realpath` does not show."""
+
+
+def open_root(path: str) -> int:
+    return os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+
+
+def open_folder(parent: int, name: bytes) -> int:
+    return os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+
+
+def open_for_mode(folder: int, name: bytes) -> int:
+    return open_file(folder, name, os.O_RDONLY)
+
+
+def set_mode(descriptor: int, mode: int) -> None:
+    os.fchmod(descriptor, mode)
+
+
+def read_umask() -> int:
+    """From the mode of a new folder."""
+    import tempfile  # noqa: PLC0415 - clients do not need it
+
+    with tempfile.TemporaryDirectory(prefix="majula-") as private:
+        os.mkdir(probe := os.path.join(private, "probe"), 0o777)
+        return ~os.stat(probe).st_mode & 0o777
+
+
+def start_sync(file: int) -> None:
+    """This reaches only the cache of the drive, which the first `sync` then empties for all files."""
+    os.fsync(file)
+
+
+def sync_data(file: int) -> None:
+    sync(file)
+
+
+def sync_folder(folder: int) -> None:
+    sync(folder)
