@@ -9,7 +9,6 @@ import asyncio
 import importlib
 import logging
 import os
-import signal
 from collections import deque
 from math import inf
 from typing import assert_never
@@ -18,7 +17,7 @@ import msgspec
 
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.process import describe, freeze
+from majula.actorsystem.process import EndedBadly, describe, freeze
 from majula.messages.auth import Audit, Audited, Noted, Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Settings, SettingsApplied
@@ -181,7 +180,7 @@ class SupervisorActor(MajulaActor):
             self._step(msgspec.structs.replace(self._exited(address, reason), is_bystander=True))
 
     def _kill(self, address: Address) -> None:
-        self.kill_child(address, signal.SIGKILL)
+        self.kill_child(address)
         if self._is_stopping:
             self.loop.call_later(_KILLED_S, self._leave_behind, address)
 
@@ -264,7 +263,7 @@ class SupervisorActor(MajulaActor):
                 config=config,
                 isolation=spec.isolation,
             )
-        except (OSError, ImportError, AttributeError, TypeError, ValueError) as error:
+        except (EndedBadly, OSError, ImportError, AttributeError, TypeError, ValueError) as error:
             return ChildExited(role=spec.role, incarnation=effect.incarnation, reason=describe(error))
         self._roles_by_address[address] = (spec.role, effect.incarnation)
         self._addresses[spec.role] = address

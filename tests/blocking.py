@@ -27,8 +27,8 @@ _TESTS = str(Path(__file__).parent)
 ARGUED = {
     "system/process/linux.py:resident_bytes": "a file of /proc is answered from the kernel's memory",
     "system/process/linux.py:container_bytes": "the same",
-    "runner/tree.py:_children": "the same",
-    "runner/tree.py:_is_stopped": "the same",
+    "runner/forked_tree.py:_children": "the same",
+    "runner/forked_tree.py:_is_stopped": "the same",
     "testing/": "a node as a fixture belongs to a test, whose loop serves nobody else",
     "actorsystem/connection.py:listen": "a socket's name in the run directory, once a process",
     "actorsystem/endpoint.py:close": "the same",

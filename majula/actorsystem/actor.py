@@ -8,18 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-import signal
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar
 
 import msgspec
 
-from majula.actorsystem.children import Children
-from majula.actorsystem.mailbox import ActorMailbox
+from majula.actorsystem.mailbox import ActorMailbox, Offspring
 from majula.auth.withdrawal import Withdrawals
 from majula.findings import Finding
 from majula.messages.auth import Audit
 from majula.messages.base import Address, Message, Role
+from majula.messages.supervision import Start
 
 if TYPE_CHECKING:
 
@@ -27,6 +26,8 @@ if TYPE_CHECKING:
         """Thespian has no types. A base of type Any would hide every misspelled attribute."""
 else:
     from thespian.actors import Actor
+
+_SIGKILL = 9  # Windows has no such name
 
 
 class NoConfig(msgspec.Struct):
@@ -55,7 +56,7 @@ class MajulaActor(Actor):
     incarnation: int = 0
 
     _mailbox: ActorMailbox
-    _offspring: Children | None = None
+    _offspring: Offspring | None = None
 
     # --- to override
 
@@ -244,17 +245,16 @@ class MajulaActor(Actor):
 
         Args:
             config: an instance of its `config_type`, or that as MessagePack.
-            isolation: `process`, or `host:NAME` for a process that it shares; the first child creates the host.
+            isolation: `process`, or `host:NAME` for a process that it shares; the first child creates the host. In a node
+                of one process it has no effect.
         Raises:
             OSError: no process could be started.
             ValueError: invalid isolation.
         """
         encoded = config if isinstance(config, bytes) else msgspec.msgpack.encode(config)
-        return self._children().create(
-            cls, role=role, node_id=node_id, incarnation=incarnation, config=encoded, isolation=isolation
-        )
+        return self._children().create(cls, Start(role, node_id, incarnation, encoded), isolation)
 
-    def kill_child(self, address: Address, number: int = signal.SIGKILL) -> None:
+    def kill_child(self, address: Address, number: int = _SIGKILL) -> None:
         """Send a signal to the process of a child. For a hosted child, the host ends it; a host that does not answer is
         killed."""
         self._children().kill(address, number)
@@ -263,9 +263,9 @@ class MajulaActor(Actor):
         """The pid of a child's process; 0: there is no such child."""
         return self._children().pid(address)
 
-    def _children(self) -> Children:
+    def _children(self) -> Offspring:
         if self._offspring is None:
-            self._offspring = Children(self, self._mailbox)
+            self._offspring = self._mailbox.owner.offspring(self._mailbox)
         return self._offspring
 
     def receiveMessage(self, msg: object, sender: object) -> None:

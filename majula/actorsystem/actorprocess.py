@@ -20,6 +20,7 @@ from thespian.system.messages.status import Thespian_ActorStatus, Thespian_Statu
 from majula.actorsystem import pickling
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.address import SocketAddress
+from majula.actorsystem.children import Children
 from majula.actorsystem.endpoint import Endpoint
 from majula.actorsystem.forking import watch_main
 from majula.actorsystem.host import Host
@@ -90,6 +91,10 @@ class ActorProcess:
             self._endpoint.close()
         if self._error is not None:
             raise self._error
+
+    def offspring(self, mailbox: ActorMailbox) -> Children:
+        """See `mailbox.Owner`."""
+        return Children(mailbox)
 
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
         """See `mailbox.Owner`. The loop stops after this turn; then `run` raises the exception."""

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Final
 
 from majula.actorsystem.address import NameSource
 from majula.actorsystem.connection import listen
+from majula.actorsystem.endpoint import Endpoint
 from majula.actorsystem.forking import ChildProcess, fork_child
 from majula.actorsystem.rundir import remove_sockets_of, socket_path
-from majula.messages.base import Address, Role
+from majula.messages.base import Address
 from majula.messages.supervision import EndHosted, HostActor, HostedEnded, Start, Started
 
 if TYPE_CHECKING:
@@ -26,12 +27,13 @@ _KILLED_S: Final = 1.0
 
 
 class Children:
-    """Creates children, and reports their ends to the actor."""
+    """A `mailbox.Offspring` that forks. It reports their ends to the actor."""
 
-    def __init__(self, actor: MajulaActor, mailbox: ActorMailbox) -> None:
-        self._actor = actor
+    def __init__(self, mailbox: ActorMailbox) -> None:
+        assert isinstance(mailbox.endpoint, Endpoint)
+        self._actor = mailbox.actor
         self._mailbox = mailbox
-        self._endpoint = mailbox.endpoint
+        self._endpoint: Endpoint = mailbox.endpoint
         self._names = NameSource(self._endpoint.name if not mailbox.local_id else f"{self._endpoint.name}.h{mailbox.local_id}")
         self._processes: dict[Address, ChildProcess] = {}
         self._hosts: dict[str, Address] = {}  # name in `host:NAME` -> host
@@ -41,15 +43,12 @@ class Children:
         mailbox.immediate[Started] = self._started
         mailbox.immediate[HostedEnded] = self._hosted_ended
 
-    def create(
-        self, cls: type[MajulaActor], *, role: Role, node_id: str, incarnation: int, config: bytes, isolation: str
-    ) -> Address:
-        start = Start(role=role, node_id=node_id, incarnation=incarnation, config=config)
+    def create(self, cls: type[MajulaActor], start: Start, isolation: str) -> Address:
         kind, _, host_name = isolation.partition(":")
         if kind == "process" and not host_name:
             address = self._fork(cls)
         elif kind == "host" and host_name:
-            address = self._create_hosted(cls, host_name, node_id)
+            address = self._create_hosted(cls, host_name, start.node_id)
         else:
             raise ValueError(f"isolation {isolation!r} is neither `process` nor `host:NAME`")
         self._endpoint.send_message(address, self._mailbox.local_id, start)
@@ -147,7 +146,7 @@ class Children:
         if address in self._hosted and host in self._processes:
             self._processes[host].send_signal(number)
 
-    def abandon(self) -> None:
+    def abandon(self, reason: str) -> None:
         """Kill all children, after the end of a hosted actor. If a process ends, the kernel does this."""
         for child in self._processes.values():
             self._endpoint.loop.remove_reader(child.fileno())

@@ -3,146 +3,31 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
-from typing import Final, Self
+from typing import Self
 
 from majula.actorsystem.address import outside_name
+from majula.actorsystem.asker import Asker
 from majula.actorsystem.connection import listen
 from majula.actorsystem.endpoint import Endpoint
-from majula.errors import DeadlineExceeded, Unavailable
 from majula.messages.base import Address, Message
 
-_UNREAD_LIMIT: Final = 10_000
 
-
-class ActorClient:
-    """An address in the run directory that sends and receives messages. An async context manager.
-
-    Args:
-        run_dir: of the node.
-        on_message: called with each message that is no answer to `ask`. Without it, the newest 10,000 of them wait for `receive`.
-    """
+class ActorClient(Asker):
+    """An `Asker` with a socket in the run directory of a node. An async context manager."""
 
     def __init__(self, run_dir: Path | str, on_message: Callable[[Message, Address], None] | None = None) -> None:
+        super().__init__(on_message)
         self._run_dir = str(run_dir)
-        self._on_message = on_message
-        self._numbers = itertools.count(1)
-        self._unread: asyncio.Queue[tuple[Message, Address]] = asyncio.Queue()
-        self._endpoint: Endpoint | None = None
-        self.dropped = 0
-        """Number of dropped messages."""
 
     async def __aenter__(self) -> Self:
         name = outside_name()
-        self._endpoint = Endpoint(asyncio.get_running_loop(), self._run_dir, name, listen(self._run_dir, name))
-        self._endpoint.mailboxes[0] = _Inbox(self)
+        self.attach(Endpoint(asyncio.get_running_loop(), self._run_dir, name, listen(self._run_dir, name)))
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        assert self._endpoint is not None
+        assert isinstance(self._endpoint, Endpoint)
         await self._endpoint.flushed(1.0)
         self._endpoint.close()
-
-    @property
-    def address(self) -> Address:
-        """The address for messages that are no answer to `ask`."""
-        return self._open().name
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the context manager is active."""
-        return self._endpoint is not None and not self._endpoint.stopped
-
-    def _open(self) -> Endpoint:
-        if self._endpoint is None:
-            raise RuntimeError("ActorClient is an async context manager: use it inside `async with`")
-        return self._endpoint
-
-    def send(self, target: Address, message: Message) -> bool:
-        """Queue a message. False: not queued, because the target is gone or its outbox is full."""
-        return self._open().send_message(target, 0, message)
-
-    def send_frames(self, target: Address, frames: bytes | list[bytes]) -> bool:
-        """Queue an opaque batch; False as for `send`."""
-        return self._open().send_frames(target, 0, frames)
-
-    async def ask(self, target: Address, message: Message, timeout_s: float) -> Message:
-        """Send a message, and wait for the answer. Each call has its own address for it.
-
-        Raises:
-            Unavailable: the target is gone; reported at once.
-            DeadlineExceeded: no answer within `timeout_s`.
-        """
-        endpoint = self._open()
-        number = next(self._numbers)
-        waiting = _Answer(endpoint.loop.create_future())
-        endpoint.mailboxes[number] = waiting
-        try:
-            endpoint.send_message(target, number, message)
-            async with asyncio.timeout(timeout_s):
-                return await waiting.answer
-        except TimeoutError:
-            raise DeadlineExceeded(f"{target} did not answer {type(message).__name__} within {timeout_s} s") from None
-        finally:
-            del endpoint.mailboxes[number]
-
-    async def receive(self) -> tuple[Message, Address]:
-        """The next message that is no answer to `ask`, and its sender."""
-        return await self._unread.get()
-
-    async def messages(self) -> AsyncIterator[tuple[Message, Address]]:
-        """Yield from `receive` for ever."""
-        while True:
-            yield await self._unread.get()
-
-    def _take(self, message: Message, sender: Address) -> None:
-        if self._on_message is not None:
-            self._on_message(message, sender)
-            return
-        if self._unread.qsize() >= _UNREAD_LIMIT:
-            self._unread.get_nowait()
-            self.dropped += 1
-        self._unread.put_nowait((message, sender))
-
-
-class _Inbox:
-    """The mailbox for all messages but answers to `ask`."""
-
-    def __init__(self, outside: ActorClient) -> None:
-        self._outside = outside
-
-    def receive(self, message: Message, sender: Address) -> None:
-        self._outside._take(message, sender)
-
-    def receive_frames(self, frames: bytes, sender: Address) -> None:
-        self._outside.dropped += 1
-
-    def returned(self, message: Message, target: Address) -> None:
-        self._outside.dropped += 1
-
-    def writable(self, target: Address) -> None:
-        return None
-
-
-class _Answer:
-    """The mailbox for the answer to one `ask`."""
-
-    def __init__(self, answer: asyncio.Future[Message]) -> None:
-        self.answer = answer
-
-    def receive(self, message: Message, sender: Address) -> None:
-        if not self.answer.done():
-            self.answer.set_result(message)
-
-    def receive_frames(self, frames: bytes, sender: Address) -> None:
-        return None
-
-    def returned(self, message: Message, target: Address) -> None:
-        if not self.answer.done():
-            self.answer.set_exception(Unavailable(f"{target} is gone, {type(message).__name__} was not delivered"))
-
-    def writable(self, target: Address) -> None:
-        return None

@@ -11,7 +11,7 @@ from typing import Final
 from majula.actorsystem.frames import ActorFrameReader
 from majula.actorsystem.outbox import Outbox
 from majula.actorsystem.rundir import socket_path
-from majula.actorsystem.sockets import peer_uid
+from majula.system.sockets import peer_uid
 
 _SEND_BUFFER_BYTES: Final = 1024 * 1024
 """With the kernel's default of 208 KiB, a message of 5 MB wakes both sides 25 times. If the peer dies, up to this much is lost

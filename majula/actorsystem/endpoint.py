@@ -20,13 +20,13 @@ from majula.actorsystem import frames as wire
 from majula.actorsystem.address import checked_name, split
 from majula.actorsystem.connection import Connection
 from majula.actorsystem.frames import FRAMES, HEADER, HELLO, MESSAGE, PLAIN, RETURNED, ActorFrameReader, FrameError
-from majula.actorsystem.inspector import Tap, size_of
-from majula.actorsystem.local import LocalDelivery, Mailbox
+from majula.actorsystem.inspector import size_of
+from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.outbox import CHUNK_BYTES
 from majula.actorsystem.rundir import socket_path
-from majula.actorsystem.sockets import peer_uid
 from majula.messages.base import Address, Message, decode, encode
 from majula.system.process import untouched_memory
+from majula.system.sockets import peer_uid
 
 _log = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ class TrackedFrame(bytes):
     settle: Callable[[bool], None]
 
 
-class Endpoint:
+class Endpoint(LocalEndpoint):
     """The connections of this process to the others in its run directory.
 
     Args:
@@ -59,17 +59,9 @@ class Endpoint:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, run_dir: str, name: str, listener: socket.socket) -> None:
-        self.loop = loop
-        self.run_dir = run_dir
-        self.name = name
-        self.mailboxes: dict[int, Mailbox] = {}
+        super().__init__(loop, run_dir, name)
         self.on_plain: Callable[[memoryview, str], None] | None = None
-        self.stopped = False
-        """Set when the actor of this process has ended. Then the endpoint reads no more."""
-        self.batches_lost = 0
         self.rejected = 0
-        self.taps: dict[int, tuple[Tap, ...]] = {}
-        """Active taps on messages that an actor sends, by its local id. Usually empty."""
         self._listener = listener
         self._scratch = memoryview(untouched_memory(wire.SCRATCH_BYTES))
         self._connections: set[Connection] = set()
@@ -77,8 +69,6 @@ class Endpoint:
         self._routes: dict[Address, tuple[Connection | None, int]] = {}
         self._dirty: list[Connection] = []
         self._flush_scheduled = False
-        self._is_gathering = False
-        self.local = LocalDelivery(loop, name, self.mailboxes, lambda: self.stopped)
         self._redials: dict[Connection, asyncio.TimerHandle] = {}
         self._idle_waiters: list[asyncio.Future[None]] = []
         self._accept_again: asyncio.TimerHandle | None = None
@@ -93,8 +83,7 @@ class Endpoint:
         """Queue a message. False: not queued. Then `returned` follows, unless the outbox was full and the message is
         droppable."""
         if self.taps:
-            for tap in self.taps.get(source, ()):
-                tap.note("out", target, type(message).__name__, size_of(message))
+            self._tap(source, target, type(message).__name__, size_of(message))
         route = self._routes.get(target) or self._find_route(target)
         if route is None:
             self.loop.call_soon(self._give_back, source, message, target)
@@ -120,9 +109,7 @@ class Endpoint:
     def send_frames(self, target: Address, source: int, payload: bytes | Sequence[bytes | memoryview]) -> bool:
         """Queue an opaque batch. False: not queued, because the target is gone or its outbox is full."""
         if self.taps:
-            for tap in self.taps.get(source, ()):
-                size = len(payload) if isinstance(payload, bytes) else sum(map(len, payload))
-                tap.note("out", target, "batch of frames", size)
+            self._tap(source, target, "batch of frames", len(payload) if isinstance(payload, bytes) else sum(map(len, payload)))
         route = self._routes.get(target) or self._find_route(target)
         if route is None:
             return False
@@ -227,11 +214,6 @@ class Endpoint:
         if len(connection.refused) < _REFUSED_LIMIT:
             connection.refused.add((source, target))
 
-    def _give_back(self, source: int, message: Message, target: Address) -> None:
-        mailbox = self.mailboxes.get(source)
-        if mailbox is not None:
-            mailbox.returned(message, target)
-
     # --- writing
 
     def _touch(self, connection: Connection) -> None:
@@ -240,21 +222,6 @@ class Endpoint:
         if not self._flush_scheduled and not self._is_gathering:
             self._flush_scheduled = True
             self.loop.call_soon(self._flush)
-
-    def gather(self, step: Callable[[], None], running: int | None = None) -> None:
-        """Run `step`, and send what it has queued as soon as it returns, instead of in a later turn of the loop.
-
-        Args:
-            running: the local id of the actor that calls. It gets nothing within this call.
-        """
-        if self._is_gathering:
-            step()
-            return
-        self._is_gathering = True
-        try:
-            step()
-        finally:
-            self._end_gathering(running)
 
     def _end_gathering(self, running: int | None = None) -> None:
         try:

@@ -12,8 +12,9 @@ import logging
 from typing import Any
 
 from majula.actorsystem.actor import MajulaActor
+from majula.actorsystem.children import Children
 from majula.actorsystem.mailbox import ActorMailbox
-from majula.actorsystem.process import EndedBadly, describe
+from majula.actorsystem.process import Dropped, EndedBadly, describe
 from majula.messages.base import Address
 from majula.messages.supervision import EndHosted, HostActor, HostedEnded
 
@@ -48,14 +49,18 @@ class Host(MajulaActor):
         if isinstance(mailbox, ActorMailbox) and mailbox is not self._mailbox:
             mailbox.crash(Dropped("killed"))
 
+    def offspring(self, mailbox: ActorMailbox) -> Children:
+        """See `mailbox.Owner`."""
+        return Children(mailbox)
+
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
         """See `mailbox.Owner`: a hosted actor has ended."""
         self._mailbox.endpoint.mailboxes.pop(mailbox.local_id, None)
-        if mailbox.actor._offspring is not None:
-            mailbox.actor._offspring.abandon()
         if error is not None and not isinstance(error, Dropped):
             _log.error("%s (%s) ends", mailbox.actor.role, mailbox.address, exc_info=error)
         reason = "stopped" if error is None else "killed" if isinstance(error, Dropped) else describe(error)
+        if mailbox.actor._offspring is not None:
+            mailbox.actor._offspring.abandon(reason)
         ends_host = error is not None and mailbox.has_started and mailbox.actor.ends_its_host
         self.send(self._mailbox.parent, HostedEnded(local_id=mailbox.local_id, reason=reason, ends_host=ends_host))
         if ends_host:
@@ -66,7 +71,3 @@ class Host(MajulaActor):
         for mailbox in list(self._mailbox.endpoint.mailboxes.values()):
             if isinstance(mailbox, ActorMailbox) and mailbox is not self._mailbox:
                 mailbox.crash(Dropped("killed"))
-
-
-class Dropped(Exception):
-    """Ends a hosted actor at the request of its creator."""

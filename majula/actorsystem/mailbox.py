@@ -20,8 +20,8 @@ import msgspec
 
 from majula import roles
 from majula.actorsystem.auditing import AuditTrail
-from majula.actorsystem.endpoint import Endpoint
 from majula.actorsystem.inspector import Inspector, Tap, size_of
+from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.process import describe, set_title
 from majula.actorsystem.serving import OperationServer
 from majula.findings import Finding, of_role
@@ -70,8 +70,24 @@ class State(IntEnum):
     ENDED = 4
 
 
+class Offspring(Protocol):
+    """The children of one actor; see the methods of `MajulaActor`."""
+
+    def create(self, cls: type[MajulaActor], start: Start, isolation: str) -> Address: ...
+
+    def kill(self, address: Address, number: int) -> None: ...
+
+    def pid(self, address: Address) -> int: ...
+
+    def abandon(self, reason: str) -> None:
+        """End all children, after the end of the actor."""
+
+
 class Owner(Protocol):
     """The process or the host of the actor."""
+
+    def offspring(self, mailbox: ActorMailbox) -> Offspring:
+        """What makes the children of this actor."""
 
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
         """The actor has stopped (None), or ended by this exception."""
@@ -84,7 +100,7 @@ class ActorMailbox:
         local_id: 0 for the first actor of a process; others are hosted.
     """
 
-    def __init__(self, actor: MajulaActor, endpoint: Endpoint, local_id: int, owner: Owner) -> None:
+    def __init__(self, actor: MajulaActor, endpoint: LocalEndpoint, local_id: int, owner: Owner) -> None:
         self.actor = actor
         self.endpoint = endpoint
         self.loop = endpoint.loop
@@ -116,7 +132,7 @@ class ActorMailbox:
         self._operations = OperationServer(self)
         self.pid = os.getpid()
         self._taps: tuple[Tap, ...] = ()
-        self._owner = owner
+        self.owner = owner
         self._roles_version = -1
         self._held: deque[tuple[Message | bytes, Address]] = deque()
         self._held_batches = 0
@@ -417,7 +433,7 @@ class ActorMailbox:
             return
         self.state = State.ENDED
         self._open = False
-        self._owner.ended(self, error)  # first, because it frees memory for the rest
+        self.owner.ended(self, error)  # first, because it frees memory for the rest
         if self._timer is not None:
             self._timer.cancel()
         for task in self._tasks:
@@ -426,7 +442,7 @@ class ActorMailbox:
         self._held.clear()
 
 
-def _level_of_host(endpoint: Endpoint) -> int:
+def _level_of_host(endpoint: LocalEndpoint) -> int:
     """The log level with which the process began."""
     first = endpoint.mailboxes.get(0)
     return first.log_level if isinstance(first, ActorMailbox) else logging.getLogger().level

@@ -16,6 +16,10 @@ class EndedBadly(Exception):
     """Ends a process with this text as the reason."""
 
 
+class Dropped(Exception):
+    """Ends an actor that shares its process, at the request of its creator."""
+
+
 def set_title(title: str) -> None:
     """Set the title that `ps` shows, if setproctitle is installed."""
     if setproctitle is not None:

@@ -12,6 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES, run_root
+from majula.system import HAS_ALL_PARTS, files
+from majula.system.run_dirs import why_unsafe
 
 _ROOM_BYTES, _ROOM_FILES = 1 << 20, 128
 
@@ -33,31 +35,24 @@ def prepare(path: Path) -> Path:
         raise RunDirError(f"{path} has {length} bytes; its sockets leave room for {MAX_RUN_DIR_BYTES}: set a shorter one")
     for folder in (*reversed(path.parents), path):
         try:
-            folder.mkdir(mode=0o700)
+            files.make_private_folder(folder)
         except FileExistsError:
             continue
         except OSError as error:
             raise RunDirError(f"{folder}: {error.strerror}") from error
-    for folder in path.parents:
-        _check_parent(folder)
-    found = os.lstat(path)
-    if not stat.S_ISDIR(found.st_mode):
-        raise RunDirError(f"{path}: not a directory")
-    if found.st_uid != os.geteuid():
-        raise RunDirError(f"{path}: belongs to user {found.st_uid}, not to {os.geteuid()}; set another run_dir")
-    if stat.S_IMODE(found.st_mode) != 0o700:
-        raise RunDirError(f"{path}: has mode {stat.S_IMODE(found.st_mode):04o}, must be 0700 (chmod 700 {path})")
+    if reason := why_unsafe(path):
+        raise RunDirError(reason)
     return path
 
 
 def needs_spare_root() -> bool:
     """Whether the default root of run directories belongs to another user, or its disk is full. That disk often has /tmp too,
     which a boot empties."""
-    if "MAJULA_RUN_ROOT" in os.environ:
+    if "MAJULA_RUN_ROOT" in os.environ or not HAS_ALL_PARTS:  # only Linux has a spare one
         return False
-    root = Path(run_root(os.environ, os.getuid()))
+    root = Path(run_root(os.environ, files.user_id()))
     with suppress(OSError):  # it is made at the start
-        if os.lstat(root).st_uid != os.geteuid():
+        if os.lstat(root).st_uid != files.user_id():
             return True
     return not _has_room(root)
 
@@ -66,19 +61,10 @@ def _has_room(path: Path) -> bool:
     """Of the disk on which this directory is, or would be made. Some disks report no size."""
     for folder in (path, *path.parents):
         with suppress(OSError):
-            disk = os.statvfs(folder)
-            lacks_bytes = disk.f_blocks and disk.f_bavail * disk.f_frsize < _ROOM_BYTES
-            return not (lacks_bytes or (disk.f_files and disk.f_favail < _ROOM_FILES) or disk.f_flag & os.ST_RDONLY)
+            disk = files.disk_of(folder)
+            lacks_bytes = disk.size_bytes and disk.free_bytes < _ROOM_BYTES
+            return not (lacks_bytes or (disk.inodes and disk.free_inodes < _ROOM_FILES) or disk.is_read_only)
     return False
-
-
-def _check_parent(folder: Path) -> None:
-    """A user who owns a directory, or can write to it, can rename its files; in a sticky one (`/tmp`) only their own."""
-    found = os.stat(folder)
-    if found.st_uid not in (0, os.geteuid()):
-        raise RunDirError(f"{folder}: belongs to user {found.st_uid}, who could replace what is in it; set another run_dir")
-    if found.st_mode & stat.S_IWOTH and not found.st_mode & stat.S_ISVTX:
-        raise RunDirError(f"{folder}: every user may replace what is in it (mode {stat.S_IMODE(found.st_mode):04o})")
 
 
 def socket_path(run_dir: str, name: str) -> str:

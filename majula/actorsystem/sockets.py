@@ -1,24 +1,17 @@
-"""Get listening sockets from the main process, by name, over a Unix socket (SCM_RIGHTS).
+"""Get listening sockets from the runner, by name.
 
-Request and answer are one packet each (SOCK_SEQPACKET), in MessagePack. The request maps each name to an *obstacle*: why the
-actor cannot serve that socket now, such as a missing certificate, or an empty text. The main process closes a socket with an
-obstacle, and tries to open the others. The `Answer` carries the descriptors of the open ones, in the order of the request.
-`majula.runner.socket_passing` is the other side.
+The request maps each name to an *obstacle*: why the actor cannot serve that socket now, such as a missing certificate, or an
+empty text. The runner closes a socket with an obstacle, and tries to open the others.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
-import struct
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 
 import msgspec
 
-NAME = "sockets.sock"
-PACKET_BYTES = 128 << 10
-"""Maximum size of a request or an answer."""
 MOST_SOCKETS = 64
 """Maximum number of names in a request; the kernel passes up to 253 descriptors in a message."""
 RETRY_S = 1.0
@@ -33,6 +26,10 @@ class Answer(msgspec.Struct, frozen=True):
     refusal: str = ""
 
 
+lenders: dict[str, Callable[[dict[str, str]], tuple[Answer, list[socket.socket]]]] = {}
+"""What answers requests if the runner is in this process, by its run directory."""
+
+
 class Taken(dict[str, socket.socket]):
     """The open sockets by name. closed: for each of the others a sentence with role, address and cause."""
 
@@ -45,11 +42,22 @@ class SocketsRefused(OSError):
     """The main process refuses to pass these sockets; the text has the reason."""
 
 
-def peer_uid(connection: socket.socket) -> int:
-    """The user id of the process at the other end of a Unix socket, from the kernel."""
-    size = struct.calcsize("iII")
-    _pid, uid, _gid = struct.unpack("iII", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size))
-    return int(uid)
+def answer_to(
+    obstacles: dict[str, str], sockets: Mapping[str, socket.socket], prepare: Callable[[Mapping[str, str]], Mapping[str, str]]
+) -> tuple[Answer, list[socket.socket]]:
+    """The runner's answer to a request, and the open sockets in its order.
+
+    Args:
+        sockets: all listening sockets, by name.
+        prepare: opens and closes sockets by the obstacles. Returns why the closed ones are closed, by name.
+    """
+    if not 0 < len(obstacles) <= MOST_SOCKETS:
+        return Answer(refusal=f"expected 1 to {MOST_SOCKETS} names"), []
+    closed = {name: fitted(reason) for name, reason in prepare(obstacles).items()}
+    opened = [name for name in obstacles if name not in closed]
+    if unknown := [name for name in opened if name not in sockets]:
+        return Answer(refusal=f"no such socket: {', '.join(unknown)[:200]}"), []
+    return Answer(closed), [sockets[name] for name in opened]
 
 
 def fitted(reason: str) -> str:
@@ -76,20 +84,14 @@ async def take_sockets(
         return Taken({}, {})
     if len(names) > MOST_SOCKETS:
         raise SocketsRefused(f"{len(names)} sockets requested, more than the limit of {MOST_SOCKETS}")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
-        connection.setblocking(False)
-        connection.connect(f"{run_dir}/{NAME}")
-        if (uid := peer_uid(connection)) != os.geteuid():
-            raise SocketsRefused(f"{run_dir}/{NAME} is served by user {uid}")
-        connection.send(msgspec.msgpack.encode({name: fitted((obstacles or {}).get(name, "")) for name in names}))
-        try:
-            async with asyncio.timeout(timeout_s):
-                await _readable(connection)
-        except TimeoutError as error:
-            raise TimeoutError(f"no answer from {run_dir}/{NAME} within {timeout_s:g} s") from error
-        packet, descriptors, _flags, _address = socket.recv_fds(connection, PACKET_BYTES, MOST_SOCKETS)
-    taken = [socket.socket(fileno=descriptor) for descriptor in descriptors]
-    answer = msgspec.msgpack.decode(packet, type=Answer) if packet else Answer(refusal="the main process closed the connection")
+    request = {name: fitted((obstacles or {}).get(name, "")) for name in names}
+    if lender := lenders.get(run_dir):
+        answer, own = lender(request)
+        taken = [found.dup() for found in own]
+    else:
+        from majula.actorsystem.passed_sockets import ask_main_process  # noqa: PLC0415 - only on Linux
+
+        answer, taken = await ask_main_process(run_dir, request, timeout_s)
     opened = [name for name in names if name not in answer.closed]
     if answer.refusal or len(taken) != len(opened):
         for found in taken:
@@ -97,7 +99,7 @@ async def take_sockets(
         raise SocketsRefused(answer.refusal or "this process has no descriptor left")
     for found in taken:
         found.setblocking(False)
-        os.set_inheritable(found.fileno(), False)
+        found.set_inheritable(False)
     return Taken(dict(zip(opened, taken, strict=True)), answer.closed)
 
 
@@ -114,13 +116,3 @@ async def late_sockets(
             continue
         closed = taken.closed
         yield taken
-
-
-async def _readable(connection: socket.socket) -> None:
-    loop = asyncio.get_running_loop()
-    ready = asyncio.Event()
-    loop.add_reader(connection.fileno(), ready.set)
-    try:
-        await ready.wait()
-    finally:
-        loop.remove_reader(connection.fileno())

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 from msgspec import Struct
 
-from majula.config.load import DEFAULT_NAME, DEFAULT_NODE_FILE, LoadedConfig
+from majula.config.load import DEFAULT_NAME, DEFAULT_NODE_FILE, LoadedConfig, Surroundings
 from majula.config.signaling_server import ServerNode
 
 
@@ -37,6 +38,12 @@ class ConfigActorSettings(Struct, frozen=True):
     def __repr__(self) -> str:
         """Without the secrets: settings may end up in a traceback."""
         return f"ConfigActorSettings(data_dir={self.data_dir!r}, file={self.file!r})"
+
+
+def surroundings_at_start(settings: ConfigActorSettings, node_id: str) -> Surroundings:
+    """Those in which `settings.text` gives the configuration of the start again."""
+    own = Surroundings.own(directory=Path(settings.directory))
+    return replace(own, secrets=settings.secrets, node_id=node_id, is_server=settings.is_server)
 
 
 def config_settings(

@@ -29,6 +29,7 @@ from majula.messages.supervision import SHUTDOWN_S, Children, ChildSpec
 from majula.proxy.settings import AcmeSettings, ProxySettings
 from majula.raft.settings import RaftGroupSettings
 from majula.routing.settings import PUBLIC_CHANNEL, KnownPeer, RouterSettings
+from majula.system import HAS_ALL_PARTS
 from majula.transfer.settings import Share, TransferSettings
 from majula.tunnel.settings import Exposed, OwnPort, Rule, TunnelSettings
 
@@ -148,8 +149,9 @@ def mesh_settings(
     found: dict[Role, msgspec.Struct] = {roles.ROUTER: _router(config, identity, boot_epoch, version)}
     if has_tunnels(config):
         tunnel = found[roles.TUNNEL] = _tunnel(config, boot_epoch)
-        dialling = TunnelSettings(node_id=tunnel.node_id, boot_epoch=0, expose=tunnel.expose, own_ports=tunnel.own_ports)
-        found[roles.PROXY_MANAGER] = msgspec.structs.replace(_proxy(config), tunnel=dialling)
+        if HAS_ALL_PARTS:
+            dialling = TunnelSettings(node_id=tunnel.node_id, boot_epoch=0, expose=tunnel.expose, own_ports=tunnel.own_ports)
+            found[roles.PROXY_MANAGER] = msgspec.structs.replace(_proxy(config), tunnel=dialling)
     for group in config.raft:
         found[roles.RAFT_GROUPS + group.group] = _raft_group(group, config, boot_epoch)
     found |= store_roles(config, own_socket(config))
@@ -211,7 +213,7 @@ def children_of(settings: Mapping[Role, msgspec.Struct], config: NodeConfig) -> 
 
 
 def has_tunnels(config: NodeConfig) -> bool:
-    """Whether the node needs a tunnel actor, and with it a proxy manager."""
+    """Whether the node needs a tunnel actor, and with it, on Linux, a proxy manager."""
     return has_links(config) or bool(config.tunnel.rules or config.tunnel.expose or config.proxy.http or config.proxy.https)
 
 
@@ -224,8 +226,10 @@ def isolation_of(config: NodeConfig, supervisor: Role, usual: str = "process") -
     """Isolation of a child of this supervisor.
 
     Args:
-        usual: without `processes: compact`. `SHARED` holds only with `mesh.links_in: gateway`.
+        usual: with `processes: separate`. `SHARED` holds only with `mesh.links_in: gateway`.
     """
+    if config.processes == "single":
+        return "host:node"
     if config.processes == "compact":
         return "host:" + supervisor.removeprefix(roles.SUPERVISORS)
     return "process" if usual == SHARED and config.mesh.links_in == "process" else usual

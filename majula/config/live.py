@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from majula import roles, storage
 from majula.config.access import access_change
-from majula.config.actor import ConfigActorSettings
+from majula.config.actor import ConfigActorSettings, surroundings_at_start
 from majula.config.channels import ChannelChange, change_of, channels_of
 from majula.config.check import Certificate, certificates_of, unusable_certificates
 from majula.config.children import listening_of
@@ -38,7 +38,7 @@ from majula.config.editing import edited
 from majula.config.engines import Count, refused_engines
 from majula.config.files import file_signature, has_members, replace_file, shown, unusable
 from majula.config.learners import learner_change
-from majula.config.load import LoadedConfig, Surroundings, client_files, read_file, read_node_config
+from majula.config.load import LoadedConfig, client_files, read_file, read_node_config
 from majula.config.moving import strands_members
 from majula.config.narrowing import only_withdraws
 from majula.config.operations import (
@@ -594,8 +594,7 @@ def open_live(
         ConfigError: the configuration of the start cannot be read again.
     """
     # The runner has removed the variables of `env:` secrets. Files of `file:` secrets may change while the node runs.
-    at_start = Surroundings.own(directory=Path(settings.directory))
-    at_start = dataclasses.replace(at_start, secrets=settings.secrets, node_id=node_id, is_server=settings.is_server)
+    at_start = surroundings_at_start(settings, node_id)
     variables = {name: value for name, value in settings.secrets.items() if name.startswith("env:")}
     now = dataclasses.replace(at_start, secrets=variables)
     return LiveConfiguration(

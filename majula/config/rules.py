@@ -19,6 +19,7 @@ from majula.config.signaling_server import ServerNode, warn_server
 from majula.config.values import is_loopback, split_address
 from majula.identity.settings import FORMER_ADDRESSES
 from majula.link.settings import SIGNALING
+from majula.system import HAS_ALL_PARTS, needs_linux
 
 DEFAULT_TOKENS = frozenset({"default_token", "changeme", "token", "secret", "password"})
 """Tokens of published templates, which everybody knows."""
@@ -91,10 +92,20 @@ def check_node(config: NodeConfig, places: Places, problems: Problems) -> None:
     _check_tunnel(config, listeners_of, places, problems)
     _check_public(config, listeners_of, places, problems)
     _check_mesh(config, places, problems)
+    if not HAS_ALL_PARTS:
+        _check_system(config, places, problems)
     if config.signaling_server.ca_file and urlsplit(config.signaling_server.url).scheme != "wss":
         problems.add(
             places.mark("signaling_server", "ca_file"), "ws:// has no certificate: use a wss:// url, or remove 'ca_file'"
         )
+
+
+def _check_system(config: NodeConfig, places: Places, problems: Problems) -> None:
+    """What runs only on Linux."""
+    if config.processes != "single":
+        problems.add(places.mark("processes"), f"{needs_linux(f'`processes: {config.processes}`')}: remove this line")
+    for key in config.proxy.addresses if config.proxy.http or config.proxy.https else ():
+        problems.add(places.mark("proxy", key), f"{needs_linux('a proxy with nginx')}: use `majula serve --at` a node on Linux")
 
 
 def check_raft(config: NodeConfig, places: Places, problems: Problems) -> None:

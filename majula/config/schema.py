@@ -19,6 +19,7 @@ from majula.config.stores_schema import Store
 from majula.config.tunnel_schema import Tunnel
 from majula.config.values import GIB, KIB, MIB, meta, split_address
 from majula.identity.settings import NODE_S
+from majula.system import HAS_ALL_PARTS
 from majula.wire.sizes import MAX_MESSAGE_BYTES
 
 
@@ -482,13 +483,16 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         ),
     ] = ""
     processes: Annotated[
-        Literal["separate", "compact"],
+        Literal["separate", "compact", "single"],
         meta(
             "`separate`: each role has its own process. `compact`, for small machines: the actors below each supervisor share one"
             " process. The node needs less memory, and calls between nodes are faster. But the actors of a process restart"
             " together, all traffic uses one core, and the process that serves clients holds the node's keys."
+            " `single`: all actors share one process, below a watchdog. It needs least memory, and Windows and macOS have no"
+            " other layout.",
+            shown="`separate` on Linux, else `single`",
         ),
-    ] = "separate"
+    ] = "separate" if HAS_ALL_PARTS else "single"
     majula_servers: Annotated[tuple[Gateway, ...], meta("The gateways of the node.", shown="one entry, port 18080")] = ()
     limits: Annotated[Limits, meta("Limits of all gateways. A gateway can have its own.", applies="at_once")] = Limits()
     log: Annotated[Log, meta("The log.")] = Log()

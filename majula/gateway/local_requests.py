@@ -35,6 +35,7 @@ from majula.messages.base import Role
 from majula.messages.operations import Caller, OperationRequest, OperationResponse
 from majula.operations import Operation, all_operations
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
+from majula.system import HAS_ALL_PARTS, needs_linux
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, RAW, Ack, Encoding, Error, Reply, Request
 
@@ -85,7 +86,11 @@ class _Asked(msgspec.Struct):
 
 _ONLY_SOME = {
     roles.IDENTITY: "; only a node with channels has it",
-    roles.PROXY_MANAGER: "; `majula proxies enable` starts it for proxies, and `majula expose` for mapped paths",
+    roles.PROXY_MANAGER: (
+        "; `majula proxies enable` starts it for proxies, and `majula expose` for mapped paths"
+        if HAS_ALL_PARTS
+        else f": {needs_linux('a proxy or a mapped path')}"
+    ),
     roles.TRANSFER: "; only a node with channels has it",
     roles.SIGNALING_LINK: "; signaling_server.enabled starts it",
     roles.SIGNALING: "; ask a public node, or a signaling server at its Unix socket",

@@ -7,7 +7,7 @@ import secrets
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -15,26 +15,27 @@ from majula.actorsystem.rundir import needs_spare_root
 from majula.api.cli.start import begin, output_errors, paused_collector, raise_interrupts
 from majula.api.local_sockets import spare_root
 from majula.runner.exits import WRONG_SYSTEM
+from majula.system import NAME, RUNS_NODES
 
 if __name__ == "__main__":
     begin()  # before the imports below, which take half a second
 
-if sys.platform != "linux":  # before the imports below, which fail on other systems
-    print(f"majula: a node needs Linux and this is {sys.platform}; clients run here, give them a node's address", file=sys.stderr)
+if not RUNS_NODES:  # before the imports below, which fail on other systems
+    print(f"majula: a node needs Linux, macOS or Windows, and this is {NAME}; give clients a node's address", file=sys.stderr)
     sys.exit(WRONG_SYSTEM)
 
 with paused_collector():
-    from majula.config import NodeConfig, load_node_config
+    from majula.config import LoadedConfig, NodeConfig, load_node_config
     from majula.config.channels import has_links
     from majula.config.signaling_server import ServerNode
     from majula.errors import ConfigError, DiskFull, MajulaError
     from majula.identity.boot_epoch import count_boot
     from majula.identity.settings import NODE_CERTIFICATE
     from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, USAGE, NodeExit
-    from majula.runner.plan import make_plan
+    from majula.runner.plan import Plan, make_plan
     from majula.runner.process import forget_variables
     from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
-    from majula.system.linux import kernel_problem
+    from majula.system import files, process
 
 _COMMANDS = ("check", "template", "init", "authority", "join", "cluster", "restore", "machine", "archive")
 _USAGE = """\
@@ -50,7 +51,7 @@ Or runs a signaling server, as run_signaling.py does; without FILE on 127.0.0.1:
 Or checks FILE; prints a file with every setting; writes a first FILE and makes the first token;
 makes the node of CONFIG a cluster's authority, or gets its certificate from one; runs every node of a folder on this machine;
 founds a Raft group anew from a backup.
-exit codes: 0 stopped, 64 usage, 69 no gateway, 70 a vital part crashed, 71 not Linux 5.4 or newer, 73 disk full,
+exit codes: 0 stopped, 64 usage, 69 no gateway, 70 a vital part crashed, 71 unfit system, 73 disk full,
 75 already running, 78 bad configuration
 """
 
@@ -74,22 +75,18 @@ def main(arguments: list[str] | None = None) -> None:
             raise_interrupts()
             with output_errors():
                 sys.exit(COMMANDS[given[0]](given[1:]))
-        with paused_collector():
-            from majula.runner.node import Node  # noqa: PLC0415 - the commands do not need it
-
-        if problem := kernel_problem():
-            raise NodeExit(WRONG_SYSTEM, problem)
-        if needs_spare_root() and os.access(spare_root(os.getuid()).parent, os.W_OK):
-            os.environ["MAJULA_RUN_ROOT"] = str(spare_root(os.getuid()))
+        if needs_spare_root() and os.access(spare_root(files.user_id()).parent, os.W_OK):
+            os.environ["MAJULA_RUN_ROOT"] = str(spare_root(files.user_id()))
         loaded = load_node_config(Path(given[0]) if given else None, is_server=is_server or None)
         if loaded.refusals:
             raise ConfigError(problems=loaded.refusals)
+        run = _runner_of(loaded.config)
         forget_variables(loaded.secret_variables)
         if damaged := damaged_files(Path(loaded.config.data_dir), loaded.config.node_id):
             raise NodeExit(BAD_CONFIG, "\n".join(damaged))
         plan = make_plan(loaded.config, loaded=loaded, boot_epoch=_count_start(loaded.config))
         with _log_output(loaded.config):
-            code = Node(loaded, plan).run()
+            code = run(loaded, plan)
     except ConfigError as error:
         print("\n".join(error.problems) or error.message, file=sys.stderr)
         print("majula: the configuration cannot be used", file=sys.stderr)
@@ -105,6 +102,24 @@ def main(arguments: list[str] | None = None) -> None:
     sys.exit(code)
 
 
+def _runner_of(config: NodeConfig) -> Callable[[LoadedConfig, Plan], int]:
+    """What runs a node of this layout until it stops. Imported here, because the commands need neither.
+
+    Raises:
+        NodeExit: the kernel is too old for it (WRONG_SYSTEM).
+    """
+    with paused_collector():
+        if config.processes == "single":
+            from majula.runner.single import run_watched  # noqa: PLC0415
+
+            return run_watched
+        from majula.runner.forked_node import run_forked  # noqa: PLC0415
+        from majula.system.linux import kernel_problem  # noqa: PLC0415
+    if problem := kernel_problem():
+        raise NodeExit(WRONG_SYSTEM, f"{problem}; or set `processes: single`")
+    return run_forked
+
+
 @contextmanager
 def _log_output(config: NodeConfig) -> Iterator[None]:
     """Apply `logging.output` of a signaling server. All processes log to descriptor 2, so that is redirected."""
@@ -112,7 +127,7 @@ def _log_output(config: NodeConfig) -> Iterator[None]:
         yield
         return
     logging = config.signaling.logging
-    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK
+    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | process.O_NONBLOCK
     try:
         target = os.open(logging.file_path, flags, 0o600) if logging.output == "file" else os.dup(1)
         former = os.dup(2)

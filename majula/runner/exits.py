@@ -28,7 +28,7 @@ MEANINGS = {
     "INCOMPLETE": "only of `majula backup` and `restore`: the work is done, but the archive lacks what the message lists",
     "CANNOT_BIND": "no gateway gets its port, or a signaling server does not get its own; the message names role and address",
     "CRASHED": "a vital role or the whole tree has spent its restart budget; the message names role and reason",
-    "WRONG_SYSTEM": "a node needs Linux 5.4 or newer with its pidfd calls; the client and the other commands work elsewhere too",
+    "WRONG_SYSTEM": "a node needs Linux, macOS or Windows; with several processes, Linux 5.4 or newer with its pidfd calls",
     "CANNOT_WRITE": "a full or failing disk does not take what a first start or a change must write; try again later",
     "ALREADY_RUNNING": "another node uses the data directory or the run directory; the message names its pid",
     "BAD_CONFIG": "the configuration, or a directory in it, cannot be used, or a stored file is damaged; the message lists every "

@@ -19,9 +19,10 @@ from contextlib import closing, suppress
 from typing import Any, Final
 
 from majula.runner import log_writer
-from majula.runner.node_log import LogDescriptor, NodeLog
+from majula.runner.node_log import NodeLog
 from majula.runner.process import LOG_FILE
 from majula.system import linux
+from majula.system.process import LogDescriptor
 
 _PIPE_BYTES: Final = 256 << 10  # a thousand lines; only those that wait take memory
 _FLUSH_S: Final = 2.0

@@ -1,4 +1,4 @@
-"""The main process of a node: start, serve, restart the tree when it dies, drain, stop."""
+"""The runner of a node: start, serve, restart the tree when it dies, drain, stop."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import asyncio
 import importlib
 import logging
 import os
-import signal
-import sys
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import AsyncExitStack
 from pathlib import Path
 from types import FrameType
 from typing import Any, Literal, get_args
@@ -18,37 +18,26 @@ import msgspec
 
 from majula import roles
 from majula.actorsystem.process import describe, freeze
-from majula.actorsystem.rundir import RunDirError, prepare
 from majula.api.cli.start import paused_collector
-from majula.api.local_sockets import mark_server
 from majula.config import LoadedConfig
 from majula.config.signaling_server import ServerNode, server_of
-from majula.datadir import remove_unfinished
 from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Condition, Listening, Prepare, Prepared, RunnerSettings, Settings
-from majula.messages.supervision import Report, RoleEntry
+from majula.messages.supervision import Report, RoleEntry, Start
 from majula.runner.control import ControlSocket
-from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, CRASHED, OK, NodeExit
-from majula.runner.first_listeners import open_at_start
+from majula.runner.exits import CRASHED, OK, NodeExit
 from majula.runner.listeners import ConnectionRefuser, Listener, Listeners, closed_findings
-from majula.runner.lock import DirectoryLock
-from majula.runner.log_relay import LogRelay
 from majula.runner.machine_watch import MachineWatch
-from majula.runner.node_log import LogBridge, LogDescriptor, NodeLog
+from majula.runner.node_log import NodeLog
 from majula.runner.plan import Plan, listener_of
-from majula.runner.process import feed_watchdog, notify_systemd, without_authorities
+from majula.runner.process import without_authorities
 from majula.runner.readiness import Readiness
 from majula.runner.reloading import ConfigReloader
-from majula.runner.socket_passing import SocketPassing
 from majula.runner.status import State, StatusBoard, summary
 from majula.runner.telemetry_reports import TelemetryReports
-from majula.runner.tree import Tree, TreeEnded, wait_for_former_tree
-from majula.storage import DISK_FAULTS
-from majula.supervision import RestartBudget
-from majula.supervision.budget import BudgetLimits
-from majula.system.linux import adopt_orphans
-from majula.system.process import age_s, has_terminal, new_loop, raise_descriptor_limit
+from majula.runner.tree import Hearers, Tree, TreeEnded
+from majula.system.process import has_terminal, new_loop, raise_descriptor_limit
 from majula.telemetry.events import Level, level_of
 
 _log = logging.getLogger(__name__)
@@ -58,24 +47,24 @@ _OWN_DESCRIPTORS = 512
 """Descriptors of a gateway besides its clients: connections to other actors, listening sockets, those of the event loop."""
 
 
-class Node:
-    """One node, from its first lock to its exit code.
+class Node(ABC):
+    """The runner of one node. `forked_node` and `single_node` add what depends on its layout.
 
     Args:
         loaded: its configuration.
         plan: made from it.
+        pid: of the process that holds its locks. started_at: `time.monotonic()` of that one's start.
+        is_terminal: whether the log goes to one.
     """
 
-    def __init__(self, loaded: LoadedConfig, plan: Plan) -> None:
+    def __init__(self, loaded: LoadedConfig, plan: Plan, *, pid: int, started_at: float, is_terminal: bool) -> None:
         self._config, self._source, self._plan = loaded.config, loaded.source, plan
         self._loaded = loaded
         self._file = "" if loaded.path is None else os.path.realpath(loaded.path)
-        self._started_at = time.monotonic() - age_s()
+        self._pid, self._started_at = pid, started_at
         self._run_dir = Path(self._config.run_dir)
-        is_console = self._config.log.format == "console" or (self._config.log.format == "auto" and sys.stderr.isatty())
+        is_console = self._config.log.format == "console" or (self._config.log.format == "auto" and is_terminal)
         self._log = NodeLog(node=self._config.node_id, format="console" if is_console else "json", level=self._config.log.level)
-        self._log_relay = LogRelay(self._log)
-        self._budget = RestartBudget(BudgetLimits())
         self._loop = new_loop()
         self._loop.set_exception_handler(self._unhandled)
         self._fault: BaseException | None = None
@@ -113,48 +102,29 @@ class Node:
             _log.exception("the runner ends")
             raise NodeExit(CRASHED, f"runner: {describe(error)}") from error
 
+    # --- by layout
+
+    @abstractmethod
     def _run(self) -> int:
-        signals = {signal.SIGTERM: self._on_signal, signal.SIGINT: self._on_signal, signal.SIGHUP: self._on_hangup}
-        for number, call in signals.items():
-            if signal.getsignal(number) != signal.SIG_IGN:  # nohup, or a job in the background
-                signal.signal(number, call)
-        self._log_relay.start()
-        locks = self._lock()
-        try:
-            remove_unfinished(Path(self._config.data_dir))
-            mark_server(self._run_dir, is_server=isinstance(self._config, ServerNode))
-            listeners = Listeners(())
-            try:
-                open_at_start(listeners, self._plan.listeners, self._loaded)
-                LogBridge.install(self._log, self._config.node_id, self._config.log.level)
-                self._warn()
-                self._raise_descriptor_limit()
-                self._preload()
-                adopt_orphans()
-                signal.signal(signal.SIGCHLD, self._on_child)
-                wait_for_former_tree(self._run_dir)
-                return self._run_trees(listeners)
-            finally:
-                listeners.close()
-        finally:
-            for lock in locks:
-                lock.release()
+        """Open the listeners, and call `_run_trees`."""
+
+    @abstractmethod
+    def _new_tree(self, start: Start, hearers: Hearers) -> Tree:
+        """Raises TreeEnded if it does not start."""
+
+    @abstractmethod
+    def _tree_ended(self, ended: TreeEnded) -> None:
+        """Return if the next tree may start, or the node stops."""
+
+    @abstractmethod
+    def _notify(self, state: str) -> None:
+        """Send a line to systemd."""
+
+    @abstractmethod
+    def _print(self, text: str) -> None:
+        """Write to standard output, without waiting."""
 
     # --- start
-
-    def _lock(self) -> list[DirectoryLock]:
-        locks = [DirectoryLock(Path(self._config.data_dir))]
-        try:
-            # Two configurations with different data directories may have the same run directory.
-            locks.append(DirectoryLock(prepare(self._run_dir)))
-        except RunDirError as error:
-            locks[0].release()
-            is_of_disk = isinstance(error.__cause__, OSError) and error.__cause__.errno in DISK_FAULTS
-            raise NodeExit(CANNOT_WRITE if is_of_disk else BAD_CONFIG, f"run_dir: {error}") from error
-        except NodeExit:
-            locks[0].release()
-            raise
-        return locks
 
     def _warn(self) -> None:
         for line in self._loaded.warnings:
@@ -171,6 +141,7 @@ class Node:
             self._say("config.warning", "warning", reason=reason)
 
     def _preload(self) -> None:
+        self._raise_descriptor_limit()
         with paused_collector(), without_authorities():
             for module in self._plan.modules:
                 try:
@@ -182,8 +153,10 @@ class Node:
     # --- trees
 
     def _run_trees(self, listeners: Listeners) -> int:
-        passing, control = self._loop.run_until_complete(self._open(listeners))
+        self._listeners = listeners
+        opened = AsyncExitStack()
         try:
+            self._loop.run_until_complete(self._open(opened))
             is_wanted = True
             while is_wanted and not self._signals:
                 try:
@@ -193,20 +166,18 @@ class Node:
                     self._tree_ended(ended)
             return OK
         finally:
-            self._loop.run_until_complete(control.close())
-            passing.close()
-            self._loop.close()
+            self._loop.run_until_complete(opened.aclose())
+            self._close_loop()
 
-    async def _open(self, listeners: Listeners) -> tuple[SocketPassing, ControlSocket]:
-        self._listeners = listeners
-        self._refuser = ConnectionRefuser(self._loop, listeners.by_name())
-        passing = SocketPassing(self._run_dir, listeners.by_name(), prepare=self._on_sockets_asked)
+    async def _open(self, opened: AsyncExitStack) -> None:
+        self._refuser = ConnectionRefuser(self._loop, self._listeners.by_name())
         self._report_closed()
         control = ControlSocket(self._run_dir, status=self._status, stop=self._on_stop_asked)
         await control.start()
-        feed_watchdog(self._loop)
-        self._log_relay.watch(self._loop)
-        return passing, control
+        opened.push_async_callback(control.close)
+
+    def _close_loop(self) -> None:
+        self._loop.close()
 
     def _run_tree(self) -> None:
         """Run one tree until the node stops.
@@ -215,16 +186,8 @@ class Node:
             TreeEnded: the tree failed.
         """
         self._trees += 1
-        self._tree = tree = Tree(
-            self._run_dir,
-            node_id=self._config.node_id,
-            incarnation=self._trees,
-            has_logger=self._config.processes != "compact",
-            on_roles=self._on_roles,
-            on_report=self._on_report,
-            on_level=self._on_level,
-            on_config=self._on_config,
-        )
+        start = Start(roles.ROOT_SUPERVISOR, self._config.node_id, self._trees, b"")
+        self._tree = tree = self._new_tree(start, Hearers(self._on_roles, self._on_report, self._on_level, self._on_config))
         try:
             self._loop.run_until_complete(self._serve(tree))
         finally:
@@ -236,18 +199,11 @@ class Node:
             self._refuser.end_all()
             self._release_others(())  # bound for a change that did not finish
 
-    def _tree_ended(self, ended: TreeEnded) -> None:
-        self._board.tree_ended(ended.reason, self._trees)
-        self._say("tree.died", "error", reason=ended.reason)
-        if self._signals:
-            return  # the node is stopping
-        delay_s = None if ended.is_final else self._budget.died(time.monotonic())
-        if delay_s is None:
-            raise NodeExit(CRASHED, ended.reason)
+    def _pause(self, reason: str, delay_s: float) -> None:
+        """Before the next tree. Meanwhile the control socket answers. A signal ends the wait."""
         self._state = "recovering"
-        self._say("tree.restarting", "warning", reason=ended.reason, in_s=round(delay_s, 3))
+        self._say("tree.restarting", "warning", reason=reason, in_s=round(delay_s, 3))
         if delay_s:
-            # Meanwhile the control socket answers. A signal ends the wait.
             self._loop.run_until_complete(self._wait_for_signal(delay_s))
 
     async def _wait_for_signal(self, limit_s: float) -> None:
@@ -284,7 +240,7 @@ class Node:
 
     async def _end_in_order(self, tree: Tree) -> None:
         """Drain, then stop. A second signal skips the rest."""
-        notify_systemd("STOPPING=1")
+        self._notify("STOPPING=1")
         drain_s = self._reloader.drain_s
         if self._signals < 2 and not self._stop_now and self._is_ready and drain_s > 0:
             self._state = "draining"
@@ -324,17 +280,10 @@ class Node:
         else:
             self._in_loop(self._reloader.reload)
 
-    def _on_child(self, number: int, frame: FrameType | None) -> None:
-        self._in_loop(self._reap)
-
     def _in_loop(self, call: Callable[[], None]) -> None:
         # A signal may come after the loop has closed; an exception here would turn an orderly stop into a crash.
         if not self._loop.is_closed():
             self._loop.call_soon_threadsafe(call)
-
-    def _reap(self) -> None:
-        if self._tree is not None:
-            self._tree.reap()
 
     def _on_stop_asked(self, now: bool) -> None:
         self._signals += 1
@@ -375,7 +324,7 @@ class Node:
         self._state = verdict
         if not self._is_ready:
             self._is_ready = True
-            notify_systemd("READY=1")
+            self._notify("READY=1")
             ready_s = time.monotonic() - self._started_at
             self._say("node.ready", "info", after_s=round(ready_s, 3))
             self._print_summary(ready_s)
@@ -383,7 +332,7 @@ class Node:
     def _print_summary(self, ready_s: float) -> None:
         text = summary(
             node_id=self._config.node_id,
-            pid=os.getpid(),
+            pid=self._pid,
             source=self._source,
             data_dir=self._config.data_dir,
             run_dir=self._config.run_dir,
@@ -394,9 +343,7 @@ class Node:
             quarantined=self._readiness.quarantined,
             has_console=not isinstance(self._config, ServerNode),
         )
-        output = LogDescriptor(1)  # the node works without a reader, and never waits for one
-        output.write(f"{text}\n".encode())
-        output.close()
+        self._print(text)
 
     def _say(self, event: str, level: Literal["info", "warning", "error"], *, reason: str = "", **fields: object) -> None:
         self._log.write(event, level, role=roles.RUNNER, pid=os.getpid(), reason=reason, **fields)
@@ -475,4 +422,4 @@ class Node:
 
     async def _status(self) -> dict[str, object]:
         found = await self._board.read(state=self._state, tree=self._tree, trees=self._trees, closed=self._listeners.closed)
-        return {**found, "file": self._file, "configuration": self._reloader.status()}
+        return {**found, "pid": self._pid, "file": self._file, "configuration": self._reloader.status()}

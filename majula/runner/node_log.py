@@ -1,8 +1,7 @@
 """The log of a node on standard error: one line for each event, from all its processes.
 
-`NodeLog` writes lines, `LogDescriptor` writes them without blocking, and `LogBridge` turns records of Python's `logging` into
-lines. The main process creates them before the first fork. Then each process limits its own lines
-(`majula.telemetry.lines.LineLimit`) and opens the descriptor itself.
+`NodeLog` writes lines, and `LogBridge` turns records of Python's `logging` into lines. The main process creates them before the
+first fork. Then each process limits its own lines (`majula.telemetry.lines.LineLimit`) and opens the descriptor itself.
 """
 
 from __future__ import annotations
@@ -10,9 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import select
-import socket
-import stat
 import sys
 import time
 import traceback
@@ -21,6 +17,7 @@ from collections.abc import Callable
 from setproctitle import getproctitle
 
 from majula import roles
+from majula.system.process import LogDescriptor
 from majula.telemetry.events import Level
 from majula.telemetry.lines import Format, LineLimit, is_event_name, render
 
@@ -163,70 +160,6 @@ def own_role(node: str) -> str:
     title = title.removeprefix("majula ")
     # Thespian's own processes have no role; their titles are `admin /run/dir`, `logger ...`
     return title.removeprefix(f"{node} ") if title.startswith(f"{node} ") else title.partition(" ")[0]
-
-
-class LogDescriptor:
-    """Writes whole lines, without blocking, to a descriptor that this process shares with others.
-
-    The descriptor may be a terminal, a file, a pipe or (under systemd) a socket. Other processes share its flags, so this class
-    cannot make it non-blocking. It opens a pipe or terminal again, non-blocking; it sends to a socket with MSG_DONTWAIT. If it
-    may not open a pipe (of another user), it polls before each write, and may then still block if another process writes at the
-    same moment. A file blocks while its disk does. `log_relay` replaces standard error in these two cases.
-
-    Args:
-        descriptor: it must stay open.
-    """
-
-    def __init__(self, descriptor: int) -> None:
-        self._given = descriptor
-        self._pid = 0
-        self._descriptor = -1
-        self._socket: socket.socket | None = None
-        self._poll: select.poll | None = None
-
-    def may_wait(self) -> bool:
-        """Whether `write` can block."""
-        self._open()
-        return self._socket is None and self._descriptor == self._given
-
-    def write(self, line: bytes) -> bool:
-        """Write a line. False: the descriptor is full or closed. Lines of at most 4,096 bytes are written atomically."""
-        self._open()
-        try:
-            if self._socket is not None:
-                return self._socket.send(line, socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL) > 0
-            if self._poll is not None:
-                ready = self._poll.poll(0)
-                # Not with POLLERR, which a closed pipe reports: writing to it would raise.
-                if not ready or ready[0][1] != select.POLLOUT:
-                    return False
-            return os.write(self._descriptor, line) > 0
-        except OSError:
-            return False
-
-    def _open(self) -> None:
-        if self._pid == os.getpid():  # a forked child closes descriptors that it does not know
-            return
-        self._pid = os.getpid()
-        self._descriptor, self._socket, self._poll = self._given, None, None
-        try:
-            mode = os.fstat(self._given).st_mode
-            if stat.S_ISSOCK(mode):
-                self._socket = socket.socket(fileno=os.dup(self._given))
-            elif stat.S_ISFIFO(mode) or stat.S_ISCHR(mode):
-                flags = os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
-                self._descriptor = os.open(f"/proc/self/fd/{self._given}", flags)
-        except OSError:
-            self._poll = select.poll()
-            self._poll.register(self._given, select.POLLOUT)
-
-    def close(self) -> None:
-        """Close what this object has opened; the given descriptor stays open."""
-        if self._socket is not None:
-            self._socket.close()
-        elif self._descriptor >= 0 and self._descriptor != self._given:
-            os.close(self._descriptor)
-        self._descriptor, self._socket, self._pid = -1, None, 0
 
 
 class LogBridge(logging.Handler):

@@ -8,7 +8,7 @@
                                        and `tunnel` if that is configured
 
 With `processes: compact` the tree is the same, and the actors below each supervisor share a host process. So do the two
-lower supervisors.
+lower supervisors. With `single` all share the runner's process.
 
 `majula.config.derive` makes the settings of each actor. Links, identity and the tunnel actor start and stop while
 the node runs, with the configured channels and tunnels: see `Plan.changed`.
@@ -138,7 +138,7 @@ def make_plan(
     decided = tuple(child(role, actor, roles.CONTROL_SUPERVISOR) for role, actor in control.items())
     served = [_gateway(child(role, gateway, roles.DATA_SUPERVISOR), listeners) for role in gateways]
     served[0] = msgspec.structs.replace(served[0], isolation=isolation_of(config, roles.DATA_SUPERVISOR, SHARED))
-    is_compact = config.processes == "compact"
+    is_compact = config.processes != "separate"
     pings = _COMPACT_PINGS if is_compact else PingSettings()
     pings = msgspec.structs.replace(pings, misses=pings.misses + int(busy_s(config) / pings.interval_s))
     supervisors = [

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import socket
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
+from majula.system import systemd
 from majula.system.process import wipe_variables
 
 _log = logging.getLogger(__name__)
@@ -63,21 +63,15 @@ def without_authorities() -> Iterator[None]:
 
 def notify_systemd(state: str) -> None:
     """Send a line of sd_notify(3), if systemd has started this process. It never waits; a failure is logged."""
-    address = os.environ.get("NOTIFY_SOCKET", "")
-    if not address:
-        return
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
-            sender.sendto(state.encode(), "\0" + address[1:] if address.startswith("@") else address)
+        systemd.notify(state)
     except OSError as error:
-        _log.warning("%s cannot be sent to NOTIFY_SOCKET (%s): %s", state, address, error)
+        _log.warning("%s cannot be sent to NOTIFY_SOCKET (%s): %s", state, os.environ["NOTIFY_SOCKET"], error)
 
 
 def feed_watchdog(loop: asyncio.AbstractEventLoop) -> None:
-    """Tell systemd now and from now on that this loop runs, if the unit has `WatchdogSec` (sd_watchdog_enabled(3))."""
-    timeout_us = os.environ.get("WATCHDOG_USEC", "")
-    is_watched = os.environ.get("WATCHDOG_PID") in (None, str(os.getpid()))
-    if is_watched and timeout_us.isdecimal() and int(timeout_us):
+    """Tell systemd now and from now on that this loop runs, if the unit has `WatchdogSec`."""
+    if timeout_s := systemd.watchdog_s():
         notify_systemd("WATCHDOG=1")
         # A quarter, not the usual half: the loop stands still while a tree is replaced.
-        loop.call_later(int(timeout_us) / 1e6 / 4, feed_watchdog, loop)
+        loop.call_later(timeout_s / 4, feed_watchdog, loop)

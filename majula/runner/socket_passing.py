@@ -1,4 +1,4 @@
-"""Pass listening sockets to the actors that serve them. `majula.actorsystem.sockets` is the actor's side."""
+"""Pass listening sockets to the actors that serve them. `majula.actorsystem.passed_sockets` is the actor's side."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from pathlib import Path
 
 import msgspec
 
-from majula.actorsystem.sockets import MOST_SOCKETS, NAME, PACKET_BYTES, Answer, fitted, peer_uid
+from majula.actorsystem.passed_sockets import NAME, PACKET_BYTES
+from majula.actorsystem.sockets import answer_to
 from majula.runner.listeners import BACKLOG
-from majula.system.sockets import bind_local
+from majula.system.sockets import bind_local, peer_uid
 
 # 32 simultaneous requests; each ends after its one packet.
 _MOST_CONNECTIONS = 32
@@ -70,21 +71,12 @@ class SocketPassing:
     def _on_request(self, connection: socket.socket) -> None:
         """Answer the one packet of a connection. An invalid one only ends the connection."""
         try:
-            answer, descriptors = self._answer(_obstacles.decode(connection.recv(PACKET_BYTES)))
+            answer, opened = answer_to(_obstacles.decode(connection.recv(PACKET_BYTES)), self._sockets, self._prepare)
             self.refused += bool(answer.refusal)
-            socket.send_fds(connection, [msgspec.msgpack.encode(answer)], descriptors)
+            socket.send_fds(connection, [msgspec.msgpack.encode(answer)], [one.fileno() for one in opened])
         except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             self.refused += 1
         self._end(connection)
-
-    def _answer(self, obstacles: dict[str, str]) -> tuple[Answer, list[int]]:
-        if not 0 < len(obstacles) <= MOST_SOCKETS:
-            return Answer(refusal=f"expected 1 to {MOST_SOCKETS} names"), []
-        closed = {name: fitted(reason) for name, reason in self._prepare(obstacles).items()}
-        opened = [name for name in obstacles if name not in closed]
-        if unknown := [name for name in opened if name not in self._sockets]:
-            return Answer(refusal=f"no such socket: {', '.join(unknown)[:200]}"), []
-        return Answer(closed), [self._sockets[name].fileno() for name in opened]
 
     def _end(self, connection: socket.socket) -> None:
         self._waiting.pop(connection).cancel()

@@ -23,6 +23,7 @@ from majula.runner.listeners import Closed, Listener, closed_findings
 from majula.runner.machine_watch import MachineWatch
 from majula.runner.telemetry_reports import insecure_listeners
 from majula.runner.tree import Tree
+from majula.system.files import user_id
 from majula.telemetry.health import node_findings
 from majula.telemetry.operations import RoleLine
 from majula.telemetry.roles import insecure_paths, role_line
@@ -48,11 +49,11 @@ class StatusBoard:
         self._known: dict[Role, Status] = {}
         self._tree_ends: deque[Death] = deque(maxlen=8)
 
-    def tree_ended(self, reason: str, number: int) -> None:
-        """Forget the answers of this tree, and remember its end."""
+    def tree_ended(self, reason: str, number: int, at: float) -> None:
+        """Forget the answers of this tree, and remember its end. at: by `time.monotonic`."""
         self._known.clear()
         # Here `ago_s` is the moment itself; `_root` turns it into an age.
-        self._tree_ends.appendleft(Death(ago_s=time.monotonic(), reason=reason, incarnation=number))
+        self._tree_ends.appendleft(Death(ago_s=at, reason=reason, incarnation=number))
 
     async def read(self, *, state: State, tree: Tree | None, trees: int, closed: Mapping[str, Closed]) -> dict[str, object]:
         """The whole status, as JSON values.
@@ -69,7 +70,6 @@ class StatusBoard:
         return {
             "node_id": self._config.node_id,
             "version": majula.__version__,
-            "pid": os.getpid(),
             "state": state,
             "problem": findings.joined(findings.sentences(found, "problem")),
             "warnings": findings.sentences(found, "warning"),
@@ -153,7 +153,7 @@ def summary(
     width = max((len(role) for role in (*running, *quarantined)), default=0)
     lines += [f"  role       {role:{width}}  pid {entry.pid}" for role, entry in running.items()]
     lines += [f"  role       {role:{width}}  in quarantine: `majula status` says why" for role in sorted(quarantined)]
-    where = "" if Path(run_dir).parent in run_roots(os.environ, os.getuid()) else f" --run-dir {quote(run_dir)}"
+    where = "" if Path(run_dir).parent in run_roots(os.environ, user_id()) else f" --run-dir {quote(run_dir)}"
     lines.append(f"  stop with Ctrl-C or SIGTERM; look with: majula status{where}")
     return "\n".join(lines)
 

@@ -1,37 +1,24 @@
-"""The tree of processes: Thespian's admin and logger, the root supervisor, and all actors. When it ends, the node starts a new
-one."""
+"""The tree of supervisors and actors, as the runner sees it. When it ends, the node starts a new one."""
 
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
-import socket
-import stat
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable
-from contextlib import suppress
-from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
-from thespian.actors import ActorSystemException
 
 from majula import roles
-from majula.actors.supervisor import SupervisorActor
-from majula.actorsystem.base import System
-from majula.actorsystem.client import ActorClient
-from majula.actorsystem.process import describe
-from majula.actorsystem.rundir import remove_actor_sockets
-from majula.errors import DeadlineExceeded, MajulaError, Unavailable
+from majula.actorsystem.asker import Asker
+from majula.errors import MajulaError, Unavailable
 from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Condition, Prepare, Settings
 from majula.messages.supervision import (
     Drain,
     Escalate,
-    Ping,
-    Pong,
     Report,
     RoleEntry,
     Roles,
@@ -43,103 +30,76 @@ from majula.messages.supervision import (
     Stop,
 )
 from majula.messages.telemetry import SetLevel
-from majula.supervision import PingSettings, SupervisorSettings
-from majula.system import linux
+from majula.supervision import SupervisorSettings
 
 _ROOT_STARTS_S: Final = 10.0
-_GONE_S: Final = 2.0
 _STATUS_S: Final = 0.5
 """`status` does not wait longer for a supervisor, because it must answer while one hangs."""
 
 
 class TreeEnded(Exception):
-    """The tree has failed. is_final: a supervisor has spent its restart budget, so do not start a new tree."""
+    """The tree has failed.
 
-    def __init__(self, reason: str, *, is_final: bool = False) -> None:
+    Args:
+        is_final: a supervisor has spent its restart budget, so do not start a new tree.
+        culprit: the role whose crash has ended it, if there is one.
+    """
+
+    def __init__(self, reason: str, *, is_final: bool = False, culprit: Role = "") -> None:
         super().__init__(reason)
         self.reason = reason
         self.is_final = is_final
+        self.culprit = culprit
 
 
-class Tree:
-    """Starts the actor system and the process of the root supervisor. Blocks; no asyncio loop may run.
+class Hearers(NamedTuple):
+    """What a tree tells the runner.
 
-    Args:
-        run_dir: of the node; its lock is held.
-        incarnation: the number of the tree since the start of the node, from 1.
-        has_logger: see `System`.
+    Attributes:
         on_roles: called with each version of the registry.
         on_report: called with each start and end of an actor.
-        on_config: called with each message of the config actor and each `Unstored`, and its sender.
         on_level: called with the new log level of the main process.
-    Raises:
-        TreeEnded: it did not start.
+        on_config: called with each message of the config actor and each `Unstored`, and its sender.
     """
 
-    def __init__(
-        self,
-        run_dir: Path,
-        *,
-        node_id: str,
-        incarnation: int,
-        has_logger: bool = True,
-        on_roles: Callable[[dict[Role, RoleEntry]], None],
-        on_report: Callable[[Report], None],
-        on_level: Callable[[str], None],
-        on_config: Callable[[Settings | Condition | Prepare | Unstored, Address], None],
-    ) -> None:
-        self._node_id, self._incarnation = node_id, incarnation
-        self._on_roles, self._on_report, self._on_level, self._on_config = on_roles, on_report, on_level, on_config
-        try:
-            self._system = System(run_dir, has_logger=has_logger)
-        except (ActorSystemException, OSError) as error:
-            raise TreeEnded(f"the actor system did not start: {describe(error)}") from error
-        try:
-            self._root: Address = self._system.create_root(SupervisorActor)
-        except (ActorSystemException, OSError) as error:
-            self._system.kill()  # else its admin would run beside that of the next tree
-            raise TreeEnded(f"the root supervisor did not start: {describe(error)}") from error
-        self._outside = ActorClient(run_dir, self._take)
-        self._pings = PingSettings()
-        self._missed = 0
+    on_roles: Callable[[dict[Role, RoleEntry]], None]
+    on_report: Callable[[Report], None]
+    on_level: Callable[[str], None]
+    on_config: Callable[[Settings | Condition | Prepare | Unstored, Address], None]
+
+
+class Tree(ABC):
+    """The runner's side of the root supervisor.
+
+    Args:
+        start: of the root supervisor, without its settings. Its incarnation is the number of the tree since the start of the
+        node.
+        outside: gives its messages to `_take`.
+    """
+
+    _root: Address
+    _end: asyncio.Future[None]
+
+    def __init__(self, start: Start, hearers: Hearers, outside: Asker) -> None:
+        self._start, self._outside = start, outside
+        self._on_roles, self._on_report, self._on_level, self._on_config = hearers
         self._numbers = 0
         self._root_pid = 0
-        self._root_pidfd = -1
-        self._end: asyncio.Future[None]
         self.roles: dict[Role, RoleEntry] = {}
         self.began_at = time.monotonic()
 
     @property
     def admin_pid(self) -> int:
-        return self._system.admin.pid
+        """Of Thespian's admin; 0: there is none."""
+        return 0
 
+    @abstractmethod
     async def serve(self, settings: SupervisorSettings) -> None:
-        """Start the root supervisor, and watch it and the admin until the tree ends.
+        """Start the root supervisor, and watch it until the tree ends.
 
         Raises:
             TreeEnded: always, with the reason.
         """
-        loop = asyncio.get_running_loop()
-        self._end = loop.create_future()
-        self._pings = settings.pings
-        async with self._outside:
-            loop.add_reader(self._system.admin.fileno(), self._ended, f"the actor system's admin (pid {self.admin_pid}) died")
-            try:
-                complete = msgspec.structs.replace(settings, watcher=self._outside.address)
-                start = Start(roles.ROOT_SUPERVISOR, self._node_id, self._incarnation, msgspec.msgpack.encode(complete))
-                self._outside.send(self._root, start)
-                late = loop.call_later(_ROOT_STARTS_S, self._not_started)
-                watch = loop.create_task(self._watch())
-                watch.add_done_callback(self._watch_ended)
-                try:
-                    await self._end
-                finally:
-                    late.cancel()
-                    watch.cancel()
-            finally:
-                loop.remove_reader(self._system.admin.fileno())
-                if self._root_pidfd >= 0:
-                    loop.remove_reader(self._root_pidfd)
 
     def send(self, target: Address, message: Message) -> bool:
         """Queue a message to an actor of the tree. False: the queue did not accept it."""
@@ -185,37 +145,18 @@ class Tree:
             return False
         return True
 
+    @abstractmethod
     def end(self) -> None:
-        """Kill all remaining processes of the tree, and wait until they are gone. Blocks; no asyncio loop may run."""
-        admin = self._system.admin
-        admin.send_signal(signal.SIGKILL)
-        # uvloop made its descriptor non-blocking when it watched it, and a wait on that does not wait.
-        admin.join(_GONE_S)
-        self._system.kill()
-        remove_actor_sockets(self._system.run_dir)
-        if self._root_pidfd >= 0:
-            os.close(self._root_pidfd)
-        # This process adopts every orphan of the tree (`process.adopt_orphans`), so without children it is gone.
-        until = time.monotonic() + _GONE_S
-        while time.monotonic() < until:
-            try:
-                if os.waitpid(-1, os.WNOHANG)[0] == 0:
-                    if {os.getpgid(pid) for pid in _children(os.getpid())} == {os.getpgrp()}:
-                        return  # only the writer of the log is left
-                    time.sleep(0.002)
-            except ChildProcessError:
-                return
+        """End what is left of the tree. Blocks; no asyncio loop may run."""
 
-    def reap(self) -> None:
-        """Reap adopted orphans that have ended, at SIGCHLD. Not the admin: `serve` watches it by its descriptor."""
-        while True:
-            try:
-                found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-            except ChildProcessError:
-                return
-            if found is None or found.si_pid == self.admin_pid:
-                return
-            os.waitpid(found.si_pid, 0)
+    async def _run_root(self, settings: SupervisorSettings) -> None:
+        complete = msgspec.structs.replace(settings, watcher=self._outside.address)
+        self._outside.send(self._root, msgspec.structs.replace(self._start, config=msgspec.msgpack.encode(complete)))
+        late = asyncio.get_running_loop().call_later(_ROOT_STARTS_S, self._not_started)
+        try:
+            await self._end
+        finally:
+            late.cancel()
 
     async def _status(self, address: Address) -> Status | None:
         self._numbers += 1
@@ -225,51 +166,8 @@ class Tree:
             return None
         return answer if isinstance(answer, Status) else None
 
-    async def _watch(self) -> None:
-        """Ping the root supervisor, as supervisors ping their children. Thespian's admin and logger answer no pings, so check
-        whether they are stopped (SIGSTOP). After as many intervals as for a hung child, end the tree, or kill the logger, which
-        the admin restarts.
-        """
-        ticks: dict[int, int] = {}
-        loop = asyncio.get_running_loop()
-        while True:
-            await asyncio.sleep(self._pings.next_at(loop.time()) - loop.time())
-            if self._root_pid:
-                if self._missed >= self._pings.misses:
-                    self._ended(f"the root supervisor (pid {self._root_pid}) hung: {self._missed} pings unanswered")
-                self._missed += 1
-                self._outside.send(self._root, Ping(0))
-            else:
-                await self._check_root_start()
-            stopped = [pid for pid in (self.admin_pid, *_children(self.admin_pid)) if pid != self._root_pid and _is_stopped(pid)]
-            ticks = {pid: ticks.get(pid, 0) + 1 for pid in stopped}
-            for pid, number in ticks.items():
-                if number < self._pings.misses:
-                    continue
-                if pid == self.admin_pid:
-                    self._ended(f"the actor system's admin (pid {pid}) hung: it is stopped")
-                else:
-                    with suppress(ProcessLookupError):
-                        os.kill(pid, signal.SIGKILL)
-
-    async def _check_root_start(self) -> None:
-        """Before the root supervisor has sent its pid, only an undeliverable message shows that it died."""
-        try:
-            await self._outside.ask(self._root, Ping(0), self._pings.interval_s)
-        except Unavailable:
-            if not self._root_pid:
-                self._ended("the root supervisor died during its start")
-        except DeadlineExceeded:
-            return  # busy or stopped: `_not_started` decides
-
-    def _watch_ended(self, watch: asyncio.Task[None]) -> None:
-        if not watch.cancelled() and (error := watch.exception()) is not None:
-            self._ended(f"watching the tree failed: {describe(error)}")
-
     def _take(self, message: Message, sender: Address) -> None:
         match message:
-            case Pong():
-                self._missed = 0
             case Roles():
                 self.roles = message.entries
                 self._on_roles(message.entries)
@@ -287,56 +185,12 @@ class Tree:
                 self._ended(f"{message.offender} cannot be kept alive: {message.reason}", is_final=True)
 
     def _root_started(self, pid: int) -> None:
-        try:
-            self._root_pidfd = linux.pidfd_open(pid)
-        except ProcessLookupError:
-            self._ended(f"the root supervisor (pid {pid}) died")
-            return
         self._root_pid = pid
-        asyncio.get_running_loop().add_reader(self._root_pidfd, self._ended, f"the root supervisor (pid {pid}) died")
 
     def _not_started(self) -> None:
         if not self._root_pid:
             self._ended(f"the root supervisor was not ready within {_ROOT_STARTS_S:g} s")
 
-    def _ended(self, reason: str, *, is_final: bool = False) -> None:
+    def _ended(self, reason: str, *, is_final: bool = False, culprit: Role = "") -> None:
         if not self._end.done():
-            self._end.set_exception(TreeEnded(reason, is_final=is_final))
-
-
-def wait_for_former_tree(run_dir: Path, *, limit_s: float = 2.0) -> None:
-    """Wait for the processes of a killed node in this run directory. They need some milliseconds to end."""
-    until = time.monotonic() + limit_s
-    while time.monotonic() < until and any(_is_served(path) for path in run_dir.iterdir()):
-        time.sleep(0.005)
-
-
-def _is_served(path: Path) -> bool:
-    if path.suffix == ".sock":
-        return False  # a socket of the main process
-    try:
-        if not stat.S_ISSOCK(path.lstat().st_mode):
-            return False
-        with socket.socket(socket.AF_UNIX) as probe:
-            probe.setblocking(False)
-            probe.connect(str(path))
-    except BlockingIOError:
-        return True  # a full backlog: a process listens
-    except OSError:
-        return False
-    return True
-
-
-# These two do without psutil: its import takes 0.9 MB, and its `children` reads every process of the machine.
-def _children(pid: int) -> list[int]:
-    try:
-        return [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    except OSError:
-        return []  # it has ended; its descriptor reports that
-
-
-def _is_stopped(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][:1] == "T"
-    except OSError:
-        return False
+            self._end.set_exception(TreeEnded(reason, is_final=is_final, culprit=culprit))

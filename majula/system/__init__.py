@@ -5,12 +5,13 @@ or `windows`. `posix` has what the first two share.
 
 - `process`: this process: its event loop, memory, limits and signals.
 - `files`: private files, atomic writes, locks, the user, and the usual folders.
+- `run_dirs`: whether a run directory is private.
 - `folders`: access to the files below a folder, which no name can leave.
 - `sockets`: local sockets that know their peer's user, and options of TCP and UDP.
 - `holders`: which process holds a lock file.
 - `programs`: other processes: start, watch and end them. `services`: start a node with the user's session.
 - `clock`: a clock that goes on while the machine sleeps.
-- `linux`: calls for the parts that run only there.
+- `systemd`: what a service tells it. `linux`: calls for the parts that run only there.
 """
 
 from __future__ import annotations

@@ -8,11 +8,11 @@ from pathlib import Path
 from majula.config import load_node_config
 from majula.messages.supervision import Report
 from majula.runner.exits import NodeExit
-from majula.runner.node import Node
+from majula.runner.forked_node import ForkedNode
 from majula.runner.plan import make_plan
 
 
-class FragileNode(Node):
+class FragileNode(ForkedNode):
     """The real one, but for one report."""
 
     def _on_report(self, report: Report) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from majula.config import load_node_config
 from majula.runner.exits import NodeExit
-from majula.runner.node import Node
+from majula.runner.forked_node import ForkedNode
 from majula.runner.plan import make_plan
 
 ACTORS = "tests.cluster.probe_actors"
@@ -18,7 +18,7 @@ def main() -> int:
     control = dict.fromkeys(("router", "topic_manager", "rpc_broker"), f"{ACTORS}.ProbeControl")
     plan = make_plan(loaded.config, control=control, gateway=f"{ACTORS}.ProbeGateway", transports=(), loaded=loaded)
     try:
-        return Node(loaded, plan).run()
+        return ForkedNode(loaded, plan).run()
     except NodeExit as error:
         print(f"majula: {error.reason}", file=sys.stderr)
         return error.code

@@ -13,10 +13,12 @@ if TYPE_CHECKING:
 
 if sys.platform == "linux":
     from majula.system.process.linux import (
+        LogDescriptor,
         age_s,
         become,
         container_bytes,
         cpu_seconds,
+        end_with_parent,
         keep_freed_memory,
         resident_bytes,
         share_heap,
@@ -25,10 +27,12 @@ if sys.platform == "linux":
     )
 else:
     from majula.system.process.other import (
+        LogDescriptor,
         age_s,
         become,
         container_bytes,
         cpu_seconds,
+        end_with_parent,
         keep_freed_memory,
         resident_bytes,
         share_heap,
@@ -36,17 +40,34 @@ else:
         wipe_variables,
     )
 if sys.platform == "win32":
-    from majula.system.process.windows import RELOAD_SIGNALS, STOP_SIGNALS, has_terminal, raise_descriptor_limit, untouched_memory
+    from majula.system.process.windows import (
+        O_NONBLOCK,
+        RELOAD_SIGNALS,
+        STOP_SIGNALS,
+        has_terminal,
+        raise_descriptor_limit,
+        untouched_memory,
+    )
 else:
-    from majula.system.process.posix import RELOAD_SIGNALS, STOP_SIGNALS, has_terminal, raise_descriptor_limit, untouched_memory
+    from majula.system.process.posix import (
+        O_NONBLOCK,
+        RELOAD_SIGNALS,
+        STOP_SIGNALS,
+        has_terminal,
+        raise_descriptor_limit,
+        untouched_memory,
+    )
 
 __all__ = [
+    "O_NONBLOCK",
     "RELOAD_SIGNALS",
     "STOP_SIGNALS",
+    "LogDescriptor",
     "age_s",
     "become",
     "container_bytes",
     "cpu_seconds",
+    "end_with_parent",
     "has_terminal",
     "keep_freed_memory",
     "new_loop",

@@ -2,8 +2,25 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Collection, Sequence
+
+
+class LogDescriptor:
+    """Writes lines to the pipe of the watchdog, which always reads them."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+
+    def write(self, line: bytes) -> bool:
+        try:
+            return os.write(self._descriptor, line) > 0
+        except OSError:
+            return False
+
+    def close(self) -> None:
+        """It has opened nothing."""
 
 
 def trim_memory() -> None:
@@ -51,6 +68,10 @@ def age_s() -> float:
 
 def wipe_variables(names: Collection[str]) -> None:
     """Nothing: Windows keeps no copy. On macOS the user's own `ps -E` shows them."""
+
+
+def end_with_parent() -> None:
+    """Nothing: the caller also watches a pipe of its parent."""
 
 
 def become(command: Sequence[str], given: bytes, kept: Collection[int]) -> None:

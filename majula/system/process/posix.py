@@ -11,6 +11,7 @@ from typing import Final
 
 assert sys.platform != "win32"
 
+O_NONBLOCK: Final[int] = os.O_NONBLOCK
 STOP_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGTERM, signal.SIGINT)
 RELOAD_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGHUP,)
 

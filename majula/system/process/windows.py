@@ -9,6 +9,7 @@ from typing import Final
 
 assert sys.platform == "win32"
 
+O_NONBLOCK: Final[int] = 0
 STOP_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGINT, signal.SIGBREAK)
 RELOAD_SIGNALS: Final[tuple[signal.Signals, ...]] = ()
 

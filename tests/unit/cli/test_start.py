@@ -26,7 +26,7 @@ runpy.run_module({program!r}, run_name="__main__")
 """
 
 
-@pytest.mark.parametrize(("program", "name"), [("majula.api.cli.start", "click"), ("majula.runner", "majula.runner.node")])
+@pytest.mark.parametrize(("program", "name"), [("majula.api.cli.start", "click"), ("majula.runner", "majula.runner.plan")])
 def test_ctrl_c_while_a_program_is_loaded_ends_it_without_a_traceback(program: str, name: str) -> None:
     code = INTERRUPTED.format(program=program, name=name)
     ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)

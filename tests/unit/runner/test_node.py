@@ -20,7 +20,7 @@ import os, signal, sys
 from pathlib import Path
 from majula.config import load_node_config
 from majula.runner.listeners import Listeners
-from majula.runner.node import Node
+from majula.runner.forked_node import ForkedNode
 from majula.runner.plan import make_plan
 
 class Late(Listeners):
@@ -32,10 +32,10 @@ class Late(Listeners):
         os.kill(os.getpid(), int(sys.argv[2]))
         super().close()
 
-import majula.runner.node
-majula.runner.node.Listeners = Late
+import majula.runner.forked_node
+majula.runner.forked_node.Listeners = Late
 loaded = load_node_config(Path(sys.argv[1]))
-sys.exit(Node(loaded, make_plan(loaded.config)).run())
+sys.exit(ForkedNode(loaded, make_plan(loaded.config)).run())
 """
 
 

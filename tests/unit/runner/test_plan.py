@@ -177,7 +177,7 @@ def test_proxy_manager_loads_crossplane_only_for_a_configuration() -> None:
 def test_node_without_channels_loads_no_code_of_the_mesh() -> None:
     program = f"""
 import importlib, sys
-import majula.runner.__main__, majula.runner.node
+import majula.runner.__main__, majula.runner.forked_node
 for module in {make_plan(config(gateway())).modules}:
     importlib.import_module(module)
 print(*sys.modules)

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from majula.actorsystem.sockets import NAME, SocketsRefused, take_sockets
+from majula.actorsystem.passed_sockets import NAME
+from majula.actorsystem.sockets import SocketsRefused, take_sockets
 from majula.runner.socket_passing import SocketPassing
 
 

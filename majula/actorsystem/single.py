@@ -1,0 +1,116 @@
+"""All actors of a node in one process, without fork or sockets between them.
+
+An actor that crashes ends alone, and its supervisor starts it again in place. If its class has `ends_its_host`, only a new
+process is rid of what it has left behind, and the owner of the process is told.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from majula.actorsystem.address import split
+from majula.actorsystem.local_endpoint import LocalEndpoint
+from majula.actorsystem.mailbox import ActorMailbox
+from majula.actorsystem.process import Dropped, EndedBadly, describe
+from majula.messages.base import Address, Role
+from majula.messages.supervision import HostedEnded, Start, Started
+
+if TYPE_CHECKING:
+    from majula.actorsystem.actor import MajulaActor
+
+_log = logging.getLogger(__name__)
+
+
+class SingleSystem:
+    """The `mailbox.Owner` of every actor.
+
+    Args:
+        on_spoiled: called with role and reason when an actor with `ends_its_host` has crashed. True: the process will end, so its
+            supervisor must not start it again.
+        why_barred: the reason for which a role must not start now; empty: it may.
+    """
+
+    def __init__(
+        self, endpoint: LocalEndpoint, *, on_spoiled: Callable[[Role, str], bool], why_barred: Callable[[Role], str]
+    ) -> None:
+        self._endpoint = endpoint
+        self._on_spoiled, self._why_barred = on_spoiled, why_barred
+        self._creators: dict[int, Address] = {}
+
+    def create(self, cls: type[MajulaActor], creator: Address, role: Role) -> Address:
+        """A new actor, which waits for its Start. `creator` gets HostedEnded at its end.
+
+        Raises:
+            EndedBadly: the role is barred.
+        """
+        if reason := self._why_barred(role):
+            raise EndedBadly(reason)
+        local_id, actor = next(self._endpoint.local_ids), cls()
+        self._endpoint.mailboxes[local_id] = actor._mailbox = ActorMailbox(actor, self._endpoint, local_id, self)
+        self._creators[local_id] = creator
+        return actor.address
+
+    def offspring(self, mailbox: ActorMailbox) -> _Children:
+        """See `mailbox.Owner`."""
+        return _Children(self, mailbox)
+
+    def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
+        """See `mailbox.Owner`."""
+        actor = mailbox.actor
+        del self._endpoint.mailboxes[mailbox.local_id]
+        creator = self._creators.pop(mailbox.local_id)
+        if error is not None and not isinstance(error, Dropped):
+            _log.error("%s ends", actor.role, exc_info=error, extra={"actor_role": actor.role})
+        reason = "stopped" if error is None else str(error) if isinstance(error, Dropped) else describe(error)
+        if error is not None and mailbox.has_started and actor.ends_its_host and self._on_spoiled(actor.role, reason):
+            return
+        if actor._offspring is not None:
+            actor._offspring.abandon(f"{actor.role} ended: {reason}")
+        # By the queue, so that it comes after the last messages of the actor.
+        self._endpoint.send_message(creator, mailbox.local_id, HostedEnded(mailbox.local_id, reason))
+
+
+class _Children:
+    """A `mailbox.Offspring` within the process."""
+
+    def __init__(self, system: SingleSystem, mailbox: ActorMailbox) -> None:
+        self._system, self._mailbox = system, mailbox
+        self._addresses: set[Address] = set()
+        mailbox.immediate[Started] = self._started
+        mailbox.immediate[HostedEnded] = self._ended
+
+    def create(self, cls: type[MajulaActor], start: Start, isolation: str) -> Address:
+        address = self._system.create(cls, self._mailbox.address, start.role)
+        self._addresses.add(address)
+        self._mailbox.endpoint.send_message(address, self._mailbox.local_id, start)
+        return address
+
+    def kill(self, address: Address, number: int) -> None:
+        if address in self._addresses and not self._drop(address, "killed"):  # the report of its end found the queue full
+            self._mailbox.loop.call_soon(self._mailbox.receive, HostedEnded(0, "killed"), address)
+
+    def pid(self, address: Address) -> int:
+        return os.getpid() if address in self._addresses else 0
+
+    def abandon(self, reason: str) -> None:
+        while self._addresses:
+            self._drop(self._addresses.pop(), reason)
+
+    def _drop(self, address: Address, reason: str) -> bool:
+        child = self._mailbox.endpoint.mailboxes.get(split(address)[1])
+        if isinstance(child, ActorMailbox):
+            child.crash(Dropped(reason))
+        return child is not None
+
+    def _started(self, started: Started, sender: Address) -> None:
+        if sender in self._addresses:
+            self._mailbox.actor.on_child_started(sender)
+            self._mailbox.actor.on_message(started, sender)
+
+    def _ended(self, ended: HostedEnded, sender: Address) -> None:
+        if sender in self._addresses:
+            self._addresses.remove(sender)
+            self._mailbox.actor.on_child_exited(sender, ended.reason)

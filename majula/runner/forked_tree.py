@@ -1,0 +1,206 @@
+"""The tree of processes: Thespian's admin and logger, the root supervisor, and all actors. Only on Linux."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+import stat
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from thespian.actors import ActorSystemException
+
+from majula.actors.supervisor import SupervisorActor
+from majula.actorsystem.base import System
+from majula.actorsystem.client import ActorClient
+from majula.actorsystem.process import describe
+from majula.actorsystem.rundir import remove_actor_sockets
+from majula.errors import DeadlineExceeded, Unavailable
+from majula.messages.base import Address, Message
+from majula.messages.supervision import (
+    Ping,
+    Pong,
+    Start,
+)
+from majula.runner.tree import Hearers, Tree, TreeEnded
+from majula.supervision import PingSettings, SupervisorSettings
+from majula.system import linux
+
+_GONE_S: Final = 2.0
+
+
+class ForkedTree(Tree):
+    """Starts the actor system and the process of the root supervisor. Blocks; no asyncio loop may run.
+
+    Args:
+        run_dir: of the node; its lock is held.
+        has_logger: see `System`.
+    Raises:
+        TreeEnded: it did not start.
+    """
+
+    def __init__(self, run_dir: Path, start: Start, hearers: Hearers, *, has_logger: bool) -> None:
+        try:
+            self._system = System(run_dir, has_logger=has_logger)
+        except (ActorSystemException, OSError) as error:
+            raise TreeEnded(f"the actor system did not start: {describe(error)}") from error
+        try:
+            self._root = self._system.create_root(SupervisorActor)
+        except (ActorSystemException, OSError) as error:
+            self._system.kill()  # else its admin would run beside that of the next tree
+            raise TreeEnded(f"the root supervisor did not start: {describe(error)}") from error
+        self._client = ActorClient(run_dir, self._take)
+        super().__init__(start, hearers, self._client)
+        self._pings = PingSettings()
+        self._missed = 0
+        self._root_pidfd = -1
+
+    @property
+    def admin_pid(self) -> int:
+        return self._system.admin.pid
+
+    async def serve(self, settings: SupervisorSettings) -> None:
+        """See `Tree`. It watches the admin too."""
+        loop = asyncio.get_running_loop()
+        self._end = loop.create_future()
+        self._pings = settings.pings
+        async with self._client:
+            loop.add_reader(self._system.admin.fileno(), self._ended, f"the actor system's admin (pid {self.admin_pid}) died")
+            watch = loop.create_task(self._watch())
+            watch.add_done_callback(self._watch_ended)
+            try:
+                await self._run_root(settings)
+            finally:
+                watch.cancel()
+                loop.remove_reader(self._system.admin.fileno())
+                if self._root_pidfd >= 0:
+                    loop.remove_reader(self._root_pidfd)
+
+    def end(self) -> None:
+        """Kill all remaining processes of the tree, and wait until they are gone. Blocks; no asyncio loop may run."""
+        admin = self._system.admin
+        admin.send_signal(signal.SIGKILL)
+        # uvloop made its descriptor non-blocking when it watched it, and a wait on that does not wait.
+        admin.join(_GONE_S)
+        self._system.kill()
+        remove_actor_sockets(self._system.run_dir)
+        if self._root_pidfd >= 0:
+            os.close(self._root_pidfd)
+        # This process adopts every orphan of the tree (`process.adopt_orphans`), so without children it is gone.
+        until = time.monotonic() + _GONE_S
+        while time.monotonic() < until:
+            try:
+                if os.waitpid(-1, os.WNOHANG)[0] == 0:
+                    if {os.getpgid(pid) for pid in _children(os.getpid())} == {os.getpgrp()}:
+                        return  # only the writer of the log is left
+                    time.sleep(0.002)
+            except ChildProcessError:
+                return
+
+    def reap(self) -> None:
+        """Reap adopted orphans that have ended, at SIGCHLD. Not the admin: `serve` watches it by its descriptor."""
+        while True:
+            try:
+                found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            except ChildProcessError:
+                return
+            if found is None or found.si_pid == self.admin_pid:
+                return
+            os.waitpid(found.si_pid, 0)
+
+    async def _watch(self) -> None:
+        """Ping the root supervisor, as supervisors ping their children. Thespian's admin and logger answer no pings, so check
+        whether they are stopped (SIGSTOP). After as many intervals as for a hung child, end the tree, or kill the logger, which
+        the admin restarts.
+        """
+        ticks: dict[int, int] = {}
+        loop = asyncio.get_running_loop()
+        while True:
+            await asyncio.sleep(self._pings.next_at(loop.time()) - loop.time())
+            if self._root_pid:
+                if self._missed >= self._pings.misses:
+                    self._ended(f"the root supervisor (pid {self._root_pid}) hung: {self._missed} pings unanswered")
+                self._missed += 1
+                self._outside.send(self._root, Ping(0))
+            else:
+                await self._check_root_start()
+            stopped = [pid for pid in (self.admin_pid, *_children(self.admin_pid)) if pid != self._root_pid and _is_stopped(pid)]
+            ticks = {pid: ticks.get(pid, 0) + 1 for pid in stopped}
+            for pid, number in ticks.items():
+                if number < self._pings.misses:
+                    continue
+                if pid == self.admin_pid:
+                    self._ended(f"the actor system's admin (pid {pid}) hung: it is stopped")
+                else:
+                    with suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGKILL)
+
+    async def _check_root_start(self) -> None:
+        """Before the root supervisor has sent its pid, only an undeliverable message shows that it died."""
+        try:
+            await self._outside.ask(self._root, Ping(0), self._pings.interval_s)
+        except Unavailable:
+            if not self._root_pid:
+                self._ended("the root supervisor died during its start")
+        except DeadlineExceeded:
+            return  # busy or stopped: `_not_started` decides
+
+    def _watch_ended(self, watch: asyncio.Task[None]) -> None:
+        if not watch.cancelled() and (error := watch.exception()) is not None:
+            self._ended(f"watching the tree failed: {describe(error)}")
+
+    def _take(self, message: Message, sender: Address) -> None:
+        if isinstance(message, Pong):
+            self._missed = 0
+        super()._take(message, sender)
+
+    def _root_started(self, pid: int) -> None:
+        try:
+            self._root_pidfd = linux.pidfd_open(pid)
+        except ProcessLookupError:
+            self._ended(f"the root supervisor (pid {pid}) died")
+            return
+        self._root_pid = pid
+        asyncio.get_running_loop().add_reader(self._root_pidfd, self._ended, f"the root supervisor (pid {pid}) died")
+
+
+def wait_for_former_tree(run_dir: Path, *, limit_s: float = 2.0) -> None:
+    """Wait for the processes of a killed node in this run directory. They need some milliseconds to end."""
+    until = time.monotonic() + limit_s
+    while time.monotonic() < until and any(_is_served(path) for path in run_dir.iterdir()):
+        time.sleep(0.005)
+
+
+def _is_served(path: Path) -> bool:
+    if path.suffix == ".sock":
+        return False  # a socket of the main process
+    try:
+        if not stat.S_ISSOCK(path.lstat().st_mode):
+            return False
+        with socket.socket(socket.AF_UNIX) as probe:
+            probe.setblocking(False)
+            probe.connect(str(path))
+    except BlockingIOError:
+        return True  # a full backlog: a process listens
+    except OSError:
+        return False
+    return True
+
+
+# These two do without psutil: its import takes 0.9 MB, and its `children` reads every process of the machine.
+def _children(pid: int) -> list[int]:
+    try:
+        return [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+    except OSError:
+        return []  # it has ended; its descriptor reports that
+
+
+def _is_stopped(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][:1] == "T"
+    except OSError:
+        return False

@@ -1,0 +1,128 @@
+"""Start a node with `processes: single`, and what its process remembers across a restart."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+import majula
+from majula.config import LoadedConfig
+from majula.config.actor import ConfigActorSettings, config_settings
+from majula.config.children import busy_s
+from majula.messages.base import Role
+from majula.runner.directories import locked
+from majula.runner.plan import Plan
+from majula.runner.process import LOG_FILE
+from majula.runner.watchdog import TICK_S, Watchdog
+from majula.supervision import RestartBudget
+from majula.supervision.budget import BudgetLimits
+from majula.system import process
+
+COMMAND = [sys.executable, "-P", "-m", "majula.runner.single_node"]
+
+HUNG_S: Final = 10.0
+"""One loop does all the work of the node, and a restart costs every connection, so it gets longer than a role's process."""
+
+_ENDS_KEPT: Final = 64
+# Without `site`, it takes a third less memory.
+_WATCHDOG: Final = "import sys; sys.path.append(sys.argv[1]); from majula.runner.watchdog import main; main()"
+
+
+class End(msgspec.Struct, frozen=True):
+    """The end of one process. at: by `time.monotonic`. culprit: the role whose crash has caused it; empty: none."""
+
+    at: float
+    reason: str
+    tree: int
+    culprit: Role = ""
+
+
+class Memory(msgspec.Struct):
+    """What the runner of the other layouts keeps from one tree to the next. The watchdog keeps it for this one.
+
+    Args:
+        version: of Majula at the start of the node.
+        start, path, warnings: of the configuration at that start.
+        plan, drain_s: with the newest settings.
+        ends: the latest ones, oldest first.
+    """
+
+    version: str
+    node_id: str
+    start: ConfigActorSettings
+    path: str
+    warnings: tuple[str, ...]
+    plan: Plan
+    drain_s: float
+    started_at: float
+    is_terminal: bool
+    was_ready: bool = False
+    trees: int = 0
+    incarnations: dict[Role, int] = {}
+    unstored: dict[Role, bytes] = {}
+    ends: list[End] = []
+
+    def as_word(self) -> bytes:
+        """For a line to the watchdog."""
+        return base64.b64encode(msgspec.msgpack.encode(self))
+
+    @staticmethod
+    def of_word(word: bytes) -> Memory:
+        """Raises msgspec.ValidationError if another version has written it."""
+        return msgspec.msgpack.decode(base64.b64decode(word), type=Memory)
+
+    def note_end(self, reason: str, culprit: Role = "") -> None:
+        self.ends = [*self.ends[1 - _ENDS_KEPT :], End(time.monotonic(), reason, self.trees, culprit)]
+
+    def delays(self) -> dict[Role, tuple[End, float | None]]:
+        """The last end of each culprit, and the seconds until the restart after it; None: its restart budget is spent."""
+        limits = BudgetLimits()
+        budgets: dict[Role, RestartBudget] = {}
+        found: dict[Role, tuple[End, float | None]] = {}
+        for end in self.ends:
+            budget = budgets.setdefault(end.culprit, RestartBudget(limits))
+            delay_s = budget.died(end.at)
+            if delay_s is None:
+                budget.retried(end.at + limits.retry_s)
+            found[end.culprit] = end, delay_s
+        return found
+
+
+def run_watched(loaded: LoadedConfig, plan: Plan) -> int:
+    """Become the watchdog of this node. Returns its exit code.
+
+    Raises:
+        NodeExit: as `locked`.
+    """
+    config = loaded.config
+    memory = Memory(
+        version=majula.__version__,
+        node_id=config.node_id,
+        start=config_settings(loaded),
+        path=str(loaded.path or ""),
+        warnings=loaded.warnings,
+        plan=plan,
+        drain_s=config.drain_s,
+        started_at=time.monotonic() - process.age_s(),
+        is_terminal=os.isatty(2),
+    )
+    order = {
+        "command": COMMAND,
+        "memory": memory.as_word().decode(),
+        "hung_ticks": round((HUNG_S + busy_s(config)) / TICK_S),
+        "stop_signals": process.STOP_SIGNALS,
+        "reload_signals": process.RELOAD_SIGNALS,
+        "log_file": os.environ.get(LOG_FILE, ""),
+    }
+    with locked(config) as locks:
+        # The last argument is for `ps`.
+        command = [sys.executable, "-I", "-S", "-c", _WATCHDOG, str(Path(majula.__file__).parents[1]), config.node_id]
+        process.become(command, json.dumps(order).encode(), [number for lock in locks for number in lock.descriptors])
+        return Watchdog(order).run()

@@ -1,0 +1,287 @@
+"""The one process of a node with `processes: single`: the runner and all actors on one event loop. Only `watchdog` starts it.
+
+Where another layout starts a new tree, this process ends, and the next one goes on from its `Memory`.
+"""
+
+from __future__ import annotations
+
+from majula.api.cli.start import paused_collector
+
+with paused_collector():
+    import asyncio
+    import dataclasses
+    import json
+    import logging
+    import os
+    import signal
+    import sys
+    import threading
+    import time
+    from collections.abc import Callable
+    from contextlib import AsyncExitStack, closing, suppress
+    from pathlib import Path
+    from typing import NoReturn
+
+    import msgspec
+
+    import majula
+    from majula.actors.supervisor import SupervisorActor
+    from majula.actorsystem import sockets
+    from majula.actorsystem.address import outside_name
+    from majula.actorsystem.asker import Asker
+    from majula.actorsystem.local_endpoint import LocalEndpoint
+    from majula.actorsystem.process import describe, set_title
+    from majula.actorsystem.single import SingleSystem
+    from majula.config.actor import surroundings_at_start
+    from majula.config.load import read_node_config
+    from majula.errors import ConfigError
+    from majula.messages.auth import Unstored
+    from majula.messages.base import Address, Message, Role
+    from majula.messages.config import Condition, Prepare, Settings
+    from majula.messages.supervision import HostedEnded, RoleEntry, Start
+    from majula.runner.exits import BAD_CONFIG, CRASHED, OK, NodeExit
+    from majula.runner.first_listeners import open_at_start
+    from majula.runner.listeners import Listeners
+    from majula.runner.node import Node
+    from majula.runner.node_log import LogBridge
+    from majula.runner.single import Memory
+    from majula.runner.tree import Hearers, Tree, TreeEnded
+    from majula.runner.watchdog import TICK_S
+    from majula.supervision import SupervisorSettings
+    from majula.supervision.budget import BudgetLimits
+    from majula.system import process
+
+_log = logging.getLogger("majula.runner.single_node")
+
+_BARRED_S = BudgetLimits().retry_s / 2
+"""Long enough for its supervisor to put a role into quarantine, and over before that one tries it again."""
+
+
+class Leash:
+    """The pipes to the watchdog; `watchdog` describes their lines. No other code gets them as standard input and output.
+
+    Attributes:
+        pid, memory, reason: the first line.
+    """
+
+    def __init__(self) -> None:
+        process.end_with_parent()
+        self._input, self._output = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
+        with open(os.devnull, "rb") as nothing:
+            os.dup2(nothing.fileno(), 0)
+        os.dup2(2, 1)
+        line = self._input.readline()
+        if not line.endswith(b"\n"):
+            os._exit(CRASHED)
+        pid, self.memory, reason = line[:-1].split(b" ", 2)
+        self.pid, self.reason = int(pid), reason.decode()
+
+    def listen(self, on_word: Callable[[bytes], None]) -> None:
+        """Call this in a thread with each further line. The process ends with the watchdog, also while its loop hangs."""
+
+        def read() -> None:
+            for line in self._input:
+                on_word(line.strip())
+            os._exit(CRASHED)
+
+        threading.Thread(target=read, name="watchdog", daemon=True).start()
+
+    def say(self, word: bytes, rest: bytes = b"") -> None:
+        try:
+            self._output.write(b"%s %s\n" % (word, rest) if rest else word + b"\n")
+            self._output.flush()
+        except OSError:
+            os._exit(CRASHED)
+
+
+class SingleTree(Tree):
+    """The supervisors and actors on the runner's loop. why_barred: see `SingleSystem`."""
+
+    def __init__(self, endpoint: LocalEndpoint, start: Start, hearers: Hearers, *, why_barred: Callable[[Role], str]) -> None:
+        super().__init__(start, hearers, Asker(self._take))
+        self._endpoint = endpoint
+        self._outside.attach(endpoint)
+        self._system = SingleSystem(endpoint, on_spoiled=self._on_spoiled, why_barred=why_barred)
+        self._is_ending = False
+
+    async def serve(self, settings: SupervisorSettings) -> None:
+        self._end = self._endpoint.loop.create_future()
+        self._root = self._system.create(SupervisorActor, self._outside.address, self._start.role)
+        await self._run_root(settings)
+
+    async def drain(self, deadline_s: float) -> bool:
+        self._is_ending = True
+        return await super().drain(deadline_s)
+
+    async def stop(self, patience_s: float) -> bool:
+        self._is_ending = True
+        return await super().stop(patience_s)
+
+    def end(self) -> None:
+        """The end of the process does the rest."""
+        self._endpoint.stopped = True
+
+    def _on_spoiled(self, role: Role, reason: str) -> bool:
+        if not self._is_ending:  # else the others still stop in order
+            self._ended(f"{role}: {reason}", culprit=role)
+        return not self._is_ending
+
+    def _take(self, message: Message, sender: Address) -> None:
+        if isinstance(message, HostedEnded):
+            self._ended(f"the root supervisor ended: {message.reason}")
+        super()._take(message, sender)
+
+
+class SingleNode(Node):
+    """The runner below the watchdog."""
+
+    def __init__(self, leash: Leash, memory: Memory) -> None:
+        loaded = read_node_config(memory.start.text, memory.start.name, surroundings_at_start(memory.start, memory.node_id))
+        loaded = dataclasses.replace(loaded, path=Path(memory.path) if memory.path else None, warnings=memory.warnings)
+        super().__init__(loaded, memory.plan, pid=leash.pid, started_at=memory.started_at, is_terminal=memory.is_terminal)
+        self._leash, self._memory = leash, memory
+        self._trees, self._is_ready, self._reloader.drain_s = memory.trees, memory.was_ready, memory.drain_s
+        self._incarnations, self._unstored = memory.incarnations, memory.unstored
+        if leash.reason and not (memory.ends and memory.ends[-1].tree == memory.trees):  # else that process knew its reason
+            memory.note_end(leash.reason)
+        for end in memory.ends:
+            self._board.tree_ended(end.reason, end.tree, end.at)
+        self._delays = memory.delays()
+
+    def _run(self) -> int:
+        asyncio.set_event_loop(self._loop)
+        set_title(f"majula {self._config.node_id} runner")
+        self._leash.listen(self._on_word)
+        LogBridge.install(self._log, self._config.node_id, self._config.log.level)
+        with closing(Listeners(())) as listeners:
+            if self._memory.ends:
+                with suppress(NodeExit):  # the actors ask for closed sockets again and again
+                    open_at_start(listeners, self._plan.listeners, self._loaded)
+            else:
+                open_at_start(listeners, self._plan.listeners, self._loaded)
+                self._warn()
+            self._preload()
+            return self._run_trees(listeners)
+
+    async def _open(self, opened: AsyncExitStack) -> None:
+        own = self._listeners.by_name()
+        sockets.lenders[str(self._run_dir)] = lambda obstacles: sockets.answer_to(obstacles, own, self._on_sockets_asked)
+        await super()._open(opened)
+        self._beat()
+
+    def _run_tree(self) -> None:
+        if self._memory.ends:
+            self._recover()
+        try:
+            if not self._signals:
+                super()._run_tree()
+        except (NodeExit, TreeEnded):
+            raise
+        except Exception as error:  # of a callback on the loop, which belongs to the runner or to any actor
+            raise TreeEnded(describe(error)) from error
+
+    def _recover(self) -> None:
+        """A role that has spent its budget stays out, and the others start at once."""
+        end = self._memory.ends[-1]
+        self._say("tree.died", "error", reason=end.reason)
+        delay_s = self._delays[end.culprit][1]
+        if delay_s is None and not end.culprit:
+            raise NodeExit(CRASHED, end.reason)
+        self._pause(end.reason, delay_s or 0.0)
+
+    def _new_tree(self, start: Start, hearers: Hearers) -> SingleTree:
+        self._keep()
+        endpoint = LocalEndpoint(self._loop, str(self._run_dir), outside_name())
+        return SingleTree(endpoint, start, hearers, why_barred=self._why_barred)
+
+    def _why_barred(self, role: Role) -> str:
+        end, delay_s = self._delays.get(role, (None, 0.0))
+        is_barred = end is not None and delay_s is None and time.monotonic() < end.at + _BARRED_S
+        return end.reason.removeprefix(f"{role}: ") if end is not None and is_barred else ""
+
+    def _tree_ended(self, ended: TreeEnded) -> None:
+        if self._signals or ended.is_final:
+            self._say("tree.died", "error", reason=ended.reason)
+            if self._signals:
+                return
+            raise NodeExit(CRASHED, ended.reason)
+        self._memory.note_end(ended.reason, ended.culprit)
+        self._keep()
+        os._exit(CRASHED)
+
+    def _close_loop(self) -> None:
+        """Nothing: it may have tasks of actors that were not stopped, and the process ends."""
+
+    def _notify(self, state: str) -> None:
+        self._leash.say(b"notify", state.encode())
+
+    def _print(self, text: str) -> None:
+        self._leash.say(b"print", json.dumps(text).encode())
+
+    def _beat(self) -> None:
+        self._leash.say(b"alive")
+        self._loop.call_at(round(self._loop.time()) + TICK_S, self._beat)  # on whole seconds the loop wakes anyway
+
+    def _keep(self) -> None:
+        memory = self._memory
+        memory.plan, memory.drain_s, memory.trees, memory.was_ready = (
+            self._plan,
+            self._reloader.drain_s,
+            self._trees,
+            self._is_ready,
+        )
+        self._leash.say(b"keep", memory.as_word())
+
+    def _on_word(self, word: bytes) -> None:
+        on_signal = self._on_signal if word == b"stop" else self._on_hangup
+        self._in_loop(lambda: on_signal(0, None))
+
+    def _on_signal(self, number: int, frame: object) -> None:
+        self._on_stop_asked(now=False)
+
+    def _on_stop_asked(self, now: bool) -> None:
+        self._leash.say(b"exit", b"%d" % OK)
+        super()._on_stop_asked(now)
+
+    def _on_roles(self, running: dict[Role, RoleEntry]) -> None:
+        super()._on_roles(running)
+        self._keep()
+
+    def _on_config(self, message: Settings | Condition | Prepare | Unstored, sender: Address) -> None:
+        super()._on_config(message, sender)
+        if isinstance(message, Settings):
+            self._delays.clear()  # the change may be the cure of a barred role
+        if isinstance(message, Settings | Unstored):
+            self._keep()
+
+
+def _run(leash: Leash) -> int:
+    try:
+        memory = Memory.of_word(leash.memory)
+    except msgspec.ValidationError:
+        memory = None
+    if memory is None or memory.version != majula.__version__:
+        raise NodeExit(CRASHED, f"{leash.reason}, and another version is installed by now: start the node again")
+    try:
+        return SingleNode(leash, memory).run()
+    except ConfigError as error:
+        raise NodeExit(BAD_CONFIG, "\n".join(error.problems) or error.message) from error
+
+
+def main() -> NoReturn:
+    """Run the node, and tell the watchdog its exit code."""
+    for number in (*process.STOP_SIGNALS, *process.RELOAD_SIGNALS):
+        signal.signal(number, lambda *_: None)  # a terminal or systemd sends them to both, and the watchdog passes them on
+    leash = Leash()
+    try:
+        code = _run(leash)
+    except NodeExit as error:
+        os.write(2, f"majula: {error.reason}\n".encode(errors="backslashreplace"))
+        code = error.code
+    leash.say(b"exit", b"%d" % code)
+    sys.stderr.flush()
+    os._exit(code)  # without waiting for threads: one may wait for a stalled disk
+
+
+if __name__ == "__main__":
+    main()

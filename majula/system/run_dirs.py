@@ -1,0 +1,36 @@
+"""Whether other users could reach the sockets in a run directory, or put their own in its place."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from pathlib import Path
+
+from majula.system import files
+
+
+def why_unsafe(path: Path) -> str:
+    """The cause and the next step; empty: it is a directory to which only this user has access."""
+    found = os.lstat(path)
+    if reason := next(filter(None, map(_why_replaceable, path.parents)), ""):
+        return reason
+    if not stat.S_ISDIR(found.st_mode):
+        return f"{path}: not a directory"
+    if sys.platform != "win32":
+        if found.st_uid != os.geteuid():
+            return f"{path}: belongs to user {found.st_uid}, not to {os.geteuid()}; set another run_dir"
+        if stat.S_IMODE(found.st_mode) != 0o700:
+            return f"{path}: has mode {stat.S_IMODE(found.st_mode):04o}, must be 0700 (chmod 700 {path})"
+    return files.why_not_private(path)
+
+
+def _why_replaceable(folder: Path) -> str:
+    """A user who owns a directory, or can write to it, can rename its files; in a sticky one (`/tmp`) only their own."""
+    if sys.platform != "win32":  # Windows renames no folder above an open file, and the node keeps its lock file open
+        found = os.stat(folder)
+        if found.st_uid not in (0, os.geteuid()):
+            return f"{folder}: belongs to user {found.st_uid}, who could replace what is in it; set another run_dir"
+        if found.st_mode & stat.S_IWOTH and not found.st_mode & stat.S_ISVTX:
+            return f"{folder}: every user may replace what is in it (mode {stat.S_IMODE(found.st_mode):04o})"
+    return ""
