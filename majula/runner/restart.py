@@ -94,7 +94,8 @@ def check_restart(pid: int, file: Path, status: dict[str, Any], former: Way, con
     problems = [*damaged_files(data_dir, name), *_unusable_paths(former)]
     try:
         with paused_collector(), without_authorities():
-            for module in ("majula.runner.node", *make_plan(config).modules):
+            runner = "majula.runner.single_node" if config.processes == "single" else "majula.runner.forked_node"
+            for module in (runner, *make_plan(config).modules):
                 importlib.import_module(module)
     except ImportError as error:
         problems.append(f"the installation is incomplete: {error}")
