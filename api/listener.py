@@ -199,6 +199,13 @@ class _NewConnection(asyncio.Protocol):
             listener.ended(self, failed=failed)
 
 
+class RefusedConnection(asyncio.Protocol):
+    """Ends at once. It stands in for a closed port where `stop_listening` cannot close one."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        cast(asyncio.Transport, transport).abort()
+
+
 def server_context(cert_file: str, key_file: str) -> ssl.SSLContext:
     """TLS 1.2 or newer with this certificate, for HTTP/1.1 and the native port. Reads two small files.
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import os
+import socket
 import ssl
-from typing import Any
+from typing import Any, TypeGuard
+
+from majula.system.sockets import error_text
 
 DIAL_S = 5.0
 """Timeout for connecting, TLS included. A SYN that is lost twice is sent again after 3 s."""
@@ -30,6 +32,10 @@ def describe(error: Exception) -> str:
     if isinstance(error, ssl.SSLError):  # its number is not an errno
         cause = (getattr(error, "reason", "") or "the connection was closed").lower().replace("_", " ")
         return f"no TLS there ({cause}): check that it is a node, and that `tls` is the same on both sides"
-    number = getattr(error, "errno", None)
     # asyncio's own text has the address, but not the reason. A reset during the TLS handshake has neither number nor text.
-    return os.strerror(number) if isinstance(number, int) and number > 0 else str(error)[:200] or "the connection was closed"
+    return error_text(error) if has_errno(error) else str(error)[:200] or "the connection was closed"
+
+
+def has_errno(error: BaseException) -> TypeGuard[OSError]:
+    """Whether `error_text` knows its cause."""
+    return isinstance(error, OSError) and not isinstance(error, socket.gaierror) and (error.errno or 0) > 0

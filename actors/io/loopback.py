@@ -5,30 +5,26 @@ A Unix socket would be simpler, but it has no reset, and its full queue refuses 
 - The listener asks the kernel who has connected (`peer_of`).
 - Whoever may dial an address holds it with a bound socket (`reserve`, `share`). Only the same user can bind it again, so no other
   user gets the requests while the tunnel actor does not listen.
+
+Only Linux has both. On other systems no such socket can be bound.
 """
 
 from __future__ import annotations
 
 import contextlib
-import errno
 import socket
-import struct
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 from zlib import crc32
 
+from majula.system.sockets import look_up_tcp, share_port
 from majula.tunnel.expose import INTERNAL_NETWORK
 
 Endpoint = tuple[str, int]
 
 _PORT = 61_077  # above the ports that Linux gives to outgoing connections
 _ATTEMPTS = 8
-
-# sock_diag(7)
-_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST = 4, 20, 1
-_REQUEST = struct.Struct("=IHHII BBxxI 4s16s16sI8s")  # nlmsghdr, inet_diag_req_v2
-_ANSWER = struct.Struct("=4xH10x xBxx48x 4xI4xII")  # of nlmsghdr the type; of inet_diag_msg state, rqueue, uid and inode
-_ALL_STATES, _NO_COOKIE, _TCP_LISTEN = 0xFFFF_FFFF, b"\xff" * 8, 10
+_TCP_LISTEN = 10
 
 
 class Peer(NamedTuple):
@@ -63,14 +59,14 @@ def _bound(endpoint: Endpoint, *, is_shared: bool) -> socket.socket:
     bound = socket.socket()
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # past the connections of a former listener
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, is_shared)
+        share_port(bound, is_shared=is_shared)
         bound.bind(endpoint)
         if not is_shared:
             # With SO_REUSEADDR, `bind` may skip the search for other holders; `listen` never does. The address stays bound.
             bound.listen()
             bound.shutdown(socket.SHUT_RDWR)
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)  # it would let any user bind beside a socket that only holds
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        share_port(bound, is_shared=True)
     except OSError:
         bound.close()
         raise
@@ -83,7 +79,7 @@ def listening(endpoint: Endpoint) -> socket.socket:
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # its connections inherit it
         bound.listen()
-        if _look_up(endpoint, ("0.0.0.0", 0)) is None:  # noqa: S104 - a listener has no remote address
+        if look_up_tcp(endpoint, ("0.0.0.0", 0)) is None:  # noqa: S104 - a listener has no remote address
             raise OSError("this kernel does not say which user has connected: it needs sock_diag (the module tcp_diag)")
     except OSError:
         bound.close()
@@ -111,7 +107,7 @@ class SharedAddresses:
 def peer_of(connection: Any) -> Peer | None:
     """None: no process has the other end of this IPv4 connection any more, or the kernel does not say."""
     try:
-        found = _look_up(connection.getpeername(), connection.getsockname())
+        found = look_up_tcp(connection.getpeername(), connection.getsockname())
     except OSError:
         return None
     if found is None:
@@ -119,30 +115,3 @@ def peer_of(connection: Any) -> Peer | None:
     state, unread_bytes, uid, inode = found
     # Without the connection, the kernel names a listener at its port. A closed socket has no inode, and may have uid 0.
     return Peer(uid, unread_bytes) if inode and state != _TCP_LISTEN else None
-
-
-def _look_up(local: Endpoint, remote: Endpoint) -> tuple[int, ...] | None:
-    """State, unread bytes, uid and inode of a TCP socket. The kernel has answered when `send` returns."""
-    header = (_REQUEST.size, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 0, 0)
-    which = (struct.pack("!HH", local[1], remote[1]), socket.inet_aton(local[0]), socket.inet_aton(remote[0]), 0, _NO_COOKIE)
-    try:
-        with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, _NETLINK_SOCK_DIAG) as kernel:
-            kernel.send(_REQUEST.pack(*header, socket.AF_INET, socket.IPPROTO_TCP, _ALL_STATES, *which))
-            answer = kernel.recv(1_024)
-    except OSError as error:
-        if error.errno in (errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT):
-            return None
-        raise
-    kind, *found = _ANSWER.unpack_from(answer.ljust(_ANSWER.size, b"\0"))
-    return tuple(found) if kind == _SOCK_DIAG_BY_FAMILY else None
-
-
-def is_own_address(address: str) -> bool:
-    """Whether this machine has this IP address."""
-    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            # Sends nothing. The kernel chooses the source address, which for an own address is this address itself.
-            probe.connect((address, 9))
-            return bool(probe.getsockname()[0] == address)
-        except OSError:
-            return False

@@ -7,45 +7,24 @@ machine a datagram came. A client accepts a reply from that address only.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
 import socket
-import struct
 import sys
 from collections.abc import Callable
 from itertools import groupby, islice
 from typing import Any
 
-Ancillary = list[tuple[int, int, bytes]]
-"""To which address of this machine a datagram came, in the form in which a reply from there is sent."""
+from majula.system.sockets import Ancillary, allow_large_datagrams, enable_offload, receive_datagram, send_datagram, set_buffer
 
 # In one turn of the loop, so that one busy client does not keep it.
 _READS = 64
 # What the kernel keeps while this process is busy; it may allow less.
 _KERNEL_BYTES = 1 << 20
-_DATAGRAM_BYTES = 65_535
-_ANCILLARY_BYTES = 128
 
-_IP_PKTINFO = 8  # of Linux; Python's `socket` does not name it
-_UDP_SEGMENT, _UDP_GRO = 103, 104  # likewise
+_UDP_SEGMENT = 103  # of Linux, which alone has offload; Python's `socket` does not name it
 # For one call with segmentation: the kernel takes 64 datagrams and 64 KiB at most.
 _BATCH, _BATCH_BYTES = 64, 65_000
 _BATCH_KERNEL_BYTES = 4 << 20
-_INFO4, _INFO6 = struct.Struct("=I4s4s"), struct.Struct("=16sI")
-
-
-def tell_destinations(sock: socket.socket) -> None:
-    """Let a bound socket tell to which address of this machine each datagram came."""
-    if sock.family == socket.AF_INET6:
-        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
-    else:
-        sock.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
-
-
-def with_ttl(host: str, ttl: int) -> Ancillary:
-    """Send a datagram to this IP address with it, and router number `ttl` drops the datagram."""
-    level, kind = (socket.IPPROTO_IPV6, socket.IPV6_HOPLIMIT) if ":" in host else (socket.IPPROTO_IP, socket.IP_TTL)
-    return [(level, kind, struct.pack("=i", ttl))]
 
 
 class UdpSocket:
@@ -66,7 +45,8 @@ class UdpSocket:
         self._loop, self._sock, self._on_received, self._on_refused = loop, sock, on_received, on_refused
         self._is_closed = False
         sock.setblocking(False)
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _KERNEL_BYTES)
+        set_buffer(sock, socket.SO_RCVBUF, _KERNEL_BYTES)
+        allow_large_datagrams(sock)
         loop.add_reader(sock.fileno(), self._read)
 
     def send(self, data: bytes, to: Any = None, ancillary: Ancillary | None = None) -> bool:
@@ -74,7 +54,7 @@ class UdpSocket:
         if self._is_closed:
             return False
         try:
-            self._sock.sendmsg((data,), ancillary or (), 0, to)
+            send_datagram(self._sock, data, to, ancillary)
         except BlockingIOError:
             return False
         except OSError as error:
@@ -93,13 +73,13 @@ class UdpSocket:
             if self._is_closed:
                 return
             try:
-                data, ancillary, _flags, sender = self._sock.recvmsg(_DATAGRAM_BYTES, _ANCILLARY_BYTES)
+                data, sender, ancillary = receive_datagram(self._sock)
             except BlockingIOError:
                 return
             except OSError as error:
                 self._failed(error)
                 return
-            self._on_received(data, sender, [_reply_from(*one) for one in ancillary])
+            self._on_received(data, sender, ancillary)
 
     def _failed(self, error: OSError) -> None:
         # uvloop no longer watches a socket that had an error.
@@ -126,11 +106,8 @@ class BatchSocket(UdpSocket):
         super().__init__(loop, sock, self._split, on_refused)
         self._on_batch = on_batch
         for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
-            sock.setsockopt(socket.SOL_SOCKET, option, _BATCH_KERNEL_BYTES)
-        self.has_offload = False
-        with contextlib.suppress(OSError):  # before Linux 5.0
-            sock.setsockopt(socket.IPPROTO_UDP, _UDP_GRO, 1)
-            self.has_offload = True
+            set_buffer(sock, option, _BATCH_KERNEL_BYTES)
+        self.has_offload = enable_offload(sock)
 
     @property
     def buffer_bytes(self) -> tuple[int, int]:
@@ -152,7 +129,7 @@ class BatchSocket(UdpSocket):
         segment = (socket.IPPROTO_UDP, _UDP_SEGMENT, len(batch[0]).to_bytes(2, sys.byteorder))
         try:
             if not self._is_closed:
-                self._sock.sendmsg((b"".join(batch),), [*ancillary, segment], 0, to)
+                send_datagram(self._sock, b"".join(batch), to, [*ancillary, segment])
         except OSError as error:
             if error.errno in (errno.EIO, errno.EINVAL, errno.EMSGSIZE):
                 return False
@@ -167,14 +144,3 @@ class BatchSocket(UdpSocket):
             self._on_batch([data[at : at + size] for at in range(0, len(data), size)], sender, addresses)
         else:
             self._on_batch([data], sender, ancillary)
-
-
-def _reply_from(level: int, kind: int, data: bytes) -> tuple[int, int, bytes]:
-    """The address to which a datagram came, as the source of the reply. The kernel chooses the interface by the route."""
-    if level == socket.IPPROTO_UDP:
-        return level, kind, data  # for `BatchSocket`
-    if level == socket.IPPROTO_IP:
-        _interface, address, _destination = _INFO4.unpack(data)
-        return level, kind, _INFO4.pack(0, address, bytes(4))
-    address, _interface = _INFO6.unpack(data)
-    return level, kind, _INFO6.pack(address, 0)

@@ -19,7 +19,7 @@ from time import perf_counter
 from typing import Any
 
 from majula.actors.io.dialing import joined
-from majula.actors.io.udp import Ancillary, BatchSocket, tell_destinations
+from majula.actors.io.udp import BatchSocket
 from majula.actors.link.sockets import LinkSocket, SocketOwner
 from majula.actors.link.tls import Certificate
 from majula.inbound.meter import READ_COST_BYTES, TRUSTED_READ_BYTES, TRUSTED_TURN_S
@@ -29,6 +29,7 @@ from majula.kcp.cookies import COOKIE_BYTES, Cookies
 from majula.kcp.segments import ACCEPT, COOKIE, DATAGRAM_BYTES, HEADER, HELLO, PUSH, TELL_WINDOW, UNKNOWN, control
 from majula.link.admission import STRANGER_BYTES, ConnectionAdmission
 from majula.link.handshake import HANDSHAKE_S
+from majula.system.sockets import Ancillary, tell_destinations
 
 Send = Callable[[list[bytes]], None]
 """Sends datagrams to one peer, or loses them."""

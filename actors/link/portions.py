@@ -7,30 +7,28 @@ Nothing overtakes what a socket was given, and on a slow path the kernel would a
 
 BBR lowers its estimate of the rate only while much is unsent, and ignores loss. With small portions it can keep overrunning a
 slow router, and every frame then waits for repetitions. Such a connection is moved to a congestion control that heeds loss.
+
+Only Linux tells how much is unsent. Elsewhere portions are fixed, and the socket's own buffer bounds what waits.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
-import socket
-import struct
 from collections.abc import Callable
 from typing import Any
 
 from majula.link.send_queue import TAKE_BYTES
 from majula.rates import FadingSum
+from majula.system.sockets import leave_bbr, limit_unsent, tcp_progress
 
 PACKET_BYTES = 1_150
 """The shortest portion. With the headers of a piece and of TLS it fits into one packet, also of KCP."""
+_FIXED_BYTES = 64 << 10
 _RECENT_S = 0.02
 _LONGEST_S, _SHORTEST_S = 0.005, 0.0005  # of a portion, at the rate of the path
 _SLOW_S = 1.0  # how long a path counts as slow after a wait
-# Of `struct tcp_info`: rtt (us), total_retrans, notsent_bytes, min_rtt (us), data_segs_out.
-_TCP_INFO = struct.Struct("=68xI28xI40xII4xI")
 _JUDGED_SEGMENTS, _OVERRUN_SHARE, _QUEUE_US = 48, 0.2, 10_000
-_TCP_NOTSENT_LOWAT = getattr(socket, "TCP_NOTSENT_LOWAT", 25)  # writable: less than half of this is unsent
 
 
 class Portions:
@@ -64,8 +62,8 @@ class Portions:
             if 2 * self.unsent_bytes >= self._portion_bytes:
                 self._wait()
                 return 0
-        except OSError:  # the connection has just ended, or no descriptor is left: the transport's own limit applies
-            return first_bytes
+        except OSError:  # no figures, the connection has just ended, or no descriptor is left: the transport's own limit applies
+            return first_bytes if self._portion_bytes else max(first_bytes, _FIXED_BYTES)
         return self._portion_bytes
 
     def close(self) -> None:
@@ -76,8 +74,7 @@ class Portions:
             self._watched = -1
 
     def _measure(self, first_bytes: int) -> None:
-        info = self._connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-        rtt_us, repeats, unsent_bytes, shortest_us, segments = _TCP_INFO.unpack(info.ljust(_TCP_INFO.size, b"\0"))
+        rtt_us, repeats, unsent_bytes, shortest_us, segments = tcp_progress(self._connection)
         now = self._loop.time()
         rate = self._recent.add(max(0, self.unsent_bytes - unsent_bytes), now) / _RECENT_S
         self.unsent_bytes = unsent_bytes
@@ -87,20 +84,12 @@ class Portions:
             least_bytes, portion_s = first_bytes, _LONGEST_S
         if not 0 <= (sent := segments - self._judged_segments) < _JUDGED_SEGMENTS:  # the counter wraps
             if repeats - self._judged_repeats > _OVERRUN_SHARE * sent > 0 and rtt_us > 2 * shortest_us + _QUEUE_US:
-                self._leave_bbr()
+                leave_bbr(self._connection)  # loss on a path without a queue is what BBR is chosen for
             self._judged_segments, self._judged_repeats = segments, repeats
         portion_bytes = max(least_bytes, min(int(rate * portion_s), TAKE_BYTES))
         if portion_bytes != self._portion_bytes:
-            self._connection.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, portion_bytes)
+            limit_unsent(self._connection, portion_bytes)
             self._portion_bytes = portion_bytes
-
-    def _leave_bbr(self) -> None:
-        """Many packets are lost behind a full queue. Loss on a path without a queue is what BBR is chosen for."""
-        if self._connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16).startswith(b"bbr"):
-            for name in (b"cubic", b"reno"):  # any user may choose the latter
-                with contextlib.suppress(OSError):
-                    self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, name)
-                    return
 
     def _wait(self) -> None:
         if self._watched < 0:

@@ -21,6 +21,7 @@ from majula.link.connections import Connection
 from majula.link.dialing import Dialer
 from majula.link.handshake import HANDSHAKE_S
 from majula.link.send_queue import TAKE_BYTES
+from majula.system.sockets import bind_port, limit_silence, writer_of
 
 _log = logging.getLogger(__name__)
 
@@ -177,7 +178,7 @@ class LinkSocket(asyncio.Protocol):
         """Write frames."""
         if self._transport is not None and not self._is_closing:
             data = frames[0] if len(frames) == 1 else b"".join(frames)
-            self._transport.write(data)
+            writer_of(self._transport)(data)
             if self._portions is not None:
                 self._portions.unsent_bytes += len(data)
 
@@ -203,7 +204,7 @@ def tune(connection: Any, *, silence_s: float) -> None:
     with contextlib.suppress(OSError):  # an old kernel lacks some, which costs speed only
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # The kernel closes the connection if written data is not acknowledged for so long, so it detects half-open ones too.
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, max(1_000, round(3_000 * silence_s)))
+        limit_silence(connection, max(1_000, round(3_000 * silence_s)))
 
 
 class Listener:
@@ -247,7 +248,7 @@ class Listener:
                 return
             try:
                 connection, where = self._listener.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except (BlockingIOError, InterruptedError, ConnectionError):
                 return
             except OSError as error:  # no descriptor is left
                 _log.warning("link.no_descriptor", extra={"reason": error.strerror})
@@ -300,8 +301,7 @@ def bind(address: str, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.s
     host, port = split(address)
     listener = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind)
     try:
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)
-        listener.bind((host, port))
+        bind_port(listener, (host, port))
         if kind == socket.SOCK_STREAM:
             listener.listen(_BACKLOG)
     except OSError:

@@ -13,10 +13,11 @@ from pathlib import Path
 
 import psutil
 
-from majula.actors.io.loopback import Endpoint, is_own_address
+from majula.actors.io.loopback import Endpoint
 from majula.proxy.entries import Service
 from majula.proxy.upstreams import PERMIT_CACHED_S, direct_address
 from majula.system import linux
+from majula.system.sockets import is_own_address
 from majula.tunnel.settings import TunnelSettings
 
 _MOST_GIVEN = 16_384  # further addresses are left to the tunnel actor

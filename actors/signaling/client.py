@@ -18,12 +18,14 @@ from zlib import crc32
 
 import aiohttp
 import psutil
+from aiohttp.client_proto import ResponseHandler
+from aiohttp.tracing import Trace
 
 from majula import __version__, roles
 from majula.actors.io.approaching import NotReached, reach
 from majula.actors.io.dialing import DIAL_S, describe, joined
 from majula.actors.io.proxy_file import read_variables
-from majula.actors.io.udp import Ancillary, BatchSocket, tell_destinations
+from majula.actors.io.udp import BatchSocket
 from majula.actors.signaling.websocket import HandshakeRefused, SignalingSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.api.tls import verifying_context
@@ -40,6 +42,7 @@ from majula.signaling.approaches import OWN_PATH, WEB_SOCKET, Approach
 from majula.signaling.forward_proxy import ProxyVariables, RefusedPassword
 from majula.signaling.operations import NetcheckAnswer
 from majula.signaling.protocol import CopyRefused, Lookup, Nodes, Packets, Refusal, Report, Welcome, decode, encode, packets
+from majula.system.sockets import Ancillary, bind_port, open_local, tell_destinations
 
 _RECONNECT_S = 5.0  # at most: relayed links are down meanwhile
 _CHECK_S = 20.0  # NATs forget a mapping after 30 s and more
@@ -188,9 +191,9 @@ class SignalingClient:
         host = "127.0.0.1" if self._settings.is_loopback else ""
         try:
             # Above the ports that Linux hands out, and the same at each start.
-            bound.bind((host, self._settings.local_port or 61_000 + crc32(self._actor.node_id.encode()) % 4_000))
+            bind_port(bound, (host, self._settings.local_port or 61_000 + crc32(self._actor.node_id.encode()) % 4_000))
         except OSError as error:
-            bound.bind((host, 0))
+            bind_port(bound, (host, 0))
             if self._settings.local_port:
                 self._actor.event("signaling.port_refused", port=self._settings.local_port, reason=describe(error))
         tell_destinations(bound)
@@ -244,9 +247,7 @@ class SignalingClient:
         lost_at = loop.time()
         while True:
             try:
-                async with aiohttp.ClientSession(
-                    connector=aiohttp.UnixConnector(f"{self._actor.run_dir}/{WEB_SOCKET}")
-                ) as session:
+                async with aiohttp.ClientSession(connector=_LocalConnector(f"{self._actor.run_dir}/{WEB_SOCKET}")) as session:
                     async with asyncio.timeout(HANDSHAKE_S):
                         sock = SignalingSocket(await session.ws_connect(f"ws://localhost{OWN_PATH}", autoping=False))
                         welcome = await self._welcome(sock)
@@ -393,6 +394,24 @@ class SignalingClient:
         self.problem = problem
         self.has_tried.set()
         self._on_change()
+
+
+class _LocalConnector(aiohttp.BaseConnector):
+    """Connects to a local socket."""
+
+    def __init__(self, path: str) -> None:
+        super().__init__()
+        self._path = path
+
+    async def _create_connection(
+        self,
+        req: aiohttp.ClientRequest,
+        traces: list[Trace],
+        timeout: aiohttp.ClientTimeout,  # noqa: ASYNC109 - as aiohttp calls it
+    ) -> ResponseHandler:
+        handler = ResponseHandler(self._loop)
+        await open_local(self._loop, handler, self._path)
+        return handler
 
 
 async def _resolve_ipv4(name: str) -> tuple[str, ...]:

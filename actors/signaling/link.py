@@ -20,7 +20,6 @@ from pathlib import Path
 
 from majula import findings, roles
 from majula.actors.io.dialing import DIAL_S, describe, joined
-from majula.actors.io.udp import Ancillary, with_ttl
 from majula.actors.link.actor import LinkActor
 from majula.actors.link.kcp import KcpEndpoint
 from majula.actors.link.sockets import LinkSocket
@@ -40,6 +39,7 @@ from majula.nat.netcheck import Endpoint
 from majula.nat.ways import KEY_BYTES, PROBE, PROBE_ANSWER, Ways
 from majula.signaling.operations import NETCHECK, NetcheckAnswer, NetcheckRequest
 from majula.signaling.protocol import Nodes, Packets, Welcome
+from majula.system.sockets import Ancillary, with_ttl
 from majula.wire.frames import encode_frame
 
 _LISTED = 10_000  # names that are taken from the server

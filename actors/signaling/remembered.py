@@ -18,7 +18,6 @@ import msgspec
 from majula import roles
 from majula.actors.io.dialing import joined
 from majula.actors.io.late_write import PATIENCE_S
-from majula.actors.io.udp import with_ttl
 from majula.actors.signaling.client import SignalingClient
 from majula.actorsystem.actor import MajulaActor
 from majula.datadir import FORMAT, decode_stored, load_file, store_file
@@ -29,6 +28,7 @@ from majula.messages import link
 from majula.nat.locating import OPENER_TTL, Locator
 from majula.nat.netcheck import Endpoint
 from majula.nat.remembered import Remembered, still_valid, with_ways
+from majula.system.sockets import with_ttl
 
 _log = logging.getLogger(__name__)
 

@@ -10,6 +10,7 @@ import secrets
 import socket
 import time
 from collections.abc import Collection, Iterable
+from functools import partial
 from ipaddress import ip_address
 from math import inf
 from typing import Any, cast
@@ -19,7 +20,7 @@ from aiohttp import web
 
 from majula import roles
 from majula.actors.io.dialing import joined
-from majula.actors.io.udp import Ancillary, UdpSocket, tell_destinations
+from majula.actors.io.udp import UdpSocket
 from majula.actors.signaling.joining import PATHS, JoiningPort
 from majula.actors.signaling.websocket import SignalingSocket
 from majula.actorsystem.actor import MajulaActor
@@ -43,6 +44,7 @@ from majula.signaling.operations import NODES, RegisteredAnswer, RegisteredLine,
 from majula.signaling.protocol import COPIES, FALLBACK, CopyRefused, Refusal, Welcome, encode
 from majula.signaling.registry import Registration, Registry
 from majula.signaling.settings import SignalingSettings
+from majula.system.sockets import Ancillary, Server, bind_local, remove_stale, serve_local, tell_destinations
 from majula.wire.mesh import HelloLink
 
 _CONNECTIONS_PER_S = 1_000  # about what one core can verify
@@ -66,19 +68,18 @@ class _CopyError(Conflict):
 class _Connection(web.RequestHandler):
     """One connection. It has 5 s to become the WebSocket of a registered node. is_local: it has come by the Unix socket."""
 
-    def __init__(self, server: web.Server, admission: ConnectionAdmission) -> None:
+    def __init__(self, server: web.Server, admission: ConnectionAdmission, *, is_local: bool) -> None:
         super().__init__(server, loop=asyncio.get_running_loop(), access_log=None, auto_decompress=False)  # type: ignore[arg-type]  # as documented
         self._admission = admission
         self._deadline: asyncio.TimerHandle | None = None
         self._is_admitted = False
         self.peer: netcheck.Endpoint = ("", 0)
-        self.is_local = False
+        self.is_local = is_local
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self.meter = meter_of(transport)
         self._deadline = asyncio.get_running_loop().call_later(HANDSHAKE_S, self.abort)
-        self.is_local = isinstance(transport.get_extra_info("sockname"), str)
         if not self.is_local and not self.admit((transport.get_extra_info("peername") or self.peer)[:2]):
             self.abort()
 
@@ -131,7 +132,7 @@ class SignalingActor(MajulaActor):
         self._http = web.Server(self._answer)
         self._turns = Turns(self.loop)
         self._udp: list[UdpSocket] = []
-        self._servers: list[asyncio.Server] = []
+        self._servers: list[Server] = []
         taken = await take_sockets(self.run_dir, config.sockets)
         await self._accept_on(taken.values())
         self.spawn(self._wait_for_sockets(taken.closed), name="signaling.wait_for_sockets")
@@ -144,15 +145,17 @@ class SignalingActor(MajulaActor):
         async for taken in late_sockets(self.run_dir, closed):
             await self._accept_on(taken.values())
 
-    def _new_connection(self) -> Meter:
-        return Meter(self._turns, _Connection(self._http, self._admission))
+    def _new_connection(self, *, is_local: bool = False) -> Meter:
+        return Meter(self._turns, _Connection(self._http, self._admission, is_local=is_local))
 
     async def _accept_locally(self) -> None:
         """Only the node's user can enter the run directory, so what comes from there is believed."""
         path = f"{self.run_dir}/{WEB_SOCKET}"
         while True:
             with contextlib.suppress(OSError):  # a full disk; the node's own link reports it
-                self._servers.append(await self.loop.create_unix_server(self._new_connection, path, backlog=_BACKLOG))
+                remove_stale(path)
+                make = partial(self._new_connection, is_local=True)
+                self._servers.append(await serve_local(self.loop, make, bind_local(path, _BACKLOG), _BACKLOG))
                 return
             await asyncio.sleep(RETRY_S)
 

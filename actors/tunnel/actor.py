@@ -8,7 +8,6 @@ own node is dialled without a stream.
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -34,6 +33,7 @@ from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome
 from majula.rates import EventThrottle
 from majula.stream import Closed, Event, Opened, PeerEnded, Received, Requested, Stream, Writable
 from majula.stream.stream import State
+from majula.system.files import user_id
 from majula.system.process import keep_freed_memory
 from majula.tunnel.expose import check_admitted, why_unreachable, why_withdrawn
 from majula.tunnel.failures import BROKEN_OFF, Failure, failure_of_reset
@@ -311,7 +311,7 @@ class TunnelActor(MajulaActor):
 
     def _accepted_for_proxy(self, tunnel: ActiveTunnel, sock: TunnelSocket) -> None:
         peer = sock.peer()
-        if peer is not None and peer.uid == os.geteuid():
+        if peer is not None and peer.uid == user_id():
             sock.is_for_proxy = True
             self._accepted(tunnel, sock)
             return

@@ -12,23 +12,30 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import fcntl
-import os
-import select
 import socket
-import struct
-import termios
 from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 from typing import Any, Protocol, cast
 
 from msgspec import Struct, field
 
-from majula.actors.io.dialing import is_closed_silently
-from majula.actors.io.loopback import Peer, is_own_address, peer_of
+from majula.actors.io.dialing import has_errno, is_closed_silently
+from majula.actors.io.loopback import Peer, peer_of
 from majula.actors.tunnel.linger import Linger
 from majula.errors import MajulaError
 from majula.rates import FailureStreak
+from majula.system.sockets import (
+    LINGER_ORDERLY,
+    LINGER_RESET,
+    RESET_DELAY_S,
+    error_text,
+    has_error,
+    is_own_address,
+    is_shut,
+    keep_alive,
+    read_now,
+    unacknowledged_bytes,
+)
 from majula.tunnel.expose import allowed_addresses
 from majula.tunnel.failures import BROKEN_OFF, SOCKET_FAILED, Failure
 from majula.tunnel.request import split_target
@@ -40,9 +47,6 @@ _WRITE_HIGH_BYTES = 256 * 1024
 _READ_BYTES = 256 * 1024
 # The loop does not watch a socket that it neither reads nor writes. So often such a socket is asked whether it has broken.
 _WATCH_S = 1.0
-# A dead client or service is noticed after 60 s of silence and five probes.
-_KEEPALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 10, socket.TCP_KEEPCNT: 5}
-_RESET, _ORDERLY = struct.pack("ii", 1, 0), struct.pack("ii", 0, 0)
 
 # Addresses of a target that are tried, one after the other.
 _MOST_ADDRESSES = 4
@@ -218,7 +222,7 @@ class TunnelSocket(asyncio.Protocol):
         if self._transport is not None and self._linger is None:
             # The other side drops what comes now. A program that reads only after it has written everything gets that far.
             self.resume()
-            self._linger = Linger(self._undelivered_bytes, lambda has_arrived: self.reset(failure))
+            self._linger = Linger(self._undelivered_bytes, lambda has_arrived: self._reset_soon(failure))
 
     def resume(self) -> None:
         if self._transport is not None and self._is_held and not self._is_over:
@@ -293,7 +297,7 @@ class TunnelSocket(asyncio.Protocol):
         if self._ends_in_order and exc is None and self._transport is not None and not is_closed_silently(self._transport):
             # Not in `close`: only now the kernel has the last byte. The loop closes the socket after this call.
             with contextlib.suppress(OSError):  # it was reset just now
-                self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _ORDERLY)
+                self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_ORDERLY)
         if isinstance(exc, OSError) and not self._is_over:
             self._read_rest()  # a write has failed, perhaps while an answer is unread
             self._broke(exc)
@@ -308,6 +312,12 @@ class TunnelSocket(asyncio.Protocol):
 
     # --- inside
 
+    def _reset_soon(self, failure: Failure) -> None:
+        if RESET_DELAY_S:
+            asyncio.get_running_loop().call_later(RESET_DELAY_S, self.reset, failure)
+        else:
+            self.reset(failure)
+
     def _hold(self) -> None:
         """Read nothing until `resume`."""
         if self._transport is not None and not self._is_over:
@@ -320,19 +330,22 @@ class TunnelSocket(asyncio.Protocol):
         self._watch = None
         if not self._is_held or self._is_over:
             return
-        if _trouble(self._descriptor()) & select.POLLERR:
+        if self._has_error():
             self._broke(self._read_rest() or BrokenPipeError())
         else:
             self._hold()
 
-    def _descriptor(self) -> int:
+    def _has_error(self) -> bool:
+        return has_error(self._socket(), has_written_all=self._has_written_all)
+
+    def _socket(self) -> Any:
         assert self._transport is not None
-        return int(self._transport.get_extra_info("socket").fileno())
+        return self._transport.get_extra_info("socket")
 
     def _read_rest(self) -> OSError | None:
         """Pass on what the kernel has of a connection that gets nothing more, even to a full side. Returns its error."""
         try:
-            while data := os.read(self._descriptor(), _READ_BYTES):
+            while data := read_now(self._socket(), _READ_BYTES):
                 self.read_bytes += len(data)
                 if self._other is None:
                     self._early.append(data)
@@ -346,7 +359,7 @@ class TunnelSocket(asyncio.Protocol):
         """A reset that a failed write has learned first. The kernel reports it once; after that, a read looks like an end."""
         if self._has_written_all or self._transport is None:
             return None
-        return ConnectionResetError() if _trouble(self._descriptor()) == select.POLLHUP else None
+        return ConnectionResetError() if is_shut(self._socket()) else None
 
     def _broke(self, error: OSError) -> None:
         """The connection has broken, and all its bytes are passed on."""
@@ -359,28 +372,18 @@ class TunnelSocket(asyncio.Protocol):
 
     def _undelivered_bytes(self) -> int:
         """What a reset would destroy now. For a proxy also what is unread: nginx would drop that after a failed write."""
-        if self._transport is None or _trouble(self._descriptor()) & select.POLLERR:
+        if self._transport is None or self._has_error():
             return 0
-        (in_kernel,) = struct.unpack("i", fcntl.ioctl(self._descriptor(), termios.TIOCOUTQ, bytes(4)))
         peer = self.peer() if self.is_for_proxy else None
-        return self._transport.get_write_buffer_size() + int(in_kernel) + (peer.unread_bytes if peer else 0)
-
-
-def _trouble(descriptor: int) -> int:
-    """POLLERR if an error waits, and POLLHUP if both directions are shut. Unlike SO_ERROR, this leaves the error for a read."""
-    poll = select.poll()
-    poll.register(descriptor, select.POLLERR)
-    return dict(poll.poll(0)).get(descriptor, 0)
+        return self._transport.get_write_buffer_size() + unacknowledged_bytes(self._socket()) + (peer.unread_bytes if peer else 0)
 
 
 def _tune(connection: Any) -> None:
     with contextlib.suppress(OSError):  # it was reset just now
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for option, value in _KEEPALIVE.items():
-            connection.setsockopt(socket.IPPROTO_TCP, option, value)
         # Until both directions have ended, the kernel closes by a reset, also if this process is killed.
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+        keep_alive(connection, idle_s=60, interval_s=10, probes=5)  # to notice a dead client or service
 
 
 async def resolve(loop: asyncio.AbstractEventLoop, host: str, port: int) -> tuple[str, ...]:
@@ -420,7 +423,4 @@ def describe(error: BaseException) -> str:
     """An error of a socket in words."""
     if isinstance(error, MajulaError):
         return error.message
-    number = getattr(error, "errno", None)
-    is_errno = isinstance(number, int) and number > 0 and not isinstance(error, socket.gaierror)
-    # asyncio's own text has the address, but not the reason.
-    return os.strerror(number).lower() if is_errno and number is not None else str(error)[:200] or type(error).__name__
+    return error_text(error).lower() if has_errno(error) else str(error)[:200] or type(error).__name__

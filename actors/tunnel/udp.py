@@ -14,11 +14,12 @@ from itertools import count
 from typing import Any
 
 from majula.actors.io.streams import LinkedStreams
-from majula.actors.io.udp import Ancillary, UdpSocket, tell_destinations
+from majula.actors.io.udp import UdpSocket
 from majula.actors.tunnel.tcp import ActiveTunnel
 from majula.actors.tunnel.udp_services import ServiceFlow, UdpServices
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import ProtocolError
+from majula.system.sockets import Ancillary, tell_destinations
 from majula.tunnel.expose import why_unreachable
 from majula.tunnel.request import TunnelRequest
 from majula.tunnel.settings import Rule, TunnelSettings

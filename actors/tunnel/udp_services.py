@@ -10,10 +10,11 @@ from typing import Any
 
 from msgspec import field
 
-from majula.actors.io.udp import Ancillary, UdpSocket
+from majula.actors.io.udp import UdpSocket
 from majula.actors.tunnel.tcp import describe, exposed_addresses, resolve
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import MajulaError, PermissionDenied
+from majula.system.sockets import Ancillary
 from majula.tunnel.expose import check_admitted
 from majula.tunnel.failures import Failure
 from majula.tunnel.request import TunnelRequest, split_target

@@ -10,7 +10,7 @@ it. `values` reads arguments, `output` prints answers, `exits` ends the command 
 - `mesh`: nodes, links, routes, why. `ping`: ping, trace. `top`. `channels`, `cluster`, `config`, `token`, `debug` (and log).
 - `access`: expose, share, allow, deny. `tunnels`. `raft`, `raft_members`. `election`: elect; `job` is the
   parent process of its command.
-- `ssh`, with `ssh_config` (its settings, `--config`), `ssh_keys` (names of host keys) and `ssh_socket` (its connection).
+- `ssh`, with `ssh_config` (its settings, `--config`) and `ssh_keys` (names of host keys).
 - `node`: run, stop, join, forget, init. A process of the runner does the work: this package also works where only the client is
   wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.
 - `machine`: up, down, join, backup, restore. `invites`: invite, invites. `console`: the web console, signed in.

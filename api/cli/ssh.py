@@ -9,25 +9,32 @@ import asyncio
 import hashlib
 import os
 import re
-import shutil
 import socket
 import stat
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from getopt import GetoptError, getopt
 from typing import NamedTuple
 from urllib.parse import unquote
 
 import click
 
-from majula.api.cli import ssh_socket
 from majula.api.cli.exits import FAILED, unfinished
 from majula.api.cli.requests import NodeOptions, ask, complete_node, connect, node_options, on_stop_signals, print_answer
-from majula.api.cli.ssh_config import check_node_name, config_text, proxy_command, read_settings, shell_command, ssh_environment
+from majula.api.cli.ssh_config import (
+    FDPASS,
+    check_node_name,
+    config_text,
+    proxy_command,
+    read_settings,
+    shell_command,
+    ssh_environment,
+)
 from majula.api.cli.ssh_keys import DEFAULT_PORT, choose_name, name_of_port, scan_keys
 from majula.api.cli.tunnels import warn_if_unreachable
 from majula.errors import InvalidRequest, NotFound
+from majula.system.sockets import ssh as ssh_socket
 
 _SSH_OPTIONS = "46AaCfGgKkMNnqsTtVvXxYyB:b:c:D:E:e:F:I:i:J:L:l:m:O:o:P:p:Q:R:S:W:w:"
 """The options of ssh(1), for `getopt`."""
@@ -143,7 +150,7 @@ def ssh(options: NodeOptions, words: tuple[str, ...], prints_config: bool, is_pr
     if prints_config:
         _print_config(options, words)
     elif is_proxy:
-        sys.exit(asyncio.run(_connect_ssh(options, read_login(words))))
+        sys.exit(_be_proxy(options, read_login(words)))
     else:
         login = read_login(words)
         program = _find_ssh()
@@ -151,7 +158,7 @@ def ssh(options: NodeOptions, words: tuple[str, ...], prints_config: bool, is_pr
 
 
 def _find_ssh() -> str:
-    program = shutil.which("ssh")
+    program = ssh_socket.find_program("ssh")
     if program is None:
         raise NotFound("there is no program ssh in PATH: install the OpenSSH client")
     return program
@@ -177,17 +184,26 @@ def _print_config(options: NodeOptions, words: Sequence[str]) -> None:
         click.echo("The lines hold no token. For programs without your environment, repeat with --token file:PATH.", err=True)
 
 
-async def _connect_ssh(options: NodeOptions, login: Login) -> int:
-    """Be the `ProxyCommand` of a plain ssh. The connection outlives the tunnel and this process."""
-    if not stat.S_ISSOCK(os.fstat(1).st_mode):
+def _be_proxy(options: NodeOptions, login: Login) -> int:
+    """Be the `ProxyCommand` of a plain ssh. The connection outlives the tunnel."""
+    if ssh_socket.PASSES_SOCKETS and not stat.S_ISSOCK(os.fstat(1).st_mode):
         raise InvalidRequest("--proxy is a ProxyCommand for OpenSSH with `ProxyUseFdpass yes`: see `majula ssh --config`")
+    with ExitStack() as stack:
+        with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:  # Windows' usual loop cannot watch a socket
+            connection = runner.run(_connect_ssh(options, login, stack))
+        if connection is None:
+            return FAILED
+        ssh_socket.hand_over(connection)
+    return 0
+
+
+async def _connect_ssh(options: NodeOptions, login: Login, stack: ExitStack) -> socket.socket | None:
     async with connect(options) as client, client.tunnel(login.node, login.service(login.port or DEFAULT_PORT)) as address:
         if await warn_if_unreachable(client, "", address):
-            return FAILED
-        with ssh_socket.dial(address) as connection:
-            await _wait_for_greeting(connection, options.timeout_s)
-            ssh_socket.hand_over(connection)
-    return 0
+            return None
+        connection = stack.enter_context(ssh_socket.dial(address))
+        await _wait_for_greeting(connection, options.timeout_s)
+        return connection
 
 
 async def _wait_for_greeting(connection: socket.socket, timeout_s: float) -> None:
@@ -217,7 +233,7 @@ async def _log_in(options: NodeOptions, program: str, login: Login, settings: Ma
                 return await scan_keys(at)
 
         dialer = shell_command([sys.executable, "-I", "-S", ssh_socket.__file__, address])
-        ours = [f"ProxyCommand={dialer}", "ProxyUseFdpass=yes"]
+        ours = [f"ProxyCommand={dialer}", f"ProxyUseFdpass={FDPASS}"]
         host = f"{login.node}/{login.behind}".lower() if login.behind else login.node.lower()
         key_name = await choose_name(host, port, settings, scan)
         # Only where ssh would take another name: an alias with a port matches no host certificate.

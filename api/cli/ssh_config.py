@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 import subprocess
 import sys
 from collections import Counter
@@ -15,6 +14,10 @@ import click
 from majula.api.cli.output import printable
 from majula.api.cli.requests import NodeOptions
 from majula.errors import InvalidRequest
+from majula.system.sockets.ssh import PASSES_SOCKETS, command_line
+
+FDPASS = "yes" if PASSES_SOCKETS else "no"
+"""The value of `ProxyUseFdpass`."""
 
 _NAME = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,127}")
 """The names of nodes that are no option. None of these characters is special for a shell, or in the file of ssh."""
@@ -51,7 +54,7 @@ def ssh_environment() -> dict[str, str]:
 
 def shell_command(words: Sequence[str]) -> str:
     """These words as a `ProxyCommand`, in which ssh expands `%`, and then a shell the rest."""
-    command = shlex.join(words)
+    command = command_line(words)
     if "\n" in command:
         raise InvalidRequest(f"ssh takes no line break in a command: {command!r}")
     return command.replace("%", "%%")
@@ -64,9 +67,12 @@ def check_node_name(name: str) -> None:
 
 
 def proxy_command(options: NodeOptions, node: str) -> str:
-    """The `ProxyCommand` that reaches `node` as this command would. It needs no PATH, variable or working directory."""
+    """The `ProxyCommand` that reaches `node` as this command would. It needs no PATH, variable or working directory.
+
+    On Windows a command cannot set variables, so there it has those of ssh.
+    """
     names = ["PYTHONPATH"] if options.address else ["PYTHONPATH", *_VARIABLES]
-    variables = [f"{name}={os.environ[name]}" for name in names if os.environ.get(name)]
+    variables = [f"{name}={os.environ[name]}" for name in names if os.environ.get(name) and PASSES_SOCKETS]
     words = [os.path.abspath(sys.executable), "-P", "-m", _PROGRAM, "ssh"]
     if variables and "=" in words[0]:  # env would take this path for another variable
         words = ["/bin/sh", "-c", 'exec "$@"', "sh", *words]
@@ -117,7 +123,7 @@ def config_text(program: str, ssh_options: Sequence[str], options: NodeOptions, 
             f"HostName {node}",
             "CanonicalizeHostname no",
             f"ProxyCommand {proxy_command(options, node)}",
-            "ProxyUseFdpass yes",
+            f"ProxyUseFdpass {FDPASS}",
         ]
         if has_twin:
             lines.append("ControlPath none")

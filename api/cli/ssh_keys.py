@@ -17,6 +17,8 @@ from pathlib import Path
 
 import click
 
+from majula.system.sockets.ssh import find_program
+
 DEFAULT_PORT = "22"
 
 _COPIED = "copied-by-majula"
@@ -69,7 +71,11 @@ async def scan_keys(address: str) -> set[str]:
 
 def _paths(setting: str) -> list[Path]:
     """`ssh -G` joins paths by spaces, and does not quote those within a path."""
-    return [Path(os.path.expanduser(path)) for path in re.split(r" (?=[/~])", setting) if path not in ("", "none")]
+    return [
+        Path(os.path.expanduser(path))
+        for path in re.split(r" (?=[/~]|[A-Za-z]:[/\\]|__PROGRAMDATA__)", setting)
+        if path not in ("", "none")
+    ]
 
 
 def _readable(paths: list[Path]) -> list[Path]:
@@ -83,13 +89,14 @@ async def _lines_for(name: str, files: list[Path]) -> list[str]:
     return lines
 
 
-async def _output(*command: str) -> list[str]:
+async def _output(name: str, *arguments: str) -> list[str]:
     """The lines that a program of OpenSSH prints; none if it is not installed."""
     unused = asyncio.subprocess.DEVNULL
-    try:
-        process = await asyncio.create_subprocess_exec(*command, stdin=unused, stdout=asyncio.subprocess.PIPE, stderr=unused)
-    except FileNotFoundError:
+    if (program := find_program(name)) is None:
         return []
+    process = await asyncio.create_subprocess_exec(
+        program, *arguments, stdin=unused, stdout=asyncio.subprocess.PIPE, stderr=unused
+    )
     printed, _ = await process.communicate()
     return printed.decode(errors="replace").splitlines()
 

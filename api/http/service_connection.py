@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
-import select
 import socket
 import ssl
-import struct
-import termios
+
+from majula.system.sockets import LINGER_RESET, is_shut, unacknowledged_bytes
 
 _LONGEST_LOOK_S = 0.25
 
@@ -36,9 +34,7 @@ class _Protocol(asyncio.StreamReaderProtocol):
     def eof_received(self) -> bool | None:
         # uvloop also reports an end if a reset comes together with the last bytes. Only a reset shuts both directions.
         if self._connection.fileno() >= 0:
-            poll = select.poll()
-            poll.register(self._connection, select.POLLHUP)
-            self._reader.is_broken |= bool(poll.poll(0))
+            self._reader.is_broken |= is_shut(self._connection)
         return super().eof_received()
 
 
@@ -61,18 +57,14 @@ async def connect(endpoint: tuple[str, int], tls: ssl.SSLContext | None, name: s
 async def until_delivered(client: asyncio.Transport) -> None:
     """Until a reset would destroy nothing that was written. The kernel has no event for that."""
     wait_s = 0.001
-    while not client.is_closing() and (client.get_write_buffer_size() or _unacknowledged_bytes(client)):
+    while not client.is_closing() and (client.get_write_buffer_size() or unacknowledged_bytes(client.get_extra_info("socket"))):
         await asyncio.sleep(wait_s)
         wait_s = min(2 * wait_s, _LONGEST_LOOK_S)
-
-
-def _unacknowledged_bytes(client: asyncio.Transport) -> int:
-    return int(struct.unpack("i", fcntl.ioctl(client.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4)))[0])
 
 
 def reset(client: asyncio.Transport) -> None:
     """Close so that the client cannot take a part of a response for the whole."""
     if not client.is_closing():
         with contextlib.suppress(OSError):  # it was reset just now
-            client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
     client.abort()

@@ -20,13 +20,14 @@ from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, err
 from majula.api.http.routes import CERTIFYING, HEALTH, METRICS_PATH, PAGES, has_effects, is_call_path, make_routes
 from majula.api.http.rules import Rules, bearer_of, check_site_is_proven, cors_headers, make_rules, wants_page
 from majula.api.http.sessions import SESSIONS, Sessions
-from majula.api.listener import TcpListener
+from majula.api.listener import RefusedConnection, TcpListener
 from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.errors import InvalidRequest, MajulaError, MethodNotAllowed, NotFound, TooLarge, UnsupportedMedia
 from majula.gateway.accounts import stranger
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
 from majula.inbound.meter import meter_of
+from majula.system.sockets import stop_listening
 
 log = logging.getLogger("majula.http")
 
@@ -97,10 +98,13 @@ class HttpTransport:
             )
 
         self.answering = answering
-        self._listener = TcpListener(loop, lambda: HttpConnection(self), spawn=context.spawn, room=self._room)
+        self._listener = TcpListener(loop, self._new_connection, spawn=context.spawn, room=self._room)
         self.apply_settings(settings)
         self._server = await self._listener.open(self._socket)
         self._sweep_timer = loop.call_later(SWEEP_S, self._sweep)
+
+    def _new_connection(self) -> asyncio.Protocol:
+        return RefusedConnection() if self.is_draining else HttpConnection(self)
 
     def _room(self) -> int:
         return self.context.settings.limits.connections - len(self.connections) - len(self.websockets)
@@ -119,9 +123,8 @@ class HttpTransport:
     async def drain(self, deadline: float) -> None:
         """See `Transport`. Event streams end at once; WebSockets stay until the switch ends them."""
         self.is_draining = True
-        if self._socket is not None and self._server is not None:
-            # The runner holds a copy of this socket, which would go on listening if ours were only closed.
-            self._socket.shutdown(socket.SHUT_RDWR)
+        # The runner holds a copy of this socket, which would go on listening if ours were only closed.
+        if self._socket is not None and self._server is not None and stop_listening(self._socket):
             self._server.close()
         for connection in list(self.connections):
             connection.drain()

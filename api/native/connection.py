@@ -6,6 +6,7 @@ import asyncio
 import logging
 import secrets
 import socket
+from contextlib import suppress
 from math import inf
 from typing import Protocol, cast
 
@@ -93,7 +94,8 @@ class NativeConnection(asyncio.Protocol):
         elif self._is_local:
             self._uid = peer_uid(connection)
         else:
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            with suppress(OSError):  # it was reset just now
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             peer = transport.get_extra_info("peername")
             self._address = str(peer[0]) if peer else ""
 

@@ -6,12 +6,12 @@ import asyncio
 import contextlib
 import socket
 
-from majula.api.listener import TcpListener
+from majula.api.listener import RefusedConnection, TcpListener
 from majula.api.native.connection import NativeConnection
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
 from majula.inbound.meter import Meter, Turns
-from majula.system.sockets import Server, serve_local
+from majula.system.sockets import Server, serve_local, stop_listening
 
 # Limits are in seconds, so one check a second is exact enough. A timer for each connection would cost a heap entry for each read.
 _SWEEP_S = 1.0
@@ -46,19 +46,22 @@ class NativeTransport:
             self._sockets.append(sock)
             turns = Turns(loop)
             self._servers.append(
-                await serve_local(loop, lambda: Meter(turns, NativeConnection(self, is_local=True)), sock, _BACKLOG)
+                await serve_local(loop, lambda: Meter(turns, self._new_connection(is_local=True)), sock, _BACKLOG)
             )
         if settings.native_tcp_socket in sockets:
             sock = sockets[settings.native_tcp_socket]
             self._sockets.append(sock)
             self._listener = TcpListener(
                 loop,
-                lambda: NativeConnection(self, is_local=False),
+                lambda: self._new_connection(is_local=False),
                 spawn=context.spawn,
                 room=lambda: context.settings.limits.connections - len(self._connections),
             )
             self.apply_settings(settings)
             self._servers.append(await self._listener.open(sock))
+
+    def _new_connection(self, *, is_local: bool) -> asyncio.Protocol:
+        return RefusedConnection() if self._is_draining else NativeConnection(self, is_local=is_local)
 
     def apply_settings(self, settings: GatewaySettings) -> None:
         if self._listener is not None:
@@ -66,12 +69,10 @@ class NativeTransport:
 
     async def drain(self, deadline: float) -> None:
         self._is_draining = True
-        for sock in self._sockets:
+        for sock, server in zip(self._sockets, self._servers, strict=False):
             # The runner holds a copy of this socket, which would go on listening if ours were only closed.
-            with contextlib.suppress(OSError):
-                sock.shutdown(socket.SHUT_RDWR)
-        for server in self._servers:
-            server.close()
+            if stop_listening(sock):
+                server.close()
 
     async def stop(self) -> None:
         for server in self._servers:

@@ -9,18 +9,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
 import sys
 import threading
 import weakref
 from types import CodeType, FrameType
+
+from majula.system.process import on_fork
 
 _log = logging.getLogger("majula.sdk")
 
 _INTERVAL_S = 0.5
 _MISSED = 2
 
-_LIBRARIES = {"majula", "asyncio", "uvloop", "aiohttp", "concurrent", "threading"}
+_LIBRARIES = {"majula", "asyncio", "uvloop", "winloop", "aiohttp", "concurrent", "threading"}
 """What calls the program's functions, and is not to blame."""
 
 
@@ -137,5 +138,4 @@ def leave_out(loop: asyncio.AbstractEventLoop) -> None:
     _private.add(loop)
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_watch.pause, after_in_parent=_watch.resume, after_in_child=_watch.__init__)  # type: ignore[misc]  # starts anew
+on_fork(before=_watch.pause, after_in_parent=_watch.resume, after_in_child=_watch.__init__)  # type: ignore[misc]  # starts anew

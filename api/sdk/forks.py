@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import os
-import selectors
 import socket
 from typing import Any, Protocol
 from weakref import WeakSet
+
+from majula.system.process import on_fork
+from majula.system.sockets import separate_loop
 
 
 class Owner(Protocol):
@@ -61,39 +63,14 @@ class Sockets:
         replace_sockets(*[made.fileno() for made in self._made])
 
 
-def _separate(loop: Any) -> None:
-    """Give the child's copy of an event loop its own epoll, and one of asyncio also its own wake-up socket.
-
-    Otherwise, when the child ends its copy, as `asyncio.run` does, the parent's loop can become deaf to threads. Other systems
-    do not share them.
-    """
-    if hasattr(loop, "_get_backend_id"):  # uvloop separates itself when it starts again, but the turn that forked ends before
-        with selectors.EpollSelector() as fresh:
-            os.dup2(fresh.fileno(), loop._get_backend_id(), inheritable=False)
-        return
-    selector: Any = getattr(loop, "_selector", None)
-    if type(selector).__name__ != "EpollSelector" or selector.get_map() is None:
-        return
-    for new, old in zip(socket.socketpair(), (loop._ssock, loop._csock), strict=True):
-        new.setblocking(False)
-        os.dup2(new.fileno(), old.fileno(), inheritable=False)
-        new.close()
-    with selectors.EpollSelector() as fresh:
-        os.dup2(fresh.fileno(), selector.fileno(), inheritable=False)
-    for key in list(selector.get_map().values()):
-        selector.unregister(key.fileobj)
-        selector.register(key.fileobj, key.events, key.data)
-
-
 def _forked() -> None:
     for owner in list(_owners):
         owner.abandon()
     for loop in list(_loops):
         if not loop.is_closed():  # else its descriptors may be others by now
-            _separate(loop)
+            separate_loop(loop)
     _owners.clear()
     _loops.clear()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forked)
+on_fork(after_in_child=_forked)

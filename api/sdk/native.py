@@ -12,7 +12,7 @@ from majula.api.sdk.address import Address
 from majula.api.sdk.transport import READ_LIMIT_BYTES, WRITE_HIGH_BYTES, Receiver
 from majula.api.sdk.trust import Trust, check_certificate, check_peer, tls_context
 from majula.errors import MajulaError
-from majula.system.sockets import open_local
+from majula.system.sockets import open_local, writer_of
 from majula.wire.frames import FrameReader
 
 
@@ -81,7 +81,7 @@ class NativeConnection(asyncio.Protocol):
             if written == len(data):
                 return
             data = data[written:]
-        transport.write(data)
+        writer_of(transport)(data)
 
     def abandon(self) -> None:
         """See `forks`."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Sequence
 from errno import EACCES, ECONNREFUSED, ENOENT, EPERM
 from importlib import import_module
@@ -12,6 +11,7 @@ from typing import Literal, Protocol
 from majula.api.sdk.address import Address
 from majula.api.sdk.trust import Distrusted, Secret, Trust, unknown_certificate
 from majula.errors import ConnectionLost, MajulaError
+from majula.system.sockets import error_text
 from majula.wire.frames import Span
 from majula.wire.sizes import MAX_MESSAGE_BYTES, package_limit
 
@@ -106,8 +106,8 @@ def reason_of(error: OSError | MajulaError) -> str:
     cause = getattr(error, "os_error", error)  # of aiohttp's errors
     if getattr(cause, "reason", "") == "WRONG_VERSION_NUMBER":  # ssl.SSLError, without loading that module
         return "what answers there does not use TLS"
-    number = getattr(error, "errno", None)
-    return os.strerror(number) if number in {ECONNREFUSED, ENOENT, EACCES} else str(error)
+    is_plain = isinstance(cause, ConnectionRefusedError) or getattr(error, "errno", None) in {ECONNREFUSED, ENOENT, EACCES}
+    return error_text(cause) if is_plain and isinstance(cause, OSError) else str(error)
 
 
 def refused_for_good(status: int) -> bool:

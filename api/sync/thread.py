@@ -29,6 +29,7 @@ from majula.api.sdk.subscription import RunCallback
 from majula.api.sync import greenlets
 from majula.api.sync.streams import as_exception, generator_in_thread, items_from_thread
 from majula.errors import ConnectionLost, InvalidRequest
+from majula.system.process import WAITS_ARE_INTERRUPTIBLE
 
 R = TypeVar("R")
 P = ParamSpec("P")
@@ -232,7 +233,7 @@ class LoopThread:
 
     def _result(self, future: concurrent.futures.Future[R]) -> R:
         try:
-            if sys.platform != "win32":
+            if WAITS_ARE_INTERRUPTIBLE:
                 return future.result()
             while True:
                 done, _ = concurrent.futures.wait((future,), _WAIT_S)

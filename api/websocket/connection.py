@@ -14,6 +14,7 @@ import secrets
 import socket
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from typing import cast
 
 import msgspec
@@ -34,6 +35,7 @@ from majula.errors import (
 from majula.gateway.accounts import Identity
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.transport import GatewayContext
+from majula.system.sockets import keep_alive, limit_silence
 from majula.wire import websocket
 from majula.wire.frames import Span
 from majula.wire.websocket import Binary, CloseCode, Closed, Opcode, Pinged, Ponged, Text, Violation, WebSocketReader
@@ -502,9 +504,6 @@ def _enable_keepalive(transport: asyncio.Transport) -> None:
     sock = cast(socket.socket | None, transport.get_extra_info("socket"))
     if sock is None or sock.family not in {socket.AF_INET, socket.AF_INET6}:
         return
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    if hasattr(socket, "TCP_USER_TIMEOUT"):  # Linux
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 20)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 10)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 2)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SEED_USER_TIMEOUT_MS)
+    with suppress(OSError):  # it was reset just now
+        keep_alive(sock, idle_s=20, interval_s=10, probes=2)
+        limit_silence(sock, SEED_USER_TIMEOUT_MS)

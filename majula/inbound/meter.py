@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections import OrderedDict, deque
 from time import perf_counter
 from typing import Any, Final, cast
@@ -19,6 +18,7 @@ from typing import Any, Final, cast
 from majula.inbound.layer import Layer
 from majula.link.admission import STRANGER_BYTES, counted_as
 from majula.rates import Bucket
+from majula.system.sockets import discard_input, writer_of
 
 REFILL_BYTES_PER_S: Final = 4_096
 """Of a stranger's budget, so that a health check can keep its connection."""
@@ -130,7 +130,7 @@ class Meter(Layer, asyncio.BufferedProtocol):
         # A cast: uvloop's transports have the methods of asyncio.Transport without being instances of it.
         self._below = below = cast(asyncio.Transport, transport)
         # Writing costs no call of this class.
-        vars(self).update(write=below.write, writelines=below.writelines, is_closing=below.is_closing)
+        vars(self).update(write=writer_of(below), writelines=below.writelines, is_closing=below.is_closing)
         peer = below.get_extra_info("peername")
         self.network = counted_as(peer[0]) if isinstance(peer, tuple) else ""
         self._above.connection_made(self)
@@ -188,7 +188,7 @@ class Meter(Layer, asyncio.BufferedProtocol):
         """Unread input would make the kernel reset the connection, and the peer would lose our last words. So some is dropped."""
         if not self._below.is_closing():
             with contextlib.suppress(OSError):  # there is none
-                os.readv(self._below.get_extra_info("socket").fileno(), 4 * [self._turns.trusted.buffer])
+                discard_input(self._below.get_extra_info("socket"), self._turns.trusted.buffer)
         self._below.close()
 
     def can_write_eof(self) -> bool:

@@ -24,7 +24,8 @@ from majula import findings
 from majula.findings import Finding
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
-from majula.system.sockets import bind_local, remove_stale
+from majula.system import HAS_ALL_PARTS
+from majula.system.sockets import PORT_DENIED, bind_local, bind_port, remove_stale
 
 # 1,024: connections that wait while their gateway restarts (two seconds). The kernel drops the SYN of further ones, and they
 # retry.
@@ -180,6 +181,8 @@ def _why_not(listener: Listener, error: OSError, held: list[socket.socket], lowe
         held: the sockets that the node uses.
         lowest_port: of all that it lacks, so that one command allows them all.
     """
+    if error.errno == errno.EACCES and listener.port and PORT_DENIED:
+        return f"permission denied; {PORT_DENIED}"
     if error.errno == errno.EACCES and 0 < listener.port < _FIRST_UNPRIVILEGED:
         # Unlike a capability, this reaches a node that runs, a user's systemd unit, and nginx.
         setting, file = f"net.ipv4.ip_unprivileged_port_start={lowest_port}", "/etc/sysctl.d/50-majula.conf"
@@ -196,7 +199,7 @@ def _why_not(listener: Listener, error: OSError, held: list[socket.socket], lowe
 def _in_use(listener: Listener, held: list[socket.socket]) -> str:
     if listener.host and any((one.family, one.type) == _kind(listener) and one.getsockname()[1] == listener.port for one in held):
         return "address in use, as this node has the port already: give that up first, or change the file and restart the node"
-    if listener.port == _HTTP and not listener.is_udp:
+    if listener.port == _HTTP and not listener.is_udp and HAS_ALL_PARTS:
         return "address in use by another program. If that is the system's own nginx: `sudo systemctl disable --now nginx`"
     return "address in use by another program"
 
@@ -258,11 +261,7 @@ def _bind_inet(listener: Listener) -> socket.socket:
     try:
         if bound.family == socket.AF_INET6:
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        if not listener.is_udp:
-            # Else connections of the previous start in TIME_WAIT would prevent this one. With UDP a second program could take
-            # the datagrams of the first.
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        bound.bind((listener.host, listener.port))
+        bind_port(bound, (listener.host, listener.port))
         if not listener.is_udp:
             bound.listen(BACKLOG)
         bound.setblocking(False)

@@ -5,8 +5,10 @@ Figures and memory come from `linux` or `other`; signals and limits from `posix`
 
 from __future__ import annotations
 
+import os
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     import asyncio
@@ -62,6 +64,7 @@ __all__ = [
     "O_NONBLOCK",
     "RELOAD_SIGNALS",
     "STOP_SIGNALS",
+    "WAITS_ARE_INTERRUPTIBLE",
     "LogDescriptor",
     "age_s",
     "become",
@@ -71,6 +74,7 @@ __all__ = [
     "has_terminal",
     "keep_freed_memory",
     "new_loop",
+    "on_fork",
     "raise_descriptor_limit",
     "resident_bytes",
     "share_heap",
@@ -78,6 +82,15 @@ __all__ = [
     "untouched_memory",
     "wipe_variables",
 ]
+
+WAITS_ARE_INTERRUPTIBLE: Final = sys.platform != "win32"
+"""Whether Ctrl-C ends a wait for a lock that has no timeout."""
+
+
+def on_fork(**hooks: Callable[[], object]) -> None:
+    """`os.register_at_fork`, where processes fork."""
+    if sys.platform != "win32":
+        os.register_at_fork(**hooks)
 
 
 def new_loop() -> asyncio.AbstractEventLoop:

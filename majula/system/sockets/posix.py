@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import sys
+
+assert sys.platform != "win32"
+
 import os
 import pwd
 import socket
 import stat
-import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     import asyncio  # a command that asks the control socket needs none of it
 
-assert sys.platform != "win32"
+RESET_DELAY_S: Final[float] = 0.0
+"""How long a reset has to wait after `unacknowledged_bytes` are 0, so that it destroys nothing."""
 
 _PROBE_S = 1.0
 
@@ -95,3 +99,26 @@ def remove_stale(path: str | Path) -> None:
         os.unlink(path)
     except BlockingIOError:
         return  # a full backlog: another process listens
+
+
+# --- TCP
+
+
+def writer_of(transport: asyncio.WriteTransport) -> Callable[[bytes | memoryview], None]:
+    """The `write` of a transport. It drops the bytes if the connection has just failed, and `connection_lost` follows."""
+    return transport.write
+
+
+def read_now(connection: Any, most_bytes: int) -> bytes:
+    """Read past the transport, without waiting. Raises OSError, also if there is nothing."""
+    return os.read(connection.fileno(), most_bytes)
+
+
+def discard_input(connection: Any, buffer: memoryview) -> None:
+    """As `read_now`, but drop the bytes: up to four times the buffer."""
+    os.readv(connection.fileno(), 4 * [buffer])
+
+
+def error_text(error: OSError) -> str:
+    """The cause of an error with a positive `errno`, in the words of Unix. asyncio's own text has only the address."""
+    return os.strerror(error.errno or 0)

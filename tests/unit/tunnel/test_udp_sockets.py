@@ -10,7 +10,8 @@ from contextlib import closing
 import pytest
 import uvloop
 
-from majula.actors.io.udp import BatchSocket, UdpSocket, tell_destinations
+from majula.actors.io.udp import BatchSocket, UdpSocket
+from majula.system.sockets import tell_destinations
 
 
 @pytest.mark.parametrize("make_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
