@@ -68,10 +68,9 @@ def set_buffer(sock: socket.socket, option: int, size_bytes: int) -> None:
 
 
 def keep_alive(connection: Any, *, idle_s: int, interval_s: int, probes: int) -> None:
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval_s)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes)
+    """This call always sends ten probes, so they come closer together. Older systems lack the options of Linux."""
+    with borrowed(connection) as sock:
+        sock.ioctl(socket.SIO_KEEPALIVE_VALS, (1, 1_000 * idle_s, 100 * interval_s * probes))
 
 
 def limit_silence(connection: Any, limit_ms: int) -> None:

@@ -215,7 +215,8 @@ def read_all(program: socket.socket) -> tuple[bytes, str]:
             data += more
     except ConnectionError:
         return bytes(data), "reset"
-    return bytes(data), "end"
+    # Under Wine a read that has waited for the reset does not raise.
+    return bytes(data), "reset" if sockets.has_error(program, has_written_all=True) else "end"
 
 
 @pytest.mark.parametrize("how", ["end", "reset"])
@@ -300,8 +301,10 @@ def test_a_connected_socket_learns_that_nothing_listens() -> None:
         errors = asyncio.Queue()
         with closing(UdpSocket(asyncio.get_running_loop(), connected, print, errors.put_nowait)) as sock:
             for _ in range(2):
-                sock.send(b"nobody")
-                assert isinstance(await errors.get(), ConnectionRefusedError)
+                while errors.empty():  # Wine tells it at the next call only
+                    sock.send(b"nobody")
+                    await asyncio.sleep(0)
+                assert isinstance(errors.get_nowait(), ConnectionRefusedError)
 
     with udp("127.0.0.1") as refusing, udp("127.0.0.1") as connected:
         refusing.connect(refusing.getsockname())
