@@ -107,4 +107,6 @@ def other_case_of(path: Path) -> str:
         names = os.listdir(path.parent) if path.exists() else []
     except OSError:  # whoever opens the path says why it cannot
         return ""
-    return "" if path.name in names else next((name for name in names if files.folded(name) == files.folded(path.name)), "")
+    return (
+        "" if path.name in names else next((name for name in names if files.comparable(name) == files.comparable(path.name)), "")
+    )

@@ -21,6 +21,7 @@ ALLOWED = (
     # CI chooses neither its disk nor the depth of its checkout.
     "the git history does not have the released commits",
     "needs 20 GB of free disk",
+    "Windows cannot import the modules of macOS",
 )
 """How the allowed reasons begin."""
 

@@ -1,6 +1,6 @@
 """Read, check and change the configuration of a node.
 
-Modules in reading order. `files`, `load` and `revisions` alone access the file system.
+Modules in reading order. `files`, `file_names`, `load` and `revisions` alone access the file system.
 
 - `schema`: every key with its meaning, bounds and default; `keys`: when a change of each takes effect.
 - `load`: from a file to a `LoadedConfig`, or to a list of all problems with line and column.
@@ -9,6 +9,7 @@ Modules in reading order. `files`, `load` and `revisions` alone access the file 
 - `access`: sharing a folder and allowing a scope, as changes.
 - `policy_warnings`: where `mesh.remote_policy` does less or more than it seems to.
 - `files`: the file, secrets, the generated name; `rundir`: paths of sockets; `plain`: plain values without secrets.
+- `file_names`: names that a system cannot store, or keep apart.
 - `derive`: the settings of each role; `children`: actors and sockets that depend on the channels; `channels`: their names and
   addresses, and operations on them.
 - `moving`: a new address of the public node, in its own file and in those of its members.

@@ -15,6 +15,7 @@ from majula.config import files, rules, rundir
 from majula.config.channels import channel_name
 from majula.config.decode import Places, decode, decode_node
 from majula.config.document import Located, Mark, Problems, quote, read_document
+from majula.config.file_names import check_file_names
 from majula.config.nats import check_nats
 from majula.config.plain import plain_values
 from majula.config.policy_warnings import warn_of_policy
@@ -187,6 +188,7 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
         config = _fill_in(config, around)
         rules.check_raft(config, places, problems)
         check_stores(config, places, problems)
+        check_file_names(config, places, problems)
         rules.check_sockets(config, places, problems)
     if config is None or problems.found:
         raise ConfigError(problems=problems.render(name))

@@ -20,6 +20,7 @@ from majula.config.values import is_loopback, split_address
 from majula.identity.settings import FORMER_ADDRESSES
 from majula.link.settings import SIGNALING
 from majula.system import HAS_ALL_PARTS, needs_linux
+from majula.system.files import comparable
 
 DEFAULT_TOKENS = frozenset({"default_token", "changeme", "token", "secret", "password"})
 """Tokens of published templates, which everybody knows."""
@@ -119,10 +120,10 @@ def check_raft(config: NodeConfig, places: Places, problems: Problems) -> None:
             )
         if raft.group in groups:
             problems.add(places.mark("raft", at, "group"), f"duplicate group {quote(raft.group)}")
-        elif raft.dbpath in paths:
-            problems.add(places.mark("raft", at, "dbpath"), f"group {quote(paths[raft.dbpath])} has this directory")
+        elif comparable(raft.dbpath) in paths:
+            problems.add(places.mark("raft", at, "dbpath"), f"group {quote(paths[comparable(raft.dbpath)])} has this directory")
         groups.add(raft.group)
-        paths.setdefault(raft.dbpath, raft.group)
+        paths.setdefault(comparable(raft.dbpath), raft.group)
         peers = places.mark("raft", at, "peers")
         if len(set(raft.peers)) != len(raft.peers):
             problems.add(peers, "duplicate member")

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from majula.system import files
+from majula.system.folders import name_problem
 
 MAX_SOCKET_PATH_BYTES = files.MAX_SOCKET_PATH_BYTES
 
@@ -44,7 +45,8 @@ def default_run_dir(node_id: str, data_dir_real: str, environment: Mapping[str, 
     digest = hashlib.sha256(data_dir_real.encode("utf-8", "surrogateescape")).hexdigest()
     root = run_root(environment, uid)
     name_bytes = MAX_RUN_DIR_BYTES - len(f"{root}/-{digest[:8]}".encode("utf-8", "surrogateescape"))
-    return os.path.join(root, f"{node_id[: max(1, name_bytes)]}-{digest[:8]}")
+    name = f"{node_id[: max(1, name_bytes)]}-{digest[:8]}"
+    return os.path.join(root, name.replace(".", "-") if name_problem(name) else name)  # to Windows, `con.x` is a device
 
 
 def native_socket(run_dir: str, port: int) -> str:

@@ -24,7 +24,8 @@ import msgspec
 
 from majula.datadir import with_checksum, without_checksum
 from majula.storage import sync_directory
-from majula.system import files
+from majula.system import NAME, files
+from majula.system.folders import name_problem
 
 FORMAT: Final = 1
 NODE_FILE: Final = "majula.yaml"
@@ -206,6 +207,8 @@ def _unpack(tar: tarfile.TarFile, folder: Path) -> Manifest:
         elif name == _MANIFEST:
             manifest = _decode_manifest(_content(tar, entry).read(min(entry.size, _MANIFEST_BYTES)))
         elif _is_entry_name(name):
+            if any(map(name_problem, name.split("/"))):
+                raise BadArchive(f"it has the entry {name!r}, and {NAME} has no file of such a name")
             try:
                 digests[name] = _store(_content(tar, entry), folder, name)
             except (FileExistsError, NotADirectoryError):

@@ -30,7 +30,7 @@ from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, USAGE, NodeExit
 from majula.runner.listeners import Listener, Listeners
 from majula.runner.plan import make_plan
 from majula.storage import make_file, read_file, write_file
-from majula.system.files import folded, make_private_folder
+from majula.system.files import comparable, make_private_folder
 
 MAX_NODES = 64
 """Maximum number of nodes: each has a dozen processes."""
@@ -181,7 +181,7 @@ def _check_names(loaded: dict[Path, LoadedConfig]) -> None:
     seen: dict[str, Path] = {}
     for path, found in loaded.items():
         name = found.config.node_id
-        if (other := seen.setdefault(folded(name), path)) != path:  # the name is that of a folder too
+        if (other := seen.setdefault(comparable(name), path)) != path:  # the name is that of a folder too
             raise NodeExit(BAD_CONFIG, f"{shown(other)} and {shown(path)} have the same node_id, {name}")
 
 

@@ -42,7 +42,7 @@ from majula.system import HAS_ALL_PARTS, files
 from majula.wire.backup import read_backup
 
 _STAGE: Final = ".restore"
-_NOT_OF_A_NODE: Final = {LOCK, _STAGE, "lost+found"}
+_NOT_OF_A_NODE: Final = {LOCK, _STAGE, "lost+found", ".DS_Store"}  # the Finder leaves the last one in each folder it shows
 
 
 class RestoreOptions(msgspec.Struct, frozen=True):

@@ -41,7 +41,7 @@ def exposure_by_folder(folder: Path, *, allows_reading: bool = False) -> Exposur
     return None
 
 
-def folded(name: str) -> str:
+def comparable(name: str) -> str:
     """The same text for all names or paths that the system's usual disks take for the same."""
     return name
 

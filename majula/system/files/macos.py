@@ -49,7 +49,7 @@ def exposure_by_folder(folder: Path, *, allows_reading: bool = False) -> Exposur
     return _exposure_by_acl(folder, None)
 
 
-def folded(name: str) -> str:
+def comparable(name: str) -> str:
     """APFS ignores case unless it was formatted otherwise."""
     return name.casefold()
 

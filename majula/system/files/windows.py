@@ -301,7 +301,7 @@ def large_temporary_folder() -> Path:
     return Path(tempfile.gettempdir())
 
 
-def folded(name: str) -> str:
+def comparable(name: str) -> str:
     """NTFS ignores case, and `/` means `\\`."""
     return os.path.normcase(name)
 

@@ -1,6 +1,10 @@
 """`majula.system.files` keeps the same promises on every system."""
 
+import errno
 import os
+import shutil
+import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -8,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from majula.system import files
+from majula.system.files import macos_acl
+from tests.unit.system.access import open_to_all
 
 RAW = b"a\r\nb\n\x1a\x00\xff"  # text mode would change the line ends, and stop at ^Z
 
@@ -76,3 +82,100 @@ def test_a_disk_has_a_size_and_free_room(tmp_path):
     disk = files.disk_of(tmp_path)
     assert 0 < disk.free_bytes <= disk.size_bytes
     assert not disk.is_read_only
+
+
+def test_a_file_that_others_can_read_is_named_with_the_command_that_repairs_it(tmp_path):
+    path = open_to_all(private(tmp_path / "my key"))
+    reason = files.why_not_private(path)
+    assert reason.startswith(f"other users have access to {path} (")
+    assert files.exposure(path, allows_group=True).command in reason
+    assert files.quoted(path) in reason
+
+
+def test_a_new_file_can_get_the_access_of_an_old_one(tmp_path):
+    old = open_to_all(private(tmp_path / "old"))
+    with open(tmp_path / "new", "xb", opener=files.open_private) as new:
+        files.copy_access(old, tmp_path / "new", new.fileno())
+    assert files.exposure(tmp_path / "new").detail == files.exposure(old).detail
+
+
+def test_a_private_mode_makes_a_file_private_or_fails(tmp_path):
+    path = open_to_all(private(tmp_path / "archive"))
+    with path.open("wb") as file:
+        try:
+            files.set_mode(file.fileno(), 0o600)
+        except OSError:
+            assert sys.platform == "win32"
+        else:
+            assert files.exposure(path) is None
+
+
+def test_a_new_name_never_replaces_a_file(tmp_path):
+    files.rename_new(private(tmp_path / "a", b"first"), tmp_path / "key")
+    with pytest.raises(FileExistsError):
+        files.rename_new(private(tmp_path / "b", b"second"), tmp_path / "key")
+    assert files.read_bytes(tmp_path / "key") == b"first"
+
+
+@pytest.mark.parametrize("held", ["old", "new"])
+def test_a_replace_waits_for_a_scanner_that_has_one_of_the_files_open(tmp_path, monkeypatch, held):
+    old, new = private(tmp_path / "old", b"old"), private(tmp_path / "new", b"new")
+    with (tmp_path / held).open("rb") as scanner:
+        monkeypatch.setattr(time, "sleep", lambda _: scanner.close())
+        files.replace(new, old)
+    assert old.read_bytes() == b"new"
+
+
+def test_a_replace_does_not_wait_for_ever_and_leaves_a_whole_file(tmp_path, monkeypatch):
+    old, new = private(tmp_path / "old", b"old"), private(tmp_path / "new", b"new")
+    pauses_s = []
+    monkeypatch.setattr(time, "sleep", pauses_s.append)
+    with old.open("rb"):
+        try:
+            files.replace(new, old)
+        except PermissionError:
+            assert (sys.platform, old.read_bytes()) == ("win32", b"old")
+        else:
+            assert old.read_bytes() == b"new"
+    assert sum(pauses_s) < 3
+
+
+def test_a_copy_with_the_same_times_has_another_mark(tmp_path):
+    path = private(tmp_path / "stamp")
+    mark = files.mark_of(path)
+    files.read_bytes(path)
+    assert files.mark_of(path) == mark
+    shutil.copy2(path, tmp_path / "copy")
+    while files.mark_of(tmp_path / "copy") == mark and sys.platform != "win32":  # within one tick of the kernel's clock
+        shutil.copy2(path, tmp_path / "copy")
+    assert files.mark_of(tmp_path / "copy") != mark
+
+
+@pytest.mark.parametrize(("code", "is_synced"), [(errno.ENOTSUP, True), (errno.EIO, False)])
+def test_only_a_disk_without_full_syncs_gets_a_plain_one_on_macos(tmp_path, monkeypatch, code, is_synced):
+    if sys.platform == "win32":
+        pytest.skip("Windows cannot import the modules of macOS")
+    from majula.system.files import macos  # noqa: PLC0415
+
+    def refuse(*_):
+        raise OSError(code, "refused")
+
+    synced = []
+    monkeypatch.setattr(macos.fcntl, "fcntl", refuse)
+    monkeypatch.setattr(os, "fsync", synced.append)
+    with ExitStack() as stack:
+        if not is_synced:
+            stack.enter_context(pytest.raises(OSError, match="refused"))
+        macos.sync(99)
+    assert bool(synced) == is_synced
+
+
+def test_an_acl_of_macos_counts_where_it_lets_others_read_or_write():
+    text = """!#acl 1
+group:ABCDEFAB-CDEF-ABCD-EFAB-CDEF0000000C:everyone:12:deny:delete
+user:11111111-0000-0000-0000-000000000000:ada:501:allow:read,write
+user:22222222-0000-0000-0000-000000000000:bob:502:allow,inherited:read,readattr
+user:33333333-0000-0000-0000-000000000000:eve:503:allow:execute,readattr
+group:ABCDEFAB-CDEF-ABCD-EFAB-CDEF000001F5:team:501:allow,file_inherit:write
+"""
+    assert macos_acl.others_in(text, 501) == ["bob", "team"]
