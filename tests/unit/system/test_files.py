@@ -145,9 +145,9 @@ def test_a_copy_with_the_same_times_has_another_mark(tmp_path):
     mark = files.mark_of(path)
     files.read_bytes(path)
     assert files.mark_of(path) == mark
-    shutil.copy2(path, tmp_path / "copy")
+    shutil.copystat(path, shutil.copyfile(path, tmp_path / "copy"))
     while files.mark_of(tmp_path / "copy") == mark and sys.platform != "win32":  # within one tick of the kernel's clock
-        shutil.copy2(path, tmp_path / "copy")
+        shutil.copystat(path, tmp_path / "copy")
     assert files.mark_of(tmp_path / "copy") != mark
 
 

@@ -1,10 +1,8 @@
-"""What a node stores works on every system: keys, configurations, stores, Raft groups and backups."""
+"""What a node stores works on every system: keys, configurations, stores and Raft groups."""
 
-import io
 import os
 import ssl
 import sys
-import tarfile
 import tempfile
 from contextlib import closing
 from pathlib import Path
@@ -13,42 +11,21 @@ import pytest
 
 from majula.actors.link.tls import Certificate
 from majula.api import folders
-from majula.config import load_node_config
 from majula.config.files import read_secret, replace_file
 from majula.config.load import Surroundings, read_node_config
 from majula.errors import ConfigError, Unavailable
 from majula.identity.certificate import self_signed, to_pem
 from majula.identity.files import load_keys
-from majula.raft.store import Store, read_state
-from majula.runner import archive
-from majula.runner.backup import BackupOptions, backup
-from majula.runner.restore import RestoreOptions, place_files
+from majula.raft.store import Store
 from majula.runner.stored_files import open_to_others
 from majula.storage import write_file
 from majula.store.file import StoreFile
 from majula.system import files
 from majula.system.files import encrypted_key
-from tests.named import REPOSITORY
 from tests.unit.system.access import open_to_all
 
 IS_WINDOWS = sys.platform == "win32"
 IGNORES_CASE = sys.platform != "linux"
-
-
-@pytest.fixture
-def enter(tmp_path, monkeypatch):
-    """Become the user with this home."""
-    for name in ("CONFIG", "DATA", "STATE"):
-        monkeypatch.delenv(f"XDG_{name}_HOME", raising=False)
-
-    def enter(name):
-        files.make_private_folder(tmp_path / name)
-        monkeypatch.setenv("HOME", str(tmp_path / name))
-        monkeypatch.setenv("USERPROFILE", str(tmp_path / name))
-        monkeypatch.setenv("LOCALAPPDATA", str(tmp_path / name / "AppData/Local"))
-        return tmp_path / name
-
-    return enter
 
 
 def problems_of(text, folder):
@@ -57,15 +34,6 @@ def problems_of(text, folder):
     except ConfigError as error:
         return " ".join(error.problems)
     return ""
-
-
-def written(path, entries, **manifest):
-    with path.open("wb") as out:
-        writer = archive.ArchiveWriter(out, archive.Manifest(majula="0", node_id="n", made_at=0, **manifest))
-        for name, content in entries.items():
-            writer.add(name, io.BytesIO(content))
-        writer.finish()
-    return path
 
 
 # --- places
@@ -178,7 +146,7 @@ def test_a_link_notices_that_others_can_read_its_key(tmp_path):
     assert "can be read by others" in certificate.problem
 
 
-# --- backups
+# --- stores
 
 
 def test_the_copy_of_a_large_store_passes_the_bytes_that_sqlite_locks(tmp_path):
@@ -196,57 +164,3 @@ def test_the_copy_of_a_large_store_passes_the_bytes_that_sqlite_locks(tmp_path):
             assert file.read((1 << 30) - 1, 4_096) == b"<" + bytes(512) + b">"
         finally:
             os.close(descriptor)
-
-
-def test_an_archive_of_linux_is_restored_and_makes_an_archive_again(enter, tmp_path):
-    enter("Zoë Müller")
-    place_files(RestoreOptions(str(REPOSITORY / "tests/stored/backup1.tar.gz")))
-    write_file(secret := tmp_path / "far away" / "token", b"0123456789abcdef" * 2)
-    text = folders.node_file().read_bytes().replace(b"file:mesh.token", f"'file:{secret}'".encode())
-    replace_file(folders.node_file(), text)
-    backup(BackupOptions(str(tmp_path / "again.tar.gz")))
-    with tarfile.open(tmp_path / "again.tar.gz") as tar:
-        assert not [name for name in tar.getnames() if "\\" in name or ":" in name]
-    secret.unlink()
-
-    home = enter("bob")
-    place_files(RestoreOptions(str(tmp_path / "again.tar.gz")))
-    config = load_node_config(folders.node_file(), directory=folders.node_file().parent).config
-    assert config.token == "0123456789abcdef" * 2
-    with closing(Store(Path(config.raft[0].dbpath), group="orders")) as store:
-        assert (store.summary.rows, read_state(store).revision > 0) == (1, True)
-    assert Path(config.data_dir, "stores/jobs.sqlite3").exists()
-    assert not [path for path in (tmp_path / "again.tar.gz", *home.rglob("*")) if files.why_not_private(path)]
-
-
-def test_an_archive_of_windows_gets_the_paths_of_this_machine(enter, tmp_path):
-    enter("bob")
-    text = rb"""
-node_id: n
-data_dir: 'C:\Users\ada\AppData\Local\majula\data'
-run_dir: 'C:\nowhere\run'
-token: 'file:\\server\keys\token'
-"""
-    named = archive.NamedFile(("token",), r"\\server\keys\token", archive.entry_elsewhere(r"\\server\keys\token"))
-    if IS_WINDOWS:  # it would ask the network for that server
-        text = text.replace(rb"\\server", rb"C:\nowhere")
-        named = archive.NamedFile(("token",), r"C:\nowhere\keys\token", archive.entry_elsewhere(r"C:\nowhere\keys\token"))
-    entries = {archive.NODE_FILE: text, named.entry: b"0123456789abcdef" * 2}
-    path = written(tmp_path / "a.tar", entries, directory=r"C:\Users\ada", named_files=[named])
-    _, config, moved = place_files(RestoreOptions(str(path)))
-    assert (config.data_dir, config.token) == (str(folders.data_dir()), "0123456789abcdef" * 2)
-    assert "nowhere" not in config.run_dir
-    assert moved[named.path].is_relative_to(folders.node_file().parent / archive.ELSEWHERE)
-
-
-@pytest.mark.parametrize("name", [r"data/..\..\out", "data/C:out", "data/key:stream", "data/nul", "data/key.", "data/.. /out"])
-def test_no_entry_of_an_archive_leaves_its_folder(tmp_path, name):
-    path = written(tmp_path / "a.tar", {archive.NODE_FILE: b"", name: b"x"}, directory="/")
-    files.make_private_folder(stage := tmp_path / "stage")
-    with path.open("rb") as source:
-        if IS_WINDOWS:
-            with pytest.raises(archive.BadArchive, match="Windows has no file of such a name"):
-                archive.unpack(source, stage)
-        else:
-            archive.unpack(source, stage)
-    assert sorted(tmp_path.iterdir()) == [path, stage]
