@@ -18,6 +18,8 @@ ALLOWED = (
     "namespaces need /dev/net/tun",
     "this kernel makes no namespace with a packet filter",
     "this machine gives nobody such rights",
+    # The test runs on a real Windows.
+    "Wine makes no junctions",
     # CI chooses neither its disk nor the depth of its checkout.
     "the git history does not have the released commits",
     "needs 20 GB of free disk",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import posixpath
 import shlex
 import stat
 import sys
@@ -20,6 +21,7 @@ from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import draw, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_options, run_stoppable, show
 from majula.errors import Cancelled, Incomplete, InvalidRequest, MajulaError
+from majula.system.folders import has_drive, matching_paths, with_home, with_slashes
 from majula.transfer import operations as transfer
 from majula.transfer.operations import FileLine, TransferLine
 
@@ -53,14 +55,19 @@ def cp(options: NodeOptions, sources: tuple[str, ...], target: str, *, outward_l
     Either TARGET or each SOURCE is NODE:PATH, where PATH starts at the first entry of `files` of that node. TARGET is the folder
     for the copies if it ends with a slash, or if there are several sources. Ctrl-C leaves the transfers running.
     """
-    to_node, to_path = _split(target)
+    to_node, to_path = _split_unless_local(target)
+    if to_node:
+        sources = tuple(path for word in sources for path in matching_paths(with_home(word)))
+    else:
+        to_path = with_home(to_path)
+    how["exclude"] = tuple(map(with_slashes, how["exclude"]))
     if len(sources) > 1:
         if how["id"]:
             raise InvalidRequest("--id names one transfer, and each SOURCE is a transfer of its own")
-        to_path = os.path.join(to_path, "")
+        to_path = posixpath.join(to_path, "")
     starts = []
     for source in sources:
-        node, path = ("", source) if to_node and os.path.lexists(source) else _split(source)
+        node, path = ("", source) if to_node and os.path.lexists(source) else _split_unless_local(source)
         if bool(node) == bool(to_node):
             raise InvalidRequest(
                 f"exactly one of {source!r} and {target!r} must be NODE:PATH; write ./ before a local name with a colon"
@@ -77,7 +84,11 @@ def _split(word: str) -> tuple[str, str]:
     if not word:
         raise InvalidRequest("a path cannot be empty; . is the current directory")
     node, colon, path = word.partition(":")
-    return (node, path) if node and colon and "/" not in node else ("", word)
+    return (node, with_slashes(path)) if node and colon and "/" not in with_slashes(node) else ("", word)
+
+
+def _split_unless_local(word: str) -> tuple[str, str]:
+    return ("", word) if has_drive(word) else _split(word)
 
 
 def _absolute(path: str) -> str:

@@ -21,6 +21,8 @@ from majula.identity.settings import FORMER_ADDRESSES
 from majula.link.settings import SIGNALING
 from majula.system import HAS_ALL_PARTS, needs_linux
 from majula.system.files import comparable
+from majula.system.folders import HAS_SHARES
+from majula.transfer.settings import NO_SHARES
 
 DEFAULT_TOKENS = frozenset({"default_token", "changeme", "token", "secret", "password"})
 """Tokens of published templates, which everybody knows."""
@@ -67,6 +69,8 @@ def check_node(config: NodeConfig, places: Places, problems: Problems) -> None:
     """Rules between the parts of a node."""
     if places.is_given("majula_servers") and not config.majula_servers and not problems.found:
         problems.add(places.mark("majula_servers"), "a node needs at least one gateway: add '- port: 18080'")
+    if config.files and not HAS_SHARES:
+        problems.add(places.mark("files"), f"{NO_SHARES}: remove 'files', and run `majula cp` on this machine")
     ports: dict[int, int] = {}
     listeners: dict[tuple[str, int], str] = {(entry.bind, entry.port): f"gateway {entry.port}" for entry in config.majula_servers}
     for at, gateway in enumerate(config.majula_servers):

@@ -25,12 +25,12 @@ if sys.platform == "win32":
         ROOT_ALIASES,
         can_read,
         create_file,
-        expand,
         free_bytes,
         has_drive,
         is_absolute,
         make_folder,
         make_link,
+        matching_paths,
         names_in,
         open_file,
         open_folder,
@@ -53,6 +53,7 @@ if sys.platform == "win32":
         sync_folder,
         take_owner,
         try_mode,
+        with_home,
     )
 else:
     from majula.system.folders.posix import (
@@ -60,12 +61,12 @@ else:
         HAS_SHARES,
         can_read,
         create_file,
-        expand,
         free_bytes,
         has_drive,
         is_absolute,
         make_folder,
         make_link,
+        matching_paths,
         names_in,
         open_file,
         read_link,
@@ -80,6 +81,7 @@ else:
         stored_bytes,
         take_owner,
         try_mode,
+        with_home,
     )
 
     if sys.platform == "linux":
@@ -120,7 +122,6 @@ __all__ = [
     "BulkSync",
     "can_read",
     "create_file",
-    "expand",
     "folded",
     "free_bytes",
     "has_drive",
@@ -128,6 +129,7 @@ __all__ = [
     "is_hole",
     "make_folder",
     "make_link",
+    "matching_paths",
     "name_problem",
     "names_in",
     "open_file",
@@ -153,6 +155,7 @@ __all__ = [
     "sync_folder",
     "take_owner",
     "try_mode",
+    "with_home",
     "with_slashes",
 ]
 

@@ -35,8 +35,13 @@ def has_drive(word: str) -> bool:
     return False
 
 
-def expand(word: str) -> list[str]:
-    """The paths that a word of the command line means. The shell has expanded it."""
+def with_home(word: str) -> str:
+    """A word of the command line with `~` expanded. The shell has done that."""
+    return word
+
+
+def matching_paths(word: str) -> list[str]:
+    """The paths that the wildcards of such a word match, or else the word. The shell has done that too."""
     return [word]
 
 

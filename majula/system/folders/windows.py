@@ -31,7 +31,7 @@ HAS_LINKS: Final = False
 ROOT_ALIASES: Final[tuple[str, ...]] = ()
 
 _NAME_SURROGATE: Final = 0x20000000  # in the tag of a reparse point: it leads to another name
-_SHARE_ALL, _ALSO_FOLDERS = 0x7, 0x02000000
+_SHARE_ALL, _ALSO_FOLDERS, _NO_FOLLOW = 0x7, 0x02000000, 0x00200000
 _ACCESS_DENIED, _SHARING_VIOLATION = 5, 32
 _NO_LINKS: Final = "links and junctions are not copied on Windows"
 _READ_ONLY: Final = stat.FILE_ATTRIBUTE_READONLY
@@ -52,26 +52,41 @@ def has_drive(word: str) -> bool:
     return bool(re.match(r"[A-Za-z]:", word)) and (word[2:3] == "\\" or os.path.exists(word[:2] + "\\"))
 
 
-def expand(word: str) -> list[str]:
-    """The shells of Windows leave `~`, `*` and `?` to the program. Brackets are ordinary characters."""
-    path = os.path.expanduser(word) if word[:2] in ("~", "~/", "~\\") else word
-    return sorted(glob.glob(path.replace("[", "[[]"), include_hidden=True)) or [path]
+def with_home(word: str) -> str:
+    """The shells of Windows leave that to the program."""
+    return os.path.expanduser(word) if word[:2] in ("~", "~/", "~\\") else word
+
+
+def matching_paths(word: str) -> list[str]:
+    """`*` and `?`. Brackets are ordinary characters."""
+    has_wildcard = any(character in os.path.splitdrive(word)[1] for character in "*?")
+    return (has_wildcard and sorted(glob.glob(word.replace("[", "[[]"), include_hidden=True))) or [word]
 
 
 def split_root(path: str) -> tuple[str, str]:
     """The root is that of the drive, of the network share, or of a disk that is mounted in a folder."""
-    if path.replace("/", "\\").startswith("\\\\.\\"):
+    if (whole := os.path.abspath(path)).startswith("\\\\.\\"):
         raise OSError(errno.EINVAL, "it is a device", path)
-    root = real = _EXTENDED.sub(r"\1\1", os.path.realpath(path))
+    root = real = _EXTENDED.sub(r"\1\1", _resolved(whole))
     while root != os.path.dirname(root) and not _is_mount(root):
         root = os.path.dirname(root)
     return os.path.join(root, ""), real[len(root) :].replace("\\", "/")
 
 
+def _resolved(path: str) -> str:
+    """As far as the system can tell, which may fail for a long path. A link in the rest is refused when it is opened."""
+    folder, name = os.path.split(path)
+    try:
+        return os.path.realpath(path)
+    except OSError:
+        return os.path.join(_resolved(folder), name) if name else path
+
+
 def _is_mount(path: str) -> bool:
     """`realpath` has resolved all junctions, apart from those that are the only path of a disk."""
     try:
-        return os.lstat(path).st_reparse_tag == stat.IO_REPARSE_TAG_MOUNT_POINT
+        with _closing(_open_path(path, _ALSO_FOLDERS | _NO_FOLLOW)) as itself:
+            return _is_link(itself, os.fstat(itself)) and nt.reparse_tag(itself) == stat.IO_REPARSE_TAG_MOUNT_POINT
     except OSError:
         return False
 
@@ -80,8 +95,12 @@ def _is_mount(path: str) -> bool:
 
 
 def open_root(path: str) -> int:
+    return _open_path(path, _ALSO_FOLDERS)
+
+
+def _open_path(path: str, flags: int) -> int:
     try:
-        handle = _winapi.CreateFile(path, nt.TRAVERSE | nt.ALWAYS, _SHARE_ALL, 0, _winapi.OPEN_EXISTING, _ALSO_FOLDERS, 0)
+        handle = _winapi.CreateFile(path, nt.TRAVERSE | nt.ALWAYS, _SHARE_ALL, 0, _winapi.OPEN_EXISTING, flags, 0)
     except OSError as error:
         error.filename = path
         raise
