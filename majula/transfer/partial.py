@@ -176,19 +176,19 @@ class PartialFile:
             else:
                 self._data = stack.enter_context(closing(self._create()))
                 if entry.size > BLOCK_BYTES:
-                    self._journal = stack.enter_context(closing(create_file(folder, journal)))
+                    self._journal = stack.enter_context(closing(self._create_hidden(journal)))
                     _write(self._journal, msgpack.packb(_head(origin, entry)))
             self.close = stack.pop_all().close
 
     def _create(self) -> int:
-        def create() -> int:
-            return create_file(self._folder, self._names[0], final_name=self.name, final_mode=self._entry.usual_mode)
-
         if self._entry.size <= BLOCK_BYTES:
             with contextlib.suppress(FileExistsError):  # the usual small file needs no more than this
-                return create()
+                return self._create_hidden(self._names[0])
         remove(self._folder, *reversed(self._names))
-        return create()
+        return self._create_hidden(self._names[0])
+
+    def _create_hidden(self, name: bytes) -> int:
+        return create_file(self._folder, name, final_name=self.name, final_mode=self._entry.usual_mode)
 
     def append(self, piece: bytes) -> None:
         """Add a piece of a block. Until `note_block`, `recover` would cut it off. In a sparse file, zeros become holes."""

@@ -31,7 +31,7 @@ HAS_LINKS: Final = False
 ROOT_ALIASES: Final[tuple[str, ...]] = ()
 
 _NAME_SURROGATE: Final = 0x20000000  # in the tag of a reparse point: it leads to another name
-_SHARE_ALL, _ALSO_FOLDERS, _NO_FOLLOW = 0x7, 0x02000000, 0x00200000
+_SHARE_ALL, _ALSO_FOLDERS = 0x7, 0x02000000
 _ACCESS_DENIED, _SHARING_VIOLATION = 5, 32
 _NO_LINKS: Final = "links and junctions are not copied on Windows"
 _READ_ONLY: Final = stat.FILE_ATTRIBUTE_READONLY
@@ -84,9 +84,10 @@ def _resolved(path: str) -> str:
 
 def _is_mount(path: str) -> bool:
     """`realpath` has resolved all junctions, apart from those that are the only path of a disk."""
+    folder, name = os.path.split(path)
     try:
-        with _closing(_open_path(path, _ALSO_FOLDERS | _NO_FOLLOW)) as itself:
-            return _is_link(itself, os.fstat(itself)) and nt.reparse_tag(itself) == stat.IO_REPARSE_TAG_MOUNT_POINT
+        with _closing(open_root(folder)) as parent, _closing(nt.open_at(parent, os.fsencode(name), 0, nt.NO_FOLLOW)) as itself:
+            return nt.reparse_tag(itself) == stat.IO_REPARSE_TAG_MOUNT_POINT
     except OSError:
         return False
 
@@ -95,12 +96,8 @@ def _is_mount(path: str) -> bool:
 
 
 def open_root(path: str) -> int:
-    return _open_path(path, _ALSO_FOLDERS)
-
-
-def _open_path(path: str, flags: int) -> int:
     try:
-        handle = _winapi.CreateFile(path, nt.TRAVERSE | nt.ALWAYS, _SHARE_ALL, 0, _winapi.OPEN_EXISTING, flags, 0)
+        handle = _winapi.CreateFile(path, nt.TRAVERSE | nt.ALWAYS, _SHARE_ALL, 0, _winapi.OPEN_EXISTING, _ALSO_FOLDERS, 0)
     except OSError as error:
         error.filename = path
         raise
@@ -124,20 +121,14 @@ def open_for_mode(folder: int, name: bytes) -> int:
 def _open(folder: int, name: bytes, rights: int, kind: int, flags: int = 0) -> int:
     """Raises ELOOP for a link."""
     with _closing(nt.open_at(folder, name, rights, kind | nt.NO_FOLLOW, flags)) as itself:
-        found = os.fstat(itself)
-        if not found.st_file_attributes & stat.FILE_ATTRIBUTE_REPARSE_POINT:
+        if not (tag := nt.reparse_tag(itself)):
             return os.dup(itself)
         # Other reparse points are files of OneDrive, or deduplicated ones. They have their content only if they are followed.
-        if not _is_link(itself, found):
+        if not tag & _NAME_SURROGATE:
             with _closing(nt.open_at(folder, name, rights, kind, flags)) as followed:
-                if os.path.samestat(os.fstat(followed), found):
+                if os.path.samestat(os.fstat(followed), os.fstat(itself)):
                     return os.dup(followed)
     raise OSError(errno.ELOOP, "it is a link or a junction", name.decode(errors="replace"))
-
-
-def _is_link(descriptor: int, found: os.stat_result) -> bool:
-    is_reparse_point = found.st_file_attributes & stat.FILE_ATTRIBUTE_REPARSE_POINT
-    return bool(is_reparse_point and nt.reparse_tag(descriptor) & _NAME_SURROGATE)
 
 
 def make_folder(parent: int, name: bytes, mode: int = 0o777) -> None:
@@ -230,7 +221,7 @@ def make_link(folder: int, name: bytes, target: bytes, modified_ns: int) -> None
 
 def status_of_open(descriptor: int) -> os.stat_result:
     found = os.fstat(descriptor)
-    if _is_link(descriptor, found):
+    if nt.reparse_tag(descriptor) & _NAME_SURROGATE:
         mode = stat.S_IFLNK | 0o777
     elif stat.S_ISDIR(found.st_mode):
         mode = stat.S_IFDIR | 0o755  # Explorer uses the read-only attribute of a folder for other purposes

@@ -14,6 +14,7 @@ import ctypes
 import errno
 import msvcrt
 import os
+import stat
 import struct
 from collections.abc import Iterator
 from ctypes import byref, c_void_p
@@ -174,10 +175,10 @@ def flush(folder: int) -> None:
 
 
 def reparse_tag(descriptor: int) -> int:
-    """The kind of a reparse point that was opened with `NO_FOLLOW`."""
-    answer = (ULONG * 2)()
-    _check(_query(msvcrt.get_osfhandle(descriptor), _result(), answer, ctypes.sizeof(answer), _ATTRIBUTE_TAG))
-    return int(answer[1])
+    """The kind of a reparse point that was opened with `NO_FOLLOW`; 0: it is none."""
+    (attributes,) = _read(descriptor, _BASIC, "32xI4x")
+    # Some file systems that have no reparse points refuse the second question.
+    return _read(descriptor, _ATTRIBUTE_TAG, "II")[1] if attributes & stat.FILE_ATTRIBUTE_REPARSE_POINT else 0
 
 
 def free_bytes(descriptor: int) -> int | None:
@@ -202,6 +203,12 @@ def private_security(*, is_folder: bool) -> bytes:
     """For `create_at`: only this user and SYSTEM have access."""
     address = private_attributes(is_folder=is_folder).descriptor
     return ctypes.string_at(address, _security_bytes(address))
+
+
+def _read(descriptor: int, kind: int, layout: str) -> tuple[int, ...]:
+    answer = ctypes.create_string_buffer(struct.calcsize(layout))
+    _check(_query(msvcrt.get_osfhandle(descriptor), _result(), answer, len(answer), kind))
+    return struct.unpack(layout, answer.raw)
 
 
 def _change(descriptor: int, kind: int, request: bytes, name: bytes = b"") -> None:

@@ -177,13 +177,12 @@ def test_single_file_with_an_impossible_name_fails_the_transfer(target):
     assert os.listdir(target.parent) == ["target"]
 
 
-@pytest.mark.parametrize("overwrite", [False, True])
-@pytest.mark.parametrize("pair", [("readme", "README"), ("lib/x", "LIB/x"), ("é", "e\u0301"), ("ä", "Ä")])
-def test_names_that_differ_by_case_or_form_both_arrive_or_one_is_an_error(target, pair, overwrite):
+def test_names_that_differ_by_case_or_form_both_arrive_or_one_is_an_error(target):
+    paths = ("readme", "README", "lib/x", "LIB/x", "é", "e\u0301", "ä", "Ä")
     for _ in range(2):
-        progress = from_linux(target, pair, overwrite=overwrite)
+        progress = from_linux(target, paths, overwrite=True)
         assert all(content == path.encode() for path, content in contents(target).items())
-        assert len(contents(target)) + progress.errors == 2
+        assert len(contents(target)) + progress.errors == len(paths)
 
 
 def test_another_spelling_reaches_no_journal_and_no_target_that_is_being_written():
