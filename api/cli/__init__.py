@@ -8,8 +8,7 @@ it. `values` reads arguments, `output` prints answers, `exits` ends the command 
 - `traffic`: pub, sub, call, send, receive. `reply`: a function that a command answers.
 - `monitoring`: clients, topics, services, events, metrics, audit.
 - `mesh`: nodes, links, routes, why. `ping`: ping, trace. `top`. `channels`, `cluster`, `config`, `token`, `debug` (and log).
-- `access`: expose, share, allow, deny. `tunnels`. `raft`, `raft_members`. `election`: elect; `job` is the
-  parent process of its command.
+- `access`: expose, share, allow, deny. `tunnels`. `raft`, `raft_members`. `election`: elect.
 - `ssh`, with `ssh_config` (its settings, `--config`) and `ssh_keys` (names of host keys).
 - `node`: run, stop, join, forget, init. A process of the runner does the work: this package also works where only the client is
   wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.

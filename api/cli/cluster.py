@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
@@ -16,6 +15,7 @@ from majula.api.cli.requests import NodeOptions, ask, node_options, show
 from majula.api.cli.values import Duration
 from majula.errors import Conflict, PermissionDenied
 from majula.identity import operations as identity
+from majula.system.terminal import command_line
 
 EXPIRES = click.option(
     "--expires",
@@ -91,7 +91,7 @@ def confirm(options: NodeOptions, nodes: tuple[str, ...], *, unexpired: bool) ->
         with suppress(PermissionDenied):
             own: identity.IdentityAnswer = ask(options, identity.IDENTITY, identity.IdentityRequest())
             if own.mode == "authority" and not own.is_authority:
-                command = shlex.join(("majula", "cluster", "confirm", *nodes, *(("--all",) if unexpired else ())))
+                command = command_line(("majula", "cluster", "confirm", *nodes, *(("--all",) if unexpired else ())))
                 raise Conflict(identity.only_the_authority(own.authority, command)) from None
         raise
 

@@ -10,14 +10,13 @@ import asyncio
 import getpass
 import html
 import os
+import secrets
 import socket
-import sys
 import tempfile
 import webbrowser
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from shlex import quote
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -31,6 +30,8 @@ from majula.api.console_address import console_url
 from majula.auth import operations as auth
 from majula.config import operations as config
 from majula.errors import NotFound, Unavailable
+from majula.system import files
+from majula.system.terminal import HAS_OWN_DESKTOP, command_line
 from majula.telemetry import operations as telemetry
 
 VALID_MINUTES = 5
@@ -78,7 +79,7 @@ async def _console(options: NodeOptions, *, wants_browser: bool) -> None:
         click.echo(url)
         if not wants_browser:
             return
-        if not has_display(os.environ, sys.platform):
+        if not has_display(os.environ, has_own_desktop=HAS_OWN_DESKTOP):
             _say("no browser was opened: this machine has no display", *how_to_forward(plain_url, info.node))
         elif not await (_open_privately(client, url, token.id) if token else asyncio.to_thread(webbrowser.open, url)):
             _say("no browser has opened the console: open the address yourself")
@@ -124,11 +125,11 @@ def url_of(gateway: Mapping[str, Any], address: str) -> str:
     return console_url(f"{'https' if gateway['tls'] else 'http'}://{host}:{gateway['port']}")
 
 
-def has_display(environment: Mapping[str, str], platform: str) -> bool:
+def has_display(environment: Mapping[str, str], *, has_own_desktop: bool) -> bool:
     """Whether the user would see a browser. Without a display, `webbrowser` starts a text browser, which runs no scripts."""
     if any(environment.get(name) for name in ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY")):
         return True
-    return platform in ("darwin", "win32") and "SSH_CONNECTION" not in environment
+    return has_own_desktop and "SSH_CONNECTION" not in environment
 
 
 def how_to_forward(url: str, node: str) -> list[str]:
@@ -137,14 +138,15 @@ def how_to_forward(url: str, node: str) -> list[str]:
     if parts.hostname not in ("127.0.0.1", "::1", "localhost"):
         return []
     host = "[::1]" if parts.hostname == "::1" else parts.hostname
-    forward = quote(f"{_FORWARDED_PORT}:{host}:{parts.port or (443 if parts.scheme == 'https' else 80)}")
+    forward = command_line([f"{_FORWARDED_PORT}:{host}:{parts.port or (443 if parts.scheme == 'https' else 80)}"])
     user = "USER"
     with suppress(KeyError, OSError):  # a container's user may have no name
         user = getpass.getuser()
+    login = command_line([f"{user}@{node}"])
     return [
         f"on a machine with a browser run one of these, and open the address with {host}:{_FORWARDED_PORT} for {parts.netloc}:",
-        f"  ssh -N -L {forward} {quote(f'{user}@{socket.gethostname()}')}",
-        f"  majula ssh -N -L {forward} {quote(f'{user}@{node}')}    # through the mesh, after `majula expose 22` here",
+        f"  ssh -N -L {forward} {command_line([f'{user}@{socket.gethostname()}'])}",
+        f"  majula ssh -N -L {forward} {login}    # through the mesh, after `majula expose 22` here",
     ]
 
 
@@ -168,14 +170,14 @@ def _leading_file(url: str) -> Iterator[Path]:
 
     It is in the home directory, and not hidden: a browser in a snap sees neither /tmp nor hidden files.
     """
-    home = os.path.expanduser("~")
+    name, flags = f"majula-console-{secrets.token_hex(8)}.html", os.O_WRONLY | os.O_CREAT | os.O_EXCL
     try:
-        descriptor, name = tempfile.mkstemp(".html", "majula-console-", home)
+        descriptor = files.open_private(path := Path(os.path.expanduser("~"), name).absolute(), flags)
     except OSError:  # the user of a service has no home
-        descriptor, name = tempfile.mkstemp(".html", "majula-console-")
+        descriptor = files.open_private(path := Path(tempfile.gettempdir(), name), flags)
     try:
         with open(descriptor, "w", encoding="utf-8") as page:
             page.write(f'<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0;url={html.escape(url)}">\n')
-        yield Path(name)
+        yield path
     finally:
-        Path(name).unlink(missing_ok=True)
+        files.remove(path)

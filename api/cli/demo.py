@@ -10,25 +10,25 @@ import json
 import os
 import secrets
 import shutil
-import signal
 import socket
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import click
 
 import majula
-from majula import roles
+from majula import roles, system
 from majula.api.cli.control import CONTROL, ask
 from majula.api.cli.exits import Stopped, exit_on_error, unfinished
 from majula.api.cli.requests import on_stop_signals
-from majula.api.cli.start import held_interrupts
 from majula.errors import CallRefused, DeadlineExceeded, InternalError, InvalidRequest, Unavailable
+from majula.system import programs
+from majula.system.terminal import held_interrupts
 
 Echo = Callable[[str], None]
 
@@ -44,8 +44,8 @@ _GROUP = "settings"
 def demo(keep: bool) -> None:
     """Link two private nodes, show what they do, and stop."""
     with exit_on_error(), unfinished():
-        if sys.platform != "linux":
-            raise Unavailable(f"a node needs Linux, and this is {sys.platform}; run the demo in a container or WSL 2")
+        if not system.RUNS_NODES:
+            raise Unavailable(f"a node needs Linux, macOS or Windows, and this is {system.NAME}; run the demo in a container")
         asyncio.run(_run(click.echo, keep=keep))
 
 
@@ -72,7 +72,7 @@ class _Node:
                 if status["state"] == "serving":
                     return status
             await asyncio.sleep(_POLL_S)
-        last = " ".join(self._log.read_text(errors="replace").splitlines()[-3:])
+        last = " ".join(self._log.read_text("utf-8", "replace").splitlines()[-3:])
         raise Unavailable(f"the demo's node {self.name} ended with exit code {self._process.returncode}: {last}")
 
     async def connect(self, client_id: str) -> majula.Client:
@@ -88,7 +88,11 @@ class _Node:
                     return int(line["pid"])
             await asyncio.sleep(_POLL_S)
 
-    def begin_to_stop(self) -> None:
+    async def begin_to_stop(self) -> None:
+        if not programs.HAS_SIGNALS:
+            with suppress(Unavailable):  # it has ended, or does not answer yet
+                await asyncio.to_thread(ask, self._run_dir / CONTROL, {"command": "stop"})
+                return
         self._process.terminate()
 
     def wait(self) -> int:
@@ -107,13 +111,16 @@ async def _run(echo: Echo, *, keep: bool) -> None:
     folder = Path(tempfile.mkdtemp(prefix="majula-demo-"))
     nodes: list[_Node] = []
     try:
-        with _reserved_port() as home, _reserved_port() as laptop, _reserved_port() as link:
+        with ExitStack() as reserved:
+            home, laptop, link = (reserved.enter_context(_reserved_port()) for _ in range(3))
+            if not system.HAS_ALL_PARTS:
+                reserved.close()  # only Linux lets a node listen meanwhile
             for name, config in _configurations(home, laptop, link).items():
                 nodes.append(_Node(name, folder, config))
             await _until(interrupted, _show(nodes[0], nodes[1], echo))
     finally:
         for node in nodes:
-            node.begin_to_stop()
+            await node.begin_to_stop()
         codes = [await asyncio.to_thread(node.wait) for node in nodes]
         if keep:
             echo(f"kept: {folder}")
@@ -170,7 +177,8 @@ def _expect(what: str, found: object, expected: object) -> None:
 async def _show(home: _Node, laptop: _Node, echo: Echo) -> None:
     for node in (home, laptop):
         processes = {line["pid"] for line in (await node.status())["roles"]}
-        echo(f"node {node.name} is serving: its actors run in {len(processes)} supervised processes")
+        where = f"{len(processes)} supervised processes" if len(processes) > 1 else "one process, below a watchdog"
+        echo(f"node {node.name} is serving: its actors run in {where}")
     async with await home.connect("weather") as weather, await laptop.connect("reader") as reader:
         await _show_link(weather, reader, echo)
         await _show_topics(weather, reader, echo)
@@ -252,9 +260,10 @@ async def _show_key(weather: majula.Client, reader: majula.Client, echo: Echo) -
 async def _show_restart(home: _Node, weather: majula.Client, echo: Echo) -> None:
     role = roles.RAFT_GROUPS + _GROUP
     killed = await home.pid_of(role)
-    os.kill(killed, signal.SIGKILL)
+    os.kill(killed, programs.KILL)
     restarted = await home.pid_of(role, other_than=killed)
-    echo(f"crash    kill -9 {killed}, the actor {role} of home: it is back as pid {restarted}")
+    what = f"kill -9 {killed}, the actor {role}" if system.HAS_ALL_PARTS else f"killed pid {killed}, the process with all actors"
+    echo(f"crash    {what} of home: it is back as pid {restarted}")
     found = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
     _expect("the key", found.value, "celsius")
     echo(f"         the key is still there: unit={found.value}")

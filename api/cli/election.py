@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from majula import system
 from majula.api.cli.exits import FAILED, OK, Stopped, unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import print_json, print_table, printable
@@ -33,6 +34,7 @@ from majula.api.cli.values import Duration
 from majula.election import operations as election
 from majula.election.operations import ElectionEndRequest, ElectionsAnswer, ElectionsRequest
 from majula.errors import InvalidRequest, NotFound
+from majula.system import programs
 from majula.wire.headers import check_name
 
 if TYPE_CHECKING:
@@ -40,7 +42,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_JOB = Path(__file__).with_name("job.py")
+_JOB = Path(programs.__file__).with_name("job.py")
 
 
 @click.group(cls=LazyGroup, words="elect")
@@ -149,8 +151,8 @@ def join(options: NodeOptions, group: str, command: tuple[str, ...], **settings:
 
 def stand_by(options: NodeOptions, group: str, command: tuple[str, ...], **settings: Any) -> None:
     """Do what `join` describes, and exit. settings: of `Client.election`."""
-    if command and os.name != "posix":
-        raise InvalidRequest("a command needs the process groups of a POSIX system")
+    if command and not programs.HAS_SIGNALS:
+        raise InvalidRequest(f"a command needs Linux or macOS, and this is {system.NAME}: let the program hold the duty itself")
     if command and shutil.which(command[0]) is None:
         raise InvalidRequest(f"there is no command {command[0]!r}")
     job = _Job(command)
@@ -259,7 +261,7 @@ class _Job:
             return told or "its parent process has ended"
         if code < 0:
             with suppress(OSError):  # the parent was killed, and the command may have been too
-                os.killpg(int(pid), signal.SIGKILL)
+                programs.signal_group(int(pid), programs.KILL)
         self.has_ended = told != pid and code >= 0
         self.outcome = f"has ended with exit code {code}" if self.has_ended else "was cut off"
         return ""

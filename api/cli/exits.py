@@ -12,7 +12,7 @@ import os
 import signal
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import NoReturn
 
 import click
@@ -38,6 +38,7 @@ from majula.errors import (
     RemoteError,
     Unauthorized,
 )
+from majula.system.terminal import QUOTE, die_of
 
 OK = 0
 FAILED = 1
@@ -98,11 +99,7 @@ class Stopped(SystemExit):
 
         It returns on Windows, in the first process of a container, and for SIGQUIT, which would dump core.
         """
-        if sys.platform != "win32" and self.number != signal.SIGQUIT:
-            signal.signal(self.number, signal.SIG_DFL)
-            with suppress(OSError):  # the terminal may be closed
-                sys.stdout.flush()
-            signal.raise_signal(self.number)
+        die_of(self.number)
 
 
 def exit_code(error: MajulaError) -> int:
@@ -191,7 +188,7 @@ def _hint(error: MajulaError) -> str:
     if isinstance(error, PermissionDenied) and error.detail.get("scope"):
         scope = printable(str(error.detail["scope"]))
         # No token may publish to $SYS topics.
-        return "" if scope.startswith("publish:$SYS") else f"Make a token with --scope '{scope}'."
+        return "" if scope.startswith("publish:$SYS") else f"Make a token with --scope {QUOTE}{scope}{QUOTE}."
     if isinstance(error, NoSuchNode) and node:
         return f"`majula nodes` lists the known nodes. `majula why {node}` says what is missing."
     if isinstance(error, ConnectionLost | NoSuchNode):

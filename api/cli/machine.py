@@ -11,17 +11,22 @@ import click
 
 from majula.api.cli.node import INVITE_SOURCE, run_runner
 
+_SERVICE_HELP = "Install and enable a systemd unit; without root, a user's unit. On macOS and Windows: start at each login."
+
 
 def _start_options(command: Callable[..., None]) -> Callable[..., None]:
     @click.option("--name", metavar="NAME", help="Name of the node, unique in its mesh. Default: the host's name.")
     @click.option("--port", type=click.IntRange(1, 65_535), help="Port of the gateway, on 127.0.0.1. At first 18080.")
     @click.option("--compact", is_flag=True, help="Use fewer processes, for a small machine: sets `processes: compact`.")
-    @click.option("--service", is_flag=True, help="Install and enable a systemd unit; without root, a user's unit.")
+    @click.option("--single", is_flag=True, help="Use one process, as always on Windows and macOS: sets `processes: single`.")
+    @click.option("--service", is_flag=True, help=_SERVICE_HELP)
     @click.option("--foreground", is_flag=True, help="Run the node in this process, as in a container.")
     @wraps(command)
     def run(**options: Any) -> None:
         if options["service"] and options["foreground"]:
             raise click.UsageError("use either --service or --foreground")
+        if options["compact"] and options["single"]:
+            raise click.UsageError("use either --compact or --single")
         command(**options)
 
     return run
@@ -37,8 +42,8 @@ def _start_options(command: Callable[..., None]) -> Callable[..., None]:
 def up(**options: object) -> NoReturn:
     """Start this machine's node in the background. The first time, write its file.
 
-    The file is ~/.config/majula/majula.yaml. The command returns when the node is ready. It restarts a running node only if an
-    option changes something, and takes the change back if the node does not come up with it.
+    The command names the file, on Linux ~/.config/majula/majula.yaml, and returns when the node is ready. It restarts a running
+    node only if an option changes something, and takes the change back if the node does not come up with it.
     """
     run_runner("machine", "up", json.dumps(options))
 
@@ -91,7 +96,7 @@ def backup(**options: object) -> NoReturn:
 @click.command()
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--port", type=click.IntRange(1, 65_535), help="Port of the gateway. Default: that in the archive.")
-@click.option("--service", is_flag=True, help="Install and enable a systemd unit; without root, a user's unit.")
+@click.option("--service", is_flag=True, help=_SERVICE_HELP)
 @click.option("--above", type=click.IntRange(0), metavar="REVISION", help="As for `raft restore`, if a clock is or was wrong.")
 def restore(**options: object) -> NoReturn:
     """Bring a machine back from an archive of `backup`.

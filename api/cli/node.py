@@ -6,10 +6,8 @@ The command is replaced by that process, so signals and the exit code are the ru
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from pathlib import Path
-from shlex import quote
 from typing import NoReturn
 
 import click
@@ -18,11 +16,13 @@ from majula.api.cli import control
 from majula.api.cli.exits import exit_on_error
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options
-from majula.api.cli.start import held_interrupts
 from majula.api.cli.unit import unit_text
 from majula.api.folders import FILE_NAME, find_file
 from majula.errors import NoSuchNode
 from majula.identity import operations as identity
+from majula.system import HAS_ALL_PARTS, needs_linux
+from majula.system.files import quoted
+from majula.system.programs import hand_over
 
 RUN_DIR = click.option(
     "--run-dir", type=click.Path(path_type=Path), help="Run directory of the node. Default: the only node that you run."
@@ -51,7 +51,7 @@ def file_argument(config: Path | None) -> list[str]:
 
 def _note_unused_file() -> None:
     if file := find_file():
-        click.echo(f"no CONFIG is given: using the built-in configuration; to use {quote(str(file))}, name it", err=True)
+        click.echo(f"no CONFIG is given: using the built-in configuration; to use {quoted(file)}, name it", err=True)
 
 
 def given_or_found(context: click.Context, parameter: click.Parameter, given: Path | None) -> Path:
@@ -64,12 +64,7 @@ def given_or_found(context: click.Context, parameter: click.Parameter, given: Pa
 
 def run_runner(*words: str) -> NoReturn:
     """Replace this process by `python -m majula.runner WORDS`."""
-    arguments = [sys.executable, "-P", "-m", "majula.runner", *words]  # -P: a folder `majula` here is not the package
-    sys.stdout.flush()
-    if sys.platform == "win32":  # its exec loses the exit code
-        sys.exit(subprocess.call(arguments))  # noqa: S603  # no shell, and our own interpreter
-    with held_interrupts():
-        os.execv(arguments[0], arguments)  # noqa: S606  # no shell, and our own interpreter
+    hand_over("majula.runner", words)
 
 
 @click.group(cls=LazyGroup, words="node")
@@ -117,6 +112,8 @@ def print_unit(config: Path, user: str) -> None:
 
     Save it as /etc/systemd/system/majula.service, then run `systemctl enable --now majula`.
     """
+    if not HAS_ALL_PARTS:
+        raise click.UsageError(f"{needs_linux('a systemd unit')}: `majula up --service` starts a node at each login")
     # Links to files stay: that of the interpreter selects its virtual environment.
     click.echo(unit_text(Path(os.path.abspath(sys.executable)), config.parent.resolve() / config.name, user), nl=False)
 

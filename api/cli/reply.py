@@ -17,6 +17,7 @@ from majula.api.cli.output import payload_as_text, printable
 from majula.api.cli.requests import Ending, NodeOptions, connect, node_options, run_stoppable
 from majula.api.cli.values import read_json
 from majula.errors import InvalidRequest, TooLarge
+from majula.system.programs import HAS_SIGNALS, KILL, signal_group
 
 _ANSWER_BYTES = 64 << 20
 """The largest message that a gateway can be configured to accept."""
@@ -126,30 +127,19 @@ async def _write(process: Process, given: bytes) -> None:
 
 async def end_command(process: Process) -> None:
     """End the command and the processes that it has started: SIGTERM, after a second SIGKILL."""
-    if not hasattr(os, "killpg"):
+    if not HAS_SIGNALS:
         if process.returncode is None:  # else its pid may be another process's by now
-            await asyncio.to_thread(_kill_tree, process.pid)
+            await asyncio.to_thread(signal_group, process.pid, KILL)
         with suppress(TimeoutError):
             await asyncio.wait_for(process.wait(), _GRACE_S)
         return
-    for number in (signal.SIGTERM, signal.SIGKILL):
+    for number in (signal.SIGTERM, KILL):
         try:
-            os.killpg(process.pid, number)
+            signal_group(process.pid, number)
         except OSError:  # all have ended, or they run as another user
             return
         with suppress(TimeoutError):
             await asyncio.wait_for(process.wait(), _GRACE_S)
-
-
-def _kill_tree(pid: int) -> None:
-    """For Windows, which has neither process groups nor SIGTERM."""
-    import psutil  # noqa: PLC0415  # for this system alone
-
-    with suppress(psutil.Error):  # it has ended
-        command = psutil.Process(pid)
-        for member in (command, *command.children(recursive=True)):
-            with suppress(psutil.Error):
-                member.kill()
 
 
 def _read_answer(output: bytes) -> object:
@@ -160,4 +150,4 @@ def _read_answer(output: bytes) -> object:
     except UnicodeDecodeError:
         return output
     except ValueError:
-        return text.removesuffix("\n")
+        return text.removesuffix(os.linesep if text.endswith(os.linesep) else "\n")

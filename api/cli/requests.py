@@ -12,7 +12,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from functools import wraps
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
 
@@ -26,6 +26,7 @@ from majula.api.cli.values import read_input
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError
 from majula.operations import ConfigChangeAnswer, Operation
 from majula.raft.operations import WRITES
+from majula.system import terminal
 from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.outcomes import NOT_APPLIED, default_outcome
 
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_STOP_SIGNALS = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")
 _TOKEN_BYTES = 4_096
 
 _COMPLETION_S = 1.0
@@ -218,13 +218,8 @@ def run_stoppable(work: Coroutine[Any, Any, T], *, is_endless: bool = False) -> 
 
 def on_stop_signals(handle: Callable[[int], object]) -> None:
     """Let the running event loop call `handle` with each signal that would end the process."""
-    if threading.current_thread() is not threading.main_thread():
-        return
-    with suppress(NotImplementedError):  # on Windows, asyncio handles no signals but Ctrl-C
-        for name in _STOP_SIGNALS:
-            number = getattr(signal, name, None)
-            if number is not None and signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
-                asyncio.get_running_loop().add_signal_handler(number, handle, number)
+    if threading.current_thread() is threading.main_thread():
+        terminal.on_stop_signals(asyncio.get_running_loop(), handle)
 
 
 def warn_of_wildcards(pattern: str) -> None:

@@ -8,7 +8,6 @@ import re
 import sys
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -25,6 +24,7 @@ from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, N
 from majula.operations import END
 from majula.proxy import operations as proxy
 from majula.proxy.operations import ServeRequest, SiteChange, SiteLine, SiteRequest
+from majula.system.terminal import command_line
 from majula.tunnel import operations as tunnel
 
 if TYPE_CHECKING:
@@ -265,7 +265,7 @@ async def _remove(options: NodeOptions, at: str, host: str, service: str | None)
         except MajulaError as error:
             if isinstance(error, PermissionDenied):
                 click.echo("A site ends by itself when its right is withdrawn.", err=True)
-            command = f"majula expose {quote(service or 'PORT')} --to {quote(at)} --remove"
+            command = command_line(["majula", "expose", service or "PORT", "--to", at, "--remove"])
             click.echo(printable(f"No port was withdrawn; `{command}` does that in any case."), err=True)
             raise
         if change.unused:

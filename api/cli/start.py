@@ -12,11 +12,12 @@ import io
 import os
 import re
 import signal
-import stat
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TextIO
+
+from majula.system import terminal
 
 CLOSED_PIPE = 141
 """The exit code that a shell reports for SIGPIPE."""
@@ -51,13 +52,11 @@ def main() -> None:
         from majula.api.cli.exits import Stopped  # noqa: PLC0415  # see above
         from majula.api.cli.main import main as run_command  # noqa: PLC0415  # see above
 
-    if sys.platform != "win32":
-        for number in (1, 2):  # another program may have made them non-blocking; a full pipe would then be an error
-            os.set_blocking(number, True)
+    terminal.make_output_blocking()
     with output_errors():
         raise_interrupts()
         try:
-            run_command()
+            run_command(windows_expand_args=False)  # a pattern of topics is none of files
         except Stopped as stopped:
             stopped.end_process()
             raise
@@ -69,8 +68,7 @@ def begin() -> None:
     """Make Ctrl-C end this process without a word, lead closed standard streams to /dev/null, and protect the terminal."""
     _end_on_interrupts()
     atexit.register(gc.freeze)  # Python would search all modules for garbage at its end, for a quarter of a command's time
-    if sys.platform != "win32":
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})  # see `held_interrupts`
+    terminal.take_over()
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             # It gets the number of the closed stream, which the next socket would get otherwise.
@@ -110,19 +108,6 @@ def _end_on_interrupts() -> None:
 
 
 @contextmanager
-def held_interrupts() -> Iterator[None]:
-    """Ctrl-C waits in a process that the block starts, until its `begin`: Python itself would print a traceback."""
-    if sys.platform == "win32":
-        yield
-        return
-    former = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
-    try:
-        yield
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, former)
-
-
-@contextmanager
 def output_errors() -> Iterator[None]:
     """End the process where standard output cannot be written: quietly if its reader has left, else (a full disk) with one
     sentence and exit code 1. A block that has reached its end keeps its exit code when the reader has left."""
@@ -140,7 +125,8 @@ def output_errors() -> Iterator[None]:
         if error.errno == errno.EPIPE:
             discard_output(1, 2)
             sys.exit(CLOSED_PIPE)
-        what = "standard output" if _may_be_of_output(error) else "a file"
+        # The error of a write does not name its file.
+        what = "standard output" if error.errno not in _FULL or terminal.may_be_full(1, error) else "a file"
         discard_output(1)
         with suppress(OSError):
             print(f"Error: {what} cannot be written: {error.strerror}", file=sys.stderr, flush=True)
@@ -151,16 +137,6 @@ def discard_output(*descriptors: int) -> None:
     """Lead streams that cannot be written to /dev/null: Python flushes them once more at its end."""
     for descriptor in descriptors:
         os.dup2(os.open(os.devnull, os.O_WRONLY), descriptor)
-
-
-def _may_be_of_output(error: OSError) -> bool:
-    """The error of a write does not name its file. But a pipe or terminal is never full, nor is a file on a disk with room."""
-    if error.errno not in _FULL or sys.platform == "win32":
-        return True
-    mode = os.fstat(1).st_mode
-    if stat.S_ISREG(mode):
-        return error.errno != errno.ENOSPC or not os.fstatvfs(1).f_bavail
-    return not (stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode) or os.isatty(1))
 
 
 if __name__ == "__main__":

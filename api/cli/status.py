@@ -8,7 +8,6 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import product
 from pathlib import Path
-from shlex import quote
 from typing import Any
 
 import click
@@ -21,6 +20,8 @@ from majula.api.cli.node import RUN_DIR
 from majula.api.cli.output import CLEAR_SCREEN, draw, paragraph, print_json, printable, seconds, size, table, terminal_columns
 from majula.api.cli.requests import NodeOptions, ask, mesh_options
 from majula.findings import Finding
+from majula.system.files import quoted
+from majula.system.terminal import command_line
 from majula.telemetry import operations as telemetry
 
 _WATCH_S = 1.0
@@ -71,9 +72,9 @@ def render(status: Mapping[str, Any], room: int = 0) -> str:
         room: columns of the terminal; 0: the form for a pipe.
     """
     places = [
-        f"  data {quote(status['data_dir'])}",
-        f"  run  {quote(status['run_dir'])}",
-        *(f"  {quote(address['address']):44} {address['role']}" for address in status["addresses"]),
+        f"  data {quoted(status['data_dir'])}",
+        f"  run  {quoted(status['run_dir'])}",
+        *(f"  {command_line([address['address']]):44} {address['role']}" for address in status["addresses"]),
     ]
     found = _findings(status)
     if "findings" not in status and status.get("version", majula.__version__) != majula.__version__:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shlex
 import sys
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
@@ -19,6 +18,7 @@ from majula.api.cli.requests import Ending, NodeOptions, complete_node, connect,
 from majula.api.cli.values import Duration, naming_line, read_arguments, read_lines, read_pairs, read_value
 from majula.api.streams import LONGEST_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NoRoute, Overloaded, PermissionDenied
+from majula.system.terminal import command_line
 
 HEADER = click.option(
     "--header", "-H", "headers", multiple=True, metavar="NAME=VALUE", help="Header for the application. May be repeated."
@@ -237,7 +237,7 @@ async def _send(options: NodeOptions, target: str | None, message: object, *, cl
                 if error.detail.get("scope"):
                     raise
                 # An acknowledgement has only a code, which does not say whether the token or the other node has refused.
-                command = shlex.join(("majula", "allow", client.node_id, f"send:{target}"))
+                command = command_line(("majula", "allow", client.node_id, f"send:{target}"))
                 step = f"the token needs send:{target}; if the receiver is at another node, run `{command}` there"
                 raise PermissionDenied(f"{error.message}: {step}") from None
     if options.as_json:

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import Any
 
-_NUMBERS: tuple[int, ...] = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name))
+from majula.system.terminal import SHUTDOWN_SIGNALS
 
 
 class _Signals:
@@ -29,7 +29,7 @@ class _Signals:
     def install(self) -> bool:
         """False: this is not the main thread."""
         try:
-            for number in _NUMBERS:
+            for number in SHUTDOWN_SIGNALS:
                 former = signal.signal(number, self._handle)
                 if former != self._handle:
                     self._former[number] = signal.SIG_DFL if former is None else former  # None: it was not set by Python

@@ -24,7 +24,8 @@
 ## `separate`: each role has its own process. `compact`, for small machines: the actors below each supervisor
 ## share one process. The node needs less memory, and calls between nodes are faster. But the actors of a process
 ## restart together, all traffic uses one core, and the process that serves clients holds the node's keys.
-## `compact`, `separate`.
+## `single`: all actors share one process, below a watchdog. It needs least memory, and Windows and macOS have no
+## other layout. `compact`, `separate`, `single`. Default: `separate` on Linux, else `single`.
 #processes: "separate"
 
 ## The gateways of the node.

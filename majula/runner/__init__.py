@@ -15,7 +15,8 @@
 - `commands`: what else `python -m majula.runner` does. `tokens`: creates a token while the node is stopped; `joining`:
   certificates of a cluster; `cluster` and `layout`: run all nodes of a folder on this machine.
 - `machine`: `majula up`, `join`, `restart` and `down`. `own_node`: how they change the node; `machine_file`: what they write;
-  `background` and `service`: how it runs; `restart`: how a running one is replaced, in a process of `detached`;
+  `background` and `service`: how it runs; `login_service`: the service of macOS and Windows;
+  `restart`: how a running one is replaced, in a process of `detached`;
   `uplink`: its proxy, and its link to the public node; `moving`: a new address of the public node.
 - `backup`: `majula backup`; `databases`: its copies of stores and Raft groups; `archive`: its format.
   `restore`: `majula restore`; `left_to_do`: what that prints.

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
-import select
-import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
-from shlex import quote
 from typing import Any, BinaryIO
 
 import msgspec
@@ -28,9 +25,10 @@ from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
 from majula.runner.machine_file import CHANNEL
 from majula.runner.process import LOG_FILE
-from majula.system import holders, linux
+from majula.system import files, holders, programs
 from majula.telemetry.operations import COMMAND_AGENT
 
+RUNNER = "majula.runner"
 READY_S = 120.0
 STOPPED_S = 120.0
 _POLL_S = 0.1
@@ -39,13 +37,8 @@ _READING_S = 10.0
 _ELECTING_S = 3.0
 
 
-def node_command(file: Path) -> list[str]:
-    """The command that runs the node of this file."""
-    return [sys.executable, "-P", "-m", "majula.runner", str(file)]
-
-
 def start(file: Path, config: NodeConfig, log: Path) -> None:
-    """Start the node in a session of its own, and wait until it is ready.
+    """Start the node apart from this terminal, and wait until it is ready.
 
     Raises:
         NodeExit: it has ended, with its own code and reason; or as `until_ready`.
@@ -56,26 +49,18 @@ def start(file: Path, config: NodeConfig, log: Path) -> None:
         del environment["XDG_RUNTIME_DIR"]  # logind removes it at logout, and would remove the node's sockets with it
     with _opened(log) as output:
         offset = output.tell()
-        process = subprocess.Popen(  # noqa: S603 - our own interpreter
-            node_command(file),
+        process = programs.start_detached(
+            [sys.executable, "-P", "-m", RUNNER, str(file)],
             cwd=file.parent,
             env=environment,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=output,
-            start_new_session=True,
         )
 
     def check_alive() -> None:
-        if (code := process.poll()) is None:
-            return
-        lines = []
-        with suppress(OSError):
-            lines = log.read_bytes()[offset:].decode(errors="replace").splitlines()
-        reasons = [line.removeprefix("majula: ") for line in lines if not line.startswith("{")]
-        unknown = ["the log has no reason, as on a full disk: `majula up --foreground` prints it"]
-        message = "\n".join([f"the node did not start; its log is {quote(str(log))}", *(reasons[-10:] or unknown)])
-        raise NodeExit(code if code > 0 else CRASHED, message)
+        if (code := process.poll()) is not None:
+            raise NodeExit(code if 0 < code < 256 else CRASHED, why_not_started(log, offset))
 
     try:
         until_ready(config, check_alive)
@@ -85,13 +70,27 @@ def start(file: Path, config: NodeConfig, log: Path) -> None:
         raise
 
 
+def reasons_in(log: Path, offset: int) -> list[str]:
+    """The lines from this byte on that are no events."""
+    lines = []
+    with suppress(OSError):
+        lines = log.read_bytes()[offset:].decode(errors="replace").splitlines()
+    return [line.removeprefix("majula: ") for line in lines if not line.startswith("{")]
+
+
+def why_not_started(log: Path, offset: int) -> str:
+    """For a node that has ended. offset: the size of its log before."""
+    unknown = ["the log has no reason, as on a full disk: `majula up --foreground` prints it"]
+    return "\n".join([f"the node did not start; its log is {files.quoted(log)}", *(reasons_in(log, offset)[-10:] or unknown)])
+
+
 def _opened(log: Path) -> BinaryIO:
     """The log for appending; a node without one, if it cannot be opened."""
     try:
-        log.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        return open(os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "ab")
+        files.make_private_folder(log.parent)
+        return open(programs.open_log(log), "ab")
     except OSError as error:
-        print(f"warning: the node runs without its log {quote(str(log))}: {error.strerror}", file=sys.stderr)
+        print(f"warning: the node runs without its log {files.quoted(log)}: {error.strerror}", file=sys.stderr)
         return open(os.devnull, "ab")
 
 
@@ -136,11 +135,16 @@ def until_groups_settle(config: NodeConfig, status: dict[str, Any]) -> dict[str,
 
 def status_of(config: NodeConfig) -> dict[str, Any]:
     """Empty: the node does not answer. Its run directory depends on who has started it."""
-    pid = holder_of(Path(config.data_dir))
-    if pid is not None:
-        for lock in locks_of(pid, Path(config.data_dir)):
-            with suppress(Unavailable):
-                return dict(control.ask(lock.parent / control.CONTROL, {"command": "status"})["status"])
+    data_dir = Path(config.data_dir)
+    pid = holder_of(data_dir)
+    return {} if pid is None else dict(_ask(pid, data_dir, "status").get("status", {}))
+
+
+def _ask(pid: int, data_dir: Path, command: str) -> dict[str, Any]:
+    """The answer of the control socket of a directory's holder; empty: there is none."""
+    for lock in locks_of(pid, data_dir):
+        with suppress(Unavailable):
+            return control.ask(lock.parent / control.CONTROL, {"command": command})
     return {}
 
 
@@ -201,18 +205,9 @@ def data_dir_in_use(file: Path) -> Path | None:
 
 
 def _statuses() -> Iterator[dict[str, Any]]:
-    for path in find_sockets(run_roots(os.environ, os.getuid()), os.getuid(), control.CONTROL):
+    for path in find_sockets(run_roots(os.environ, files.user_id()), files.user_id(), control.CONTROL):
         with suppress(Unavailable):
             yield control.ask(path, {"command": "status"})["status"]
-
-
-def is_of_process_one(pid: int) -> bool:
-    """Whether the node is a container's command, or that of another service manager, which may not start it again."""
-    try:
-        parent = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[1]
-        return int(parent) <= 1 and os.readlink(f"/proc/{pid}/fd/1") != os.devnull  # `start` gives it no output
-    except OSError:
-        return False
 
 
 def stop(data_dir: Path, *, kill_after_s: float | None = None) -> None:
@@ -225,13 +220,11 @@ def stop(data_dir: Path, *, kill_after_s: float | None = None) -> None:
     """
     if (pid := pid_of(data_dir)) is None:
         return
-    with suppress(ProcessLookupError):
-        process = linux.pidfd_open(pid)
-        try:
-            linux.pidfd_send_signal(process, signal.SIGTERM)
-            if kill_after_s is not None and not select.select([process], [], [], kill_after_s)[0]:
-                linux.pidfd_send_signal(process, signal.SIGKILL)
-            if not select.select([process], [], [], STOPPED_S)[0]:
-                raise NodeExit(NOT_READY, f"the node (pid {pid}) has not stopped yet: another `majula down` ends its draining")
-        finally:
-            os.close(process)
+    if not programs.stop_program(
+        pid,
+        is_meant=lambda: pid_of(data_dir) == pid,
+        ask=lambda: bool(_ask(pid, data_dir, "stop")),
+        kill_after_s=kill_after_s,
+        patience_s=STOPPED_S,
+    ):
+        raise NodeExit(NOT_READY, f"the node (pid {pid}) has not stopped yet: another `majula down` ends its draining")

@@ -13,15 +13,17 @@ import sys
 from collections.abc import Callable
 from itertools import cycle
 from pathlib import Path
-from shlex import quote
 
 import majula
 from majula.runner.exits import OK, USAGE, NodeExit
 from majula.runner.layout import Member, node_files, prepare
-from majula.runner.process import child_command
+from majula.system.files import quoted
+from majula.system.programs import HAS_SIGNALS, child_command
+from majula.system.terminal import SHUTDOWN_SIGNALS, command_line, on_stop_signals
 
 _LINE_BYTES = 1 << 20
 _COLOURS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)  # ANSI colours of the names
+_OF_NODES = range(64, 79)  # the exit codes of sysexits.h
 _USAGE = "usage: python -m majula.runner cluster FOLDER [--data FOLDER]"
 
 Print = Callable[[str], None]
@@ -55,9 +57,7 @@ class _Cluster:
         self._width = max(len(member.name) for member in members)
 
     async def run(self) -> int:
-        loop = asyncio.get_running_loop()
-        for number in (signal.SIGINT, signal.SIGTERM):
-            loop.add_signal_handler(number, self._on_signal)
+        on_stop_signals(asyncio.get_running_loop(), lambda _: self._on_signal(), SHUTDOWN_SIGNALS)
         colours = cycle(_COLOURS)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(self._node(member, self._printer(member, next(colours)))) for member in self._members]
@@ -75,18 +75,18 @@ class _Cluster:
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
             limit=_LINE_BYTES,
-            start_new_session=True,  # so that only this process gets Ctrl-C, and forwards it once
+            start_new_session=HAS_SIGNALS,  # so that only this process gets Ctrl-C, and forwards it once
         )
         self._processes[member.name] = process
         if self._signals:
-            self._terminate(process)
+            process.terminate()
         assert process.stdout is not None
         assert process.stderr is not None
         await asyncio.gather(
             self._read(process.stdout, lambda line: self._on_output(member, line, show)), self._read(process.stderr, show)
         )
         code = await process.wait()
-        if self._signals and code == -signal.SIGTERM:
+        if self._signals and (code == -signal.SIGTERM or (not HAS_SIGNALS and code not in _OF_NODES)):
             return OK  # the signal came before the node had installed its handler
         if not self._signals:
             show(f"majula node {member.name} ended by itself, with exit code {code}; the others go on")
@@ -100,7 +100,7 @@ class _Cluster:
                 continue  # longer than the limit: skip it
             if not line:
                 return
-            take(line.decode(errors="replace").rstrip("\n"))
+            take(line.decode(errors="replace").rstrip("\r\n"))
 
     def _on_output(self, member: Member, line: str, show: Print) -> None:
         """Show only the first line of the summary that a node prints when it is ready."""
@@ -109,10 +109,10 @@ class _Cluster:
         show(f"{line.partition(' (')[0]}, {member.address}")
         self._ready.add(member.name)
         if len(self._ready) == len(self._members):
-            _print(f"cluster is ready: {len(self._members)} nodes, data in {quote(str(self._state))}; Ctrl-C drains them")
-            copies = quote(str(self._members[0].file.parent))
+            _print(f"cluster is ready: {len(self._members)} nodes, data in {quoted(self._state)}; Ctrl-C drains them")
+            copies = quoted(self._members[0].file.parent)
             _print(f"each runs by its copy in {copies}: changes are kept there, the layout stays as it is")
-            _print(f"look with: majula nodes --address {quote(self._members[0].address)}")
+            _print(f"look with: majula nodes --address {command_line([self._members[0].address])}")
 
     def _on_signal(self) -> None:
         self._signals += 1
@@ -120,8 +120,8 @@ class _Cluster:
             self._terminate(process)
 
     def _terminate(self, process: asyncio.subprocess.Process) -> None:
-        if process.returncode is None:
-            process.send_signal(signal.SIGTERM)
+        if process.returncode is None and HAS_SIGNALS:  # else Ctrl-C has reached all processes of the console
+            process.terminate()
 
     def _printer(self, member: Member, colour: int) -> Print:
         name = f"{member.name:{self._width}}"

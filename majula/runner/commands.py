@@ -9,7 +9,6 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from shlex import quote
 
 from majula.api.listener import server_context
 from majula.auth.operations import TokenCreateRequest
@@ -20,6 +19,8 @@ from majula.config.template import first_node_file, node_template, signaling_tem
 from majula.errors import ConfigError
 from majula.runner.exits import BAD_CONFIG, OK, USAGE, NodeExit
 from majula.runner.tokens import create_token
+from majula.system.files import quoted
+from majula.system.terminal import HANGUP_SIGNALS, command_line
 from majula.wire.backup import read_backup
 
 _EVERYTHING = "*:*"
@@ -78,10 +79,10 @@ def init(arguments: list[str]) -> int:
         raise NodeExit(USAGE, f"{shown(path)} cannot be written: {error.strerror}") from error
     loaded = load_node_config(path)
     answer = create_token(Path(loaded.config.data_dir), TokenCreateRequest(scopes=(_EVERYTHING,), note="first token, by init"))
-    print(f"wrote {quote(shown(path))}: node {name}, one gateway on 127.0.0.1:{port}, for clients with a token")
+    print(f"wrote {quoted(shown(path))}: node {name}, one gateway on 127.0.0.1:{port}, for clients with a token")
     print(f"token {answer.token.id}, which may do everything, shown this once:")
     print(answer.secret)
-    print(f"start the node:  majula node run {quote(shown(path))}")
+    print(f"start the node:  majula node run {quoted(shown(path))}")
     return OK
 
 
@@ -117,7 +118,7 @@ def archive(arguments: list[str]) -> int:
     """`archive backup|restore OPTIONS`, with the options as JSON: see `majula.runner.backup` and `majula.runner.restore`."""
     from majula.runner import backup, restore  # noqa: PLC0415 - they need SQLite and cryptography
 
-    for number in (signal.SIGTERM, signal.SIGHUP):
+    for number in (signal.SIGTERM, *HANGUP_SIGNALS):
         if signal.getsignal(number) == signal.SIG_DFL:  # not under nohup
             signal.signal(number, signal.default_int_handler)  # so that no unfinished file with keys stays
     match arguments:
@@ -151,8 +152,8 @@ def restore(arguments: list[str]) -> int:
         expected = options.get("--from-group", name)
         if origin not in ("", expected):
             raise ConfigError(
-                f"{source} has the group {origin!r}, not {expected!r}: give another source, or --from-group {quote(origin)} to"
-                f" restore its keys as {name!r}"
+                f"{source} has the group {origin!r}, not {expected!r}: give another source, or --from-group"
+                f" {command_line([origin])} to restore its keys as {name!r}"
             )
         summary = restore(parts, target, group=name, wall_clock_s=time.time(), above=above)
     except ConfigError as error:  # of the source or the target, not of the configuration

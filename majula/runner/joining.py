@@ -10,12 +10,8 @@ import asyncio
 import os
 import re
 import secrets
-import select
-import shlex
 import sys
-import termios
 import time
-import tty
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import islice
@@ -37,6 +33,7 @@ from majula.operations import rfc3339
 from majula.runner import uplink
 from majula.runner.exits import BAD_CONFIG, OK, USAGE, NodeExit
 from majula.runner.lock import DirectoryLock
+from majula.system import files, terminal
 
 ANSWER_S = 15.0
 DEFAULT_PORT = 18_080
@@ -81,8 +78,8 @@ def init_cluster(arguments: list[str]) -> int:
     finally:
         lock.release()
     print(f"{config.node_id} is the authority of a new cluster: {fingerprint(authority.keys.public)}")
-    print(f"its key is in {shlex.quote(str(data_dir / 'authority'))}: keep a backup where nobody else can read it")
-    print(f"start the node:  {shlex.join(['majula', 'node', 'run', *arguments])}")
+    print(f"its key is in {files.quoted(data_dir / 'authority')}: keep a backup where nobody else can read it")
+    print(f"start the node:  {terminal.command_line(['majula', 'node', 'run', *arguments])}")
     print("then invite others:  majula cluster invite")
     return OK
 
@@ -131,7 +128,7 @@ def read_invite(source: str | None) -> Invitation:
         NodeExit: the source cannot be read, or has no whole invite.
     """
     try:
-        if source in (None, "-") and sys.stdin is not None and sys.stdin.isatty():  # no stdin: it is closed (`<&-`)
+        if source in (None, "-") and sys.stdin is not None and terminal.is_typed(sys.stdin):  # no stdin: it is closed (`<&-`)
             with _without_echo():
                 return _first_invite(_typed_lines())
         return _first_invite(_lines_of(source))
@@ -162,7 +159,7 @@ def _typed_lines() -> Iterator[str]:
     print("invite (not shown): ", end="", file=sys.stderr, flush=True)
     while line := sys.stdin.readline(4_096):
         yield line
-        if select.select([sys.stdin], [], [], _PASTE_S)[0]:
+        if terminal.has_input(sys.stdin, _PASTE_S):
             continue
         if not line.strip():
             return
@@ -172,14 +169,10 @@ def _typed_lines() -> Iterator[str]:
 @contextmanager
 def _without_echo() -> Iterator[None]:
     """Unlike `getpass`, which discards all but the first line of a paste."""
-    former = termios.tcgetattr(sys.stdin)
-    hidden = list(former)
-    hidden[tty.LFLAG] &= ~termios.ECHO
     try:
-        termios.tcsetattr(sys.stdin, termios.TCSANOW, hidden)
-        yield
+        with terminal.without_echo(sys.stdin):
+            yield
     finally:
-        termios.tcsetattr(sys.stdin, termios.TCSAFLUSH, former)  # the shell must not get the rest of a paste
         print(file=sys.stderr)
 
 

@@ -6,16 +6,15 @@ and a command that was interrupted can be repeated.
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import secrets
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
-from shlex import quote
+from pathlib import Path
 
 import msgspec
 
@@ -32,12 +31,13 @@ from majula.identity.invites import Invitation
 from majula.identity.keys import fingerprint
 from majula.operations import rfc3339
 from majula.runner import background, machine_file, moving, uplink
-from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, NodeExit, unusable
+from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, WRONG_SYSTEM, NodeExit, unusable
 from majula.runner.joining import JoinFailed, fetch_certificates, read_invite
+from majula.runner.login_service import AnyService, service_of
 from majula.runner.own_node import Options, OwnNode
 from majula.runner.restart import stop
-from majula.runner.service import Service
 from majula.storage import DISK_FAULTS, read_file
+from majula.system import HAS_ALL_PARTS, files, needs_linux, programs
 
 JOIN_LINK_S = 20.0
 _UP_LINK_S = 3.0
@@ -54,6 +54,8 @@ def run(arguments: list[str]) -> int:
         options = msgspec.convert(json.loads(text), Options)
     except (KeyError, ValueError):
         raise NodeExit(USAGE, "use `majula up`, `join`, `restart` or `down`") from None
+    if options.compact and not HAS_ALL_PARTS:
+        raise NodeExit(WRONG_SYSTEM, f"{needs_linux('--compact')}: leave it out, and the node runs in one process")
     try:
         with _alone():
             command(options)
@@ -228,7 +230,7 @@ def down(options: Options) -> None:
         data_dir = Surroundings.own(directory=file.parent).path(str(given.get("data_dir") or folders.data_dir()))
     except ValueError as error:
         raise NodeExit(BAD_CONFIG, f"{file}: data_dir: {error}") from None
-    service = Service(file, os.getuid())
+    service = service_of(file)
     pid = background.pid_of(data_dir)
     if pid is None and (in_use := background.data_dir_in_use(file)) is not None:
         data_dir, pid = in_use, background.pid_of(in_use)
@@ -238,41 +240,38 @@ def down(options: Options) -> None:
     if pid is None:
         print("the node of `majula up` is not running; `majula node stop` stops other nodes")
         return
-    boot = ", and so does the next boot" if service.is_installed and service.outlasts_login else ""
+    boot = f", and so does the next {service.OCCASION}" if service.is_installed and service.outlasts_login else ""
     print(f"{given.get('node_id', 'the node')} is down; `majula up` starts it{boot}")
 
 
-def _disable(service: Service, *, is_running: bool) -> None:
+def _disable(service: AnyService, *, is_running: bool) -> None:
     if service.is_installed:
         if not is_running:
             service.stop()  # it may be failing again and again
         service.write("")
-        print(f"{quote(str(service.path))} is removed: the node does not start at boot any more", flush=True)
-    elif os.path.lexists(service.path):
+        print(f"{files.quoted(service.path)} is removed: the node does not start at {service.OCCASION} any more", flush=True)
+    elif service.is_name_taken:
         raise NodeExit(USAGE, f"{service.path} starts another file than {folders.node_file()}: set XDG_CONFIG_HOME as for `up`")
     else:
-        print("the node has no unit, so it does not start at boot")
+        print(f"the node has no {service.KIND}, so it does not start at {service.OCCASION}")
 
 
 @contextmanager
 def _alone() -> Iterator[None]:
-    """One command at a time. The lock is on a folder, so that it writes nothing to a disk that is full or stalled."""
+    """One command at a time."""
     folder = folders.log_file().with_name("command")  # its parent may be the data directory too
-    try:
-        if not folder.is_dir():
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    except OSError as error:
-        if error.errno not in DISK_FAULTS:
-            raise
-        lock = os.open(os.path.expanduser("~"), os.O_RDONLY | os.O_DIRECTORY)
-    try:
+    with ExitStack() as turn:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            try:
+                if not folder.is_dir():
+                    files.make_private_folder(folder)
+                turn.enter_context(programs.alone(folder))
+            except OSError as error:
+                if error.errno not in DISK_FAULTS:
+                    raise
+                turn.enter_context(programs.alone(Path(os.path.expanduser("~"))))
         except BlockingIOError:
             raise NodeExit(
                 ALREADY_RUNNING, "another `majula up`, `join`, `restart` or `down` is under way: wait for its end"
             ) from None
         yield
-    finally:
-        os.close(lock)

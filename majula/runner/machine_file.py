@@ -45,6 +45,10 @@ def as_compact(text: bytes) -> bytes:
     return _changed(text, {"processes": "compact"})
 
 
+def as_single(text: bytes) -> bytes:
+    return _changed(text, {"processes": "single"})
+
+
 def as_public(text: bytes, address: str) -> bytes:
     """The node that others join at `address`, HOST:PORT."""
     public = Public(address=address)

@@ -11,7 +11,6 @@ import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from copy import copy
-from shlex import join
 
 from msgspec.structs import replace
 
@@ -32,6 +31,8 @@ from majula.runner import background, machine_file
 from majula.runner.exits import BAD_CONFIG, NOT_READY, USAGE, NodeExit
 from majula.runner.own_node import OwnNode
 from majula.storage import read_file
+from majula.system.files import AND_THEN
+from majula.system.terminal import command_line
 
 ANSWERS_S = 20.0
 """How long the command waits for members. One that has lost its link dials again within 10 s."""
@@ -208,7 +209,7 @@ def _by_hand(address: str) -> str:
     words = ["majula", "config", "apply", "--set", f"channels.{PUBLIC_CHANNEL}.remote_addr={link_address(address)}"]
     for key, value in keys.items():
         words += ["--set", f"{key}={value}"]
-    return f"{join(words)} && majula restart"
+    return AND_THEN.join([command_line(words), "majula restart"])
 
 
 def at_present_address(node: OwnNode, invitation: Invitation) -> Invitation:

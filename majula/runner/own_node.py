@@ -9,14 +9,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from shlex import quote
 from typing import Any
 
 import msgspec
 
 from majula import findings, roles
 from majula.api import folders
-from majula.api.cli.start import held_interrupts
 from majula.api.console_address import console_url
 from majula.config import NodeConfig
 from majula.config.channels import has_links
@@ -32,10 +30,12 @@ from majula.runner import background, machine_file
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, USAGE, NodeExit
 from majula.runner.layout import not_free
 from majula.runner.lock import DirectoryLock
+from majula.runner.login_service import service_of
 from majula.runner.plan import make_plan
 from majula.runner.restart import Restart, Way, check_restart, start, stop
-from majula.runner.service import Service
 from majula.storage import read_file
+from majula.system import files, programs
+from majula.system.terminal import held_interrupts
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -46,6 +46,7 @@ class Options(msgspec.Struct, frozen=True):
     public: str | None = None
     source: str | None = None
     compact: bool = False
+    single: bool = False
     service: bool = False
     foreground: bool = False
     disable: bool = False
@@ -63,7 +64,7 @@ class OwnNode:
     def __init__(self, options: Options) -> None:
         self._options = options
         self.file = folders.node_file()
-        self._service = Service(self.file, os.getuid())
+        self._service = service_of(self.file)
         if options.service:
             self._service.check()
         elif not options.foreground:
@@ -71,7 +72,7 @@ class OwnNode:
         self.stored = read_file(self.file)
         revisions = folders.data_dir() / "config"
         if not self.stored and self.file.exists() and RevisionStore(revisions).numbers():
-            advice = f"the newest file in {quote(str(revisions))} has its last text, after a first line"
+            advice = f"the newest file in {files.quoted(revisions)} has its last text, after a first line"
             raise NodeExit(BAD_CONFIG, f"{self.file} is empty; {advice}. To begin anew, delete it")
         self._text = self.stored or machine_file.first_text(host_name(), folders.data_dir())
         self.config = self._read(self._text)
@@ -93,8 +94,10 @@ class OwnNode:
     def how_to_leave(self) -> str:
         """A sentence with commands that put the node's files aside."""
         suffix = time.strftime("%Y%m%d-%H%M%S")
-        moves = [f"mv {quote(str(path))} {quote(f'{path}.{suffix}')}" for path in (self.file, self.data_dir) if path.exists()]
-        return f"To begin anew, put its files aside:\n  {' && '.join(['majula down', *moves])}"
+        moves = [
+            files.command_for("move", path, Path(f"{path}.{suffix}")) for path in (self.file, self.data_dir) if path.exists()
+        ]
+        return f"To begin anew, put its files aside:\n  {files.AND_THEN.join(['majula down', *moves])}"
 
     def text_with(self, name: str | None) -> bytes:
         """The file with this name, and with the port and the processes of the options."""
@@ -111,6 +114,8 @@ class OwnNode:
                 raise NodeExit(USAGE, f"--name: expected up to 128 letters, digits and ._-, got {name!r}") from None
         if self._options.compact:
             text = machine_file.as_compact(text)
+        elif self._options.single:
+            text = machine_file.as_single(text)
         return text if self._options.port is None else machine_file.with_port(text, self._options.port)
 
     def check(self, text: bytes) -> NodeConfig:
@@ -134,17 +139,21 @@ class OwnNode:
         """Let the node run with this file, wait until it is ready, and say so. With `--foreground`, only store the change.
 
         Args:
-            store_keys: called while the node is stopped.
+            store_keys: called while the node is stopped. It must be fit for pickle.
             restarts: also if nothing changes.
         """
         service = self._service
-        store = partial(self._store, text, store_keys) if store_keys is not None or text != self.stored else None
+        store = None
+        if store_keys is not None or text != self.stored:
+            store = partial(_store, self.file, text, self.data_dir, store_keys, is_new=not self.stored)
         if store is not None and read_file(self.file) != self.stored:
             raise NodeExit(USAGE, f"{self.file} was changed meanwhile: run the command again")
         pid = background.pid_of(self.data_dir)
         if pid is None and (in_use := background.data_dir_in_use(self.file)) is not None:
             advice = "take that edit back, or at the machine itself: `majula down`, move the directory, `majula up`"
-            raise NodeExit(BAD_CONFIG, f"the node runs with data_dir {quote(str(in_use))}, and its file names another; {advice}")
+            raise NodeExit(
+                BAD_CONFIG, f"the node runs with data_dir {files.quoted(in_use)}, and its file names another; {advice}"
+            )
         if pid is None:
             if store is not None:
                 stop(service, self.data_dir)
@@ -162,18 +171,6 @@ class OwnNode:
             words = "is up" if self._change(pid, text, store, restarts=restarts) else "is up already"
         self.stored, self.config = text, self._read(text)
         self._say(words, background.until_groups_settle(self.config, background.until_ready(self.config)))
-
-    def _store(self, text: bytes, store_keys: Callable[[], object] | None) -> None:
-        """Ctrl-C waits until both keys and file are stored."""
-        self.file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with held_interrupts():
-            lock = DirectoryLock(self.data_dir)
-            try:
-                if store_keys is not None:
-                    store_keys()
-                replace_file(self.file, text, mode=None if self.stored else 0o600)
-            finally:
-                lock.release()
 
     def _change(self, pid: int, text: bytes, store: Callable[[], None] | None, *, restarts: bool) -> bool:
         """Restart the running node if that is needed. Returns whether it was."""
@@ -214,19 +211,16 @@ class OwnNode:
         if gateway := background.gateway_of(status):
             print(f"  gateway  {gateway}")
             print(f"  console  {console_url(gateway)}   `majula console` opens it")
-        print(f"  file     {quote(str(self.file))}")
-        print(f"  log      {self._service.log_command if self._service.is_active else quote(str(folders.log_file()))}")
+        print(f"  file     {files.quoted(self.file)}")
+        print(f"  log      {self._service.log_command if self._service.is_active else files.quoted(folders.log_file())}")
         for sentence in findings.sentences(background.findings_of(status), "problem"):
             print(f"  problem  {sentence}")
         sys.stdout.flush()
 
     def become(self) -> None:
         """Replace this process by the node."""
-        command = background.node_command(self.file)
-        sys.stdout.flush()
         os.chdir(self.file.parent)
-        with held_interrupts():
-            os.execv(command[0], command)  # noqa: S606 - our own interpreter
+        programs.hand_over(background.RUNNER, [str(self.file)])
 
     def _read(self, text: bytes) -> NodeConfig:
         loaded = read_node_config(text, shown(self.file), Surroundings.own(directory=self.file.parent))
@@ -235,3 +229,16 @@ class OwnNode:
         if not loaded.given.get("data_dir"):  # the default follows the name, and `down` must find it in any case
             raise NodeExit(BAD_CONFIG, f"{self.file} must name its data directory: add `data_dir: {loaded.config.data_dir}`")
         return loaded.config
+
+
+def _store(file: Path, text: bytes, data_dir: Path, store_keys: Callable[[], object] | None, *, is_new: bool) -> None:
+    """Ctrl-C waits until both keys and file are stored."""
+    files.make_private_folder(file.parent)
+    with held_interrupts():
+        lock = DirectoryLock(data_dir)
+        try:
+            if store_keys is not None:
+                store_keys()
+            replace_file(file, text, mode=0o600 if is_new else None)
+        finally:
+            lock.release()

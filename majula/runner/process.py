@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -19,22 +18,6 @@ LOG_FILE: Final = "MAJULA_LOG_FILE"
 """By this variable `majula up` tells the node which file its standard error appends to. The node keeps it short."""
 
 _BUNDLE: Final = "SSL_CERT_FILE"
-
-
-# Python must not run between fork and exec of a process with threads. So a small program of its own asks the kernel for SIGTERM
-# when the parent's thread ends, and then becomes the wanted process.
-_CHILD: Final = """
-import ctypes, os, signal, sys
-ctypes.CDLL(None).prctl(1, signal.SIGTERM, 0, 0, 0)  # PR_SET_PDEATHSIG
-if os.getppid() == int(sys.argv[1]):
-    os.execv(sys.argv[2], sys.argv[2:])
-"""
-
-
-def child_command(module: str, arguments: Sequence[str]) -> list[str]:
-    """The command for `python -m MODULE ARGUMENTS` as a process that gets SIGTERM when this process ends."""
-    safe = ["-P"] if module.startswith("majula.") else []  # a folder `majula` in the working directory is not the package
-    return [sys.executable, "-I", "-S", "-c", _CHILD, str(os.getpid()), sys.executable, *safe, "-m", module, *arguments]
 
 
 def forget_variables(names: Iterable[str]) -> None:

@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from shlex import quote
 from typing import Any
 
 import msgspec
@@ -34,10 +33,11 @@ from majula.identity.settings import NODE_CERTIFICATE
 from majula.runner import background, machine_file
 from majula.runner.detached import run_detached
 from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
+from majula.runner.login_service import AnyService
 from majula.runner.plan import make_plan
 from majula.runner.process import without_authorities
-from majula.runner.service import Service
 from majula.runner.stored_files import damaged_files
+from majula.system import files, programs
 
 RELINK_S = 30.0
 """A change is taken back if a member that was linked is not linked again by then."""
@@ -64,26 +64,26 @@ class Way(msgspec.Struct, frozen=True):
     by_unit: bool
 
 
-def start(file: Path, config: NodeConfig, service: Service, *, by_unit: bool) -> dict[str, Any]:
+def start(file: Path, config: NodeConfig, service: AnyService, *, by_unit: bool) -> dict[str, Any]:
     """Start a stopped node. Returns its status, once it is ready."""
     if by_unit:
-        service.start()
+        service.start(config)
     else:
         background.start(file, config, folders.log_file())
     return background.until_ready(config)
 
 
-def stop(service: Service, data_dir: Path, *, kill_after_s: float | None = None) -> None:
+def stop(service: AnyService, data_dir: Path, *, kill_after_s: float | None = None) -> None:
     """Stop the node, however it was started."""
     background.stop(data_dir, kill_after_s=kill_after_s)
     if service.is_usable:
-        service.stop()  # systemd may be about to restart a node that has failed
+        service.stop()  # its manager may be about to restart a node that has failed
 
 
 def check_restart(pid: int, file: Path, status: dict[str, Any], former: Way, config: NodeConfig) -> None:
     """Refuse if it is known already that the node would not come back, or would lose a revocation."""
     name, data_dir = former.config.node_id, Path(former.config.data_dir)
-    if not former.by_unit and background.is_of_process_one(pid):
+    if not former.by_unit and programs.is_of_process_one(pid):
         raise NodeExit(USAGE, f"{name} is the command of a container or another service (pid {pid}): restart it there")
     for one in background.findings_of(status):
         is_revocation = (one.code, one.subject) == (findings.AUDIT_NOT_STORED.name, findings.REVOCATIONS)
@@ -111,7 +111,9 @@ def _unusable_paths(former: Way) -> Iterator[str]:
         keys = ["identity.key", *(["authority/authority.key"] if (data_dir / "authority/authority.key").exists() else [])]
         yield from filter(None, (unusable(data_dir / name, is_secret=name in keys) for name in (*keys, *certificates)))
     with suppress(FileNotFoundError):
-        if (owner := (data_dir / LOCK).stat().st_uid) != os.geteuid():
+        owner = files.owner_of(data_dir / LOCK)
+        is_of_elevated_start = owner == 0 and os.access(data_dir / LOCK, os.W_OK)  # Windows gives it to the administrators
+        if owner != files.user_id() and not is_of_elevated_start:
             yield f"{data_dir / LOCK} belongs to user {owner}"
     if not former.by_unit and not needs_spare_root():  # a unit has its own environment
         try:
@@ -135,7 +137,7 @@ def _is_stalled(*directories: Path) -> bool:
 class Restart:
     """One restart. keeps_edits: the file has edits by hand that `former` lacks; the way back puts them aside."""
 
-    def __init__(self, file: Path, service: Service, former: Way, new: Way, *, keeps_edits: bool) -> None:
+    def __init__(self, file: Path, service: AnyService, former: Way, new: Way, *, keeps_edits: bool) -> None:
         self._file, self._service, self._former, self._new = file, service, former, new
         self._data_dir = Path(former.config.data_dir)
         self._target = Path(os.path.realpath(file))
@@ -152,7 +154,7 @@ class Restart:
         if self._spare is not None:  # so that the way back needs no room on the disk
             replace_file(self._spare, self._former.text, mode=stat.S_IMODE(self._target.stat().st_mode))
         log = folders.log_file()
-        print(f"restarting; this goes on if your connection ends, and {quote(str(log))} names a failure", file=sys.stderr)
+        print(f"restarting; this goes on if your connection ends, and {files.quoted(log)} names a failure", file=sys.stderr)
         sys.stdout.flush()
         run_detached(partial(self._work, store), log)
 
@@ -203,16 +205,18 @@ class Restart:
 
         attempt(self._stop)
         kept = []
-        if self._edits is not None and attempt(partial(self._target.replace, self._edits)):
-            kept.append(f"your edits are kept in {quote(str(self._edits))}")
+        if self._edits is not None and attempt(partial(files.replace, self._target, self._edits)):
+            kept.append(f"your edits are kept in {files.quoted(self._edits)}")
         if self._spare is not None:
-            attempt(partial(self._spare.replace, self._target))
+            attempt(partial(files.replace, self._spare, self._target))
         if self._service.text != former.unit:
             attempt(partial(self._service.write, former.unit))
         for by_unit in (True, False) if former.by_unit else (False,):
             attempt(partial(start, self._file, former.config, self._service, by_unit=by_unit))
             if background.pid_of(self._data_dir) is not None:
-                how = "again, but outside its unit" if by_unit != former.by_unit else "again" if failures else "as before"
+                how = "again" if failures else "as before"
+                if by_unit != former.by_unit:
+                    how = f"again, but outside its {self._service.KIND}"
                 return [*failures, *kept, f"{name} runs {how}"]
             attempt(self._stop)
         return [*failures, *kept, f"{name} does not start as before either, and is down"]

@@ -18,7 +18,6 @@ from typing import Any, Final
 import msgspec
 
 from majula.api import folders
-from majula.api.cli.start import held_interrupts
 from majula.api.local_sockets import LOCK
 from majula.config import NodeConfig
 from majula.config.editing import Change, edited, merged
@@ -39,6 +38,7 @@ from majula.runner.lock import DirectoryLock
 from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
 from majula.storage import UNCHANGED, make_file, sync_directory, write_file
 from majula.system import HAS_ALL_PARTS, files
+from majula.system.terminal import held_interrupts
 from majula.wire.backup import read_backup
 
 _STAGE: Final = ".restore"

@@ -15,6 +15,7 @@ import click
 
 from majula.api import folders
 from majula.api.cli.unit import interpreter_of, runs_file, unit_text, with_interpreter
+from majula.config import NodeConfig
 from majula.config.files import replace_file
 from majula.runner.exits import BAD_CONFIG, NOT_READY, USAGE, NodeExit
 
@@ -26,6 +27,9 @@ _POLL_S = 0.02
 
 class Service:
     """The unit that runs the node of `file` for the user `uid`. Its methods raise NodeExit if systemd refuses."""
+
+    KIND = "unit"
+    OCCASION = "boot"
 
     def __init__(self, file: Path, uid: int) -> None:
         self._file = file
@@ -54,6 +58,11 @@ class Service:
         return bool(self.text)
 
     @property
+    def is_name_taken(self) -> bool:
+        """By any unit, also that of another node."""
+        return os.path.lexists(self.path)
+
+    @property
     def is_usable(self) -> bool:
         """Whether the unit is installed, and systemd answers."""
         return self.is_installed and not self._problem("systemctl", *self._scope, "show-environment")
@@ -76,7 +85,7 @@ class Service:
 
     def check(self) -> None:
         """Refuse, before anything is changed, if the unit cannot be installed."""
-        if os.path.lexists(self.path) and not self.is_installed:
+        if self.is_name_taken and not self.is_installed:
             raise NodeExit(USAGE, f"{self.path} is the unit of another node: remove it, or leave out --service")
         if problem := self._problem("systemctl", *self._scope, "show-environment"):
             raise NodeExit(USAGE, f"systemd does not answer ({problem}): log in as this user, or leave out --service")
@@ -130,7 +139,7 @@ class Service:
         if not text:
             self._problem("systemctl", *self._scope, "reset-failed", _NAME)  # refused if it has not failed
 
-    def start(self) -> None:
+    def start(self, config: NodeConfig) -> None:
         """Returns when the node has told systemd that it is ready."""
         self._systemctl("start", _NAME)
 

@@ -8,7 +8,6 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from shlex import quote
 from urllib.parse import urlsplit
 
 import msgspec
@@ -22,6 +21,7 @@ from majula.routing.operations import LinkLine
 from majula.runner import background, machine_file
 from majula.runner.exits import BAD_CONFIG, NodeExit
 from majula.signaling.forward_proxy import ProxyVariables, read_proxy, variables_of
+from majula.system.files import quoted
 
 _PROBE_S = 10.0
 _POLL_S = 0.5
@@ -69,10 +69,10 @@ def keep_proxy(config: NodeConfig) -> None:
     try:
         proxy_file.store_variables(data_dir, given)
     except OSError as error:  # a node starts with a full disk too
-        print(f"warning: the proxy cannot be kept in {quote(str(file))} ({error.strerror}): repeat this later", file=sys.stderr)
+        print(f"warning: the proxy cannot be kept in {quoted(file)} ({error.strerror}): repeat this later", file=sys.stderr)
         return
     if proxy is not None:
-        print(f"the proxy {proxy.address} is kept in {quote(str(file))}; an empty HTTPS_PROXY drops it", file=sys.stderr)
+        print(f"the proxy {proxy.address} is kept in {quoted(file)}; an empty HTTPS_PROXY drops it", file=sys.stderr)
     elif kept is not None:
         print("the node uses no proxy any more", file=sys.stderr)
     if problem:

@@ -2,7 +2,7 @@
 
 Read in this order: `node` runs a node as a separate process; `mesh` links several; `processes` finds processes and free ports;
 `blocking` has the same node for tests without an event loop; `plugin` has the pytest fixtures `majula_node` and
-`majula_node_sync`. Nodes need Linux.
+`majula_node_sync`. The faults of processes need Linux.
 """
 
 from importlib import import_module

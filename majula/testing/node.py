@@ -8,7 +8,6 @@ import json
 import os
 import shutil
 import signal
-import sys
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
@@ -18,10 +17,12 @@ from typing import Any, Self
 
 import majula
 from majula.api.cli.control import ask
+from majula.config.plain import given_values
 from majula.config.rundir import MAX_RUN_DIR_BYTES
-from majula.errors import InvalidRequest, MajulaError
+from majula.errors import InvalidRequest, MajulaError, Unavailable
 from majula.roles import SUPERVISORS
-from majula.runner.process import child_command
+from majula.system import HAS_ALL_PARTS, NAME, RUNS_NODES, needs_linux
+from majula.system.programs import child_command
 from majula.testing.processes import descendants, free_ports, is_alive, send
 
 PATIENCE_S = 30.0
@@ -66,8 +67,8 @@ class Node:
         module: str = "majula.runner",
         prefix: Sequence[str] = (),
     ) -> None:
-        if sys.platform != "linux":
-            raise InvalidRequest(f"a node needs Linux and this is {sys.platform}; skip this test here, or run it in a container")
+        if not RUNS_NODES:
+            raise InvalidRequest(f"a node needs Linux, macOS or Windows, and this is {NAME}; skip this test here")
         if gateways < 1:
             raise InvalidRequest("a node has at least one gateway")
         self._temporary_folders: list[Path] = []
@@ -90,6 +91,7 @@ class Node:
         self._clients = AsyncExitStack()
         self.process: asyncio.subprocess.Process
         self._watching: asyncio.Task[int]
+        self._paused_whole: int | None = None
         self._choose_ports()
 
     # --- start and end
@@ -138,8 +140,9 @@ class Node:
         below = descendants(self.process.pid) if self.process.returncode is None else set()
         if self.process.returncode is None:
             self.process.kill()
-        for pid in below:
-            send(pid, signal.SIGCONT)  # a paused process must notice the end of its parent
+        if HAS_ALL_PARTS:
+            for pid in below:
+                send(pid, signal.Signals["SIGCONT"])  # a paused process must notice the end of its parent
         await self._watching
         async with asyncio.timeout(PATIENCE_S):
             while any(map(is_alive, below)):  # noqa: ASYNC110  # grandchildren: their end is not reported to this process
@@ -175,7 +178,7 @@ class Node:
         """The roles in the status, by name: `router`, `topic_manager`, `gateway:18080` ... Unlike `status`, it waits for a
         supervisor that is late."""
         async with asyncio.timeout(PATIENCE_S):
-            while not _is_complete(status := await self.status()):  # noqa: ASYNC110  # nothing reports that it answers again
+            while not _is_complete(status := await self._next_status()):  # noqa: ASYNC110  # nothing reports its answer
                 await asyncio.sleep(0.005)
         return {role["role"]: role for role in status["roles"]}
 
@@ -187,7 +190,7 @@ class Node:
         """
         async with asyncio.timeout(PATIENCE_S):
             while True:
-                status = await self.status()
+                status = await self._next_status()
                 roles = {one["role"]: one for one in status["roles"]}
                 found = roles.get(role)
                 if found is None:
@@ -241,19 +244,56 @@ class Node:
 
     async def kill(self, role: str) -> None:
         """Kill the process of a role, as `kill -9` does, and wait until its supervisor has noticed. To wait for the restart, call
-        `wait_ready` next."""
+        `wait_ready` next.
+
+        With `processes: single`, this and the next two methods hit the one process of all roles.
+
+        Raises:
+            InvalidRequest: this is not Linux.
+        """
         lines = len(self.events)
-        send(await self.pid(role), signal.SIGKILL)
-        await self.until(lambda: any(self.said(end, role, after=lines) for end in ("child.died", "child.start_failed")))
+        pid, is_whole = await self._target(role)
+        send(pid, signal.Signals["SIGKILL"])
+        if is_whole:
+            async with asyncio.timeout(PATIENCE_S):
+                while is_alive(pid):  # noqa: ASYNC110  # a grandchild: its end is not reported to this process
+                    await asyncio.sleep(0.002)
+        else:
+            await self.until(lambda: any(self.said(end, role, after=lines) for end in ("child.died", "child.start_failed")))
 
     async def pause(self, role: str) -> None:
         """Pause the process of a role, as `kill -STOP` does. After some seconds its supervisor considers it hung and replaces it,
         unless `resume` comes first."""
-        send(await self.pid(role), signal.SIGSTOP)
+        pid, is_whole = await self._target(role)
+        send(pid, signal.Signals["SIGSTOP"])
+        self._paused_whole = pid if is_whole else None
 
     async def resume(self, role: str) -> None:
         """Resume a paused role."""
-        send(await self.pid(role), signal.SIGCONT)
+        pid, self._paused_whole = self._paused_whole, None  # a node that is paused as a whole cannot be asked
+        if pid is None or pid not in descendants(self.process.pid):
+            pid, _ = await self._target(role)
+        send(pid, signal.Signals["SIGCONT"])
+
+    async def _target(self, role: str) -> tuple[int, bool]:
+        """The pid of a role for a fault, and whether all roles have it."""
+        if not HAS_ALL_PARTS:
+            raise InvalidRequest(f"{needs_linux('a fault of a process')}; skip this test here")
+        return await self.pid(role), self._is_single
+
+    @property
+    def _is_single(self) -> bool:
+        return not HAS_ALL_PARTS or given_values(self.config.read_bytes()).get("processes") == "single"
+
+    async def _next_status(self) -> dict[str, Any]:
+        """As `status`, but it waits while a watchdog replaces the process that answers."""
+        while True:
+            try:
+                return await self.status()
+            except Unavailable:
+                if self.process.returncode is not None or not self._is_single:
+                    raise
+            await asyncio.sleep(0.005)
 
     # --- inside
 
@@ -263,7 +303,8 @@ class Node:
         servers = "".join(f"  - {{port: {port}{more}}}\n" for port in self.ports)
         self.config.write_text(
             f"node_id: '{self.node_id}'\ndata_dir: {self.data_dir}\nrun_dir: {self.run_dir}\n"
-            f"log: {{format: json}}\nmajula_servers:\n{servers}{self._extra}\n"
+            f"log: {{format: json}}\nmajula_servers:\n{servers}{self._extra}\n",
+            encoding="utf-8",
         )
 
     def _make_temporary(self) -> Path:
@@ -289,7 +330,7 @@ class Node:
 
     async def _read(self, stream: asyncio.StreamReader, take: Callable[[str], None]) -> None:
         while line := await stream.readline():
-            take(line.decode(errors="replace").rstrip("\n"))
+            take(line.decode(errors="replace").rstrip("\r\n"))
             self._has_output.set()
 
     def _take_output(self, line: str) -> None:

@@ -7,10 +7,11 @@ import os
 import random
 import signal
 import socket
-import sys
 from collections import deque
 
 import psutil
+
+from majula.system.programs import claim_name
 
 _PORTS = range(10_100, 32_768, 2)
 """Below the range for outgoing connections, so that none of them takes a port before the node has bound it. Every second one,
@@ -35,15 +36,13 @@ def free_ports(number: int) -> list[int]:
 
 
 def _claim(port: int) -> None:
-    """Bind an abstract socket named after the port, which leaves no file and ends with this process.
+    """Keep others from choosing the port, at most until this process ends.
 
     Raises:
         OSError: it is claimed already.
     """
-    if sys.platform == "linux":
-        with socket.socket(socket.AF_UNIX) as claim:
-            claim.bind(f"\0majula-test-port-{port}")
-            _claims.append(claim.detach())
+    if (claim := claim_name(f"majula-test-port-{port}")) is not None:
+        _claims.append(claim)
         if len(_claims) > _KEPT_CLAIMS:
             os.close(_claims.popleft())
 

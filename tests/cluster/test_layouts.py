@@ -19,7 +19,7 @@ import majula
 from majula.config import load_node_config
 from majula.errors import MajulaError
 from majula.runner.layout import node_files, prepare
-from majula.runner.process import child_command
+from majula.system.programs import child_command
 from majula.testing import free_ports
 from tests.cluster.node_rig import PATIENCE_S
 from tests.crashes import read_line

@@ -1,1 +1,51 @@
-"""Other processes: start, watch and end them."""
+"""Other processes: start, watch and end them.
+
+- `posix`, `linux`: they say what each function promises. `macos` and `windows` say only what differs.
+- `child`, `worker`: the programs by which those two do without Linux's signal at a parent's end, and without fork.
+- `job`: the program that runs the command of an election. Windows has none.
+
+In a virtual environment of Windows, `sys.executable` is a launcher. So the pid of a started Python may not be the one that this
+Python has for itself. But the two processes end together.
+"""
+
+from __future__ import annotations
+
+import sys
+
+if sys.platform == "win32":
+    from majula.system.programs.windows import (
+        HAS_SIGNALS,
+        KILL,
+        alone,
+        child_command,
+        claim_name,
+        hand_over,
+        is_of_process_one,
+        open_log,
+        run_detached,
+        signal_group,
+        start_detached,
+        stop_program,
+    )
+else:
+    from majula.system.programs.posix import HAS_SIGNALS, KILL, alone, hand_over, open_log, signal_group, start_detached
+
+    if sys.platform == "linux":
+        from majula.system.programs.linux import child_command, claim_name, is_of_process_one, run_detached, stop_program
+    else:
+        from majula.system.programs.macos import child_command, claim_name, is_of_process_one, run_detached, stop_program
+
+__all__ = [
+    "HAS_SIGNALS",
+    "KILL",
+    "alone",
+    "child_command",
+    "claim_name",
+    "hand_over",
+    "is_of_process_one",
+    "open_log",
+    "run_detached",
+    "signal_group",
+    "start_detached",
+    "stop_program",
+]

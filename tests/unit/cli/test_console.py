@@ -43,7 +43,7 @@ def test_address_is_one_that_a_browser_can_open(gateway, address, origin):
     ],
 )
 def test_browser_is_opened_only_where_the_user_sees_it(environment, platform, is_seen):
-    assert has_display(environment, platform) is is_seen
+    assert has_display(environment, has_own_desktop=platform == "darwin") is is_seen
 
 
 def test_advice_for_the_mesh_is_a_command_of_majula_ssh():

@@ -41,12 +41,7 @@ async def test_answer_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
         await run_command(["head", "-c", "1001", "/dev/zero"], b"")
 
 
-@pytest.mark.parametrize("has_groups", [True, False], ids=["POSIX", "Windows"])
-async def test_cancelled_command_ends_with_the_processes_that_it_has_started(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_groups: bool
-) -> None:
-    if not has_groups:
-        monkeypatch.delattr(os, "killpg")
+async def test_cancelled_command_ends_with_the_processes_that_it_has_started(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     # Both hold the pipe open. The shell ignores SIGTERM, as a program may that is being ended.
     script = "trap '' TERM; exec 3>pipe; sleep 1000 & echo up >&3; wait"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from majula.runner.process import child_command
+from majula.system.programs import child_command
 
 START = ("-m", "majula.api.cli.start")
 

@@ -9,13 +9,16 @@ exits with the command's code as a shell does; after it has cut the command off,
 
 from __future__ import annotations
 
+import sys
+
+assert sys.platform != "win32"
+
 import ctypes
 import os
 import select
 import signal
 import socket
 import subprocess
-import sys
 import time
 from contextlib import suppress
 

@@ -1,0 +1,69 @@
+"""Other processes on macOS."""
+
+from __future__ import annotations
+
+import sys
+
+assert sys.platform != "win32"
+
+import os
+import signal
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from majula.system.programs import posix
+
+_POLL_S: Final = 0.02
+_PARENT_POLL_S: Final = 0.2
+
+
+def child_command(module: str, arguments: Sequence[str]) -> list[str]:
+    safe = ["-P"] if module.startswith("majula.") else []
+    return [sys.executable, *safe, "-m", "majula.system.programs.child", str(os.getpid()), module, *arguments]
+
+
+def stop_after(parent: int) -> None:
+    """For a thread of `child`: wait for the end of the parent, then ask this process to stop."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # they must wake the main thread
+    while os.getppid() == parent:
+        time.sleep(_PARENT_POLL_S)
+    os.kill(os.getpid(), signal.SIGTERM)
+
+
+def run_detached(work: Callable[[], bytes]) -> bytes:
+    """Without fork: the system's libraries for names and proxies crash in a forked process."""
+    from majula.system.programs import worker  # noqa: PLC0415 - most commands need no pickle
+
+    return worker.delegate(work, partial(posix.start_detached, pass_fds=tuple(posix.turns)))
+
+
+def stop_program(
+    pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, patience_s: float
+) -> bool:
+    """No handle keeps a pid from being used again, so `is_meant` tells the end."""
+
+    def ends_within(seconds: float) -> bool:
+        deadline = time.monotonic() + seconds
+        while is_meant():
+            if time.monotonic() > deadline:
+                return False
+            time.sleep(_POLL_S)
+        return True
+
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGTERM)
+        if kill_after_s is not None and not ends_within(kill_after_s):
+            os.kill(pid, signal.SIGKILL)
+    return ends_within(patience_s)
+
+
+def is_of_process_one(pid: int) -> bool:
+    """False: launchd is the parent of every node in the background too."""
+    return False
+
+
+def claim_name(name: str) -> int | None:
+    return None

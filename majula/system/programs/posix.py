@@ -1,0 +1,67 @@
+"""Other processes on Linux and macOS."""
+
+from __future__ import annotations
+
+import sys
+
+assert sys.platform != "win32"
+
+import fcntl
+import os
+import signal
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+from majula.system.terminal import held_interrupts
+
+HAS_SIGNALS: Final[bool] = True
+"""Whether SIGTERM lets another process tidy up, and there are process groups."""
+
+KILL: Final[int] = signal.SIGKILL
+"""With it `os.kill` ends a process at once."""
+
+turns: Final[set[int]] = set()
+"""The descriptors of `alone`."""
+
+
+def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
+    """Start a process that outlives this one and its terminal. options: of `Popen`."""
+    return subprocess.Popen(command, start_new_session=True, **options)  # noqa: S603 - no shell
+
+
+def open_log(path: Path) -> int:
+    """A descriptor that appends, also in a child and after the file was emptied. A new file is private."""
+    return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+
+
+def hand_over(module: str, arguments: Sequence[str]) -> NoReturn:
+    """Replace this process by `python -m MODULE ARGUMENTS`. That ends a turn of `alone`."""
+    command = [sys.executable, "-P", "-m", module, *arguments]  # -P: a folder `majula` here is not the package
+    sys.stdout.flush()
+    with held_interrupts():
+        os.execv(command[0], command)  # noqa: S606 - no shell, and our own interpreter
+
+
+@contextmanager
+def alone(folder: Path) -> Iterator[None]:
+    """A turn that one process has at a time, and passes on to `run_detached`. It writes nothing to a full or stalled disk.
+
+    Raises:
+        BlockingIOError: another process has it.
+    """
+    lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        turns.add(lock)
+        yield
+    finally:
+        turns.discard(lock)
+        os.close(lock)
+
+
+def signal_group(pid: int, number: int) -> None:
+    """Send a signal to a process that leads a session, and to those that it has started. Raises OSError if none gets it."""
+    os.killpg(pid, number)

@@ -1,0 +1,151 @@
+"""Other processes on Windows."""
+
+from __future__ import annotations
+
+import sys
+
+assert sys.platform == "win32"
+
+import _winapi
+import errno
+import msvcrt
+import os
+import signal
+import subprocess
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+from majula.system import files
+
+HAS_SIGNALS: Final[bool] = False
+KILL: Final[int] = signal.SIGTERM
+
+_SYNCHRONIZE, _TERMINATE = 0x100000, 0x1
+_APPEND, _READ_ATTRIBUTES = 0x4, 0x80
+_SHARE_READING, _OPEN_ALWAYS = 0x1, 4
+_SHARING_VIOLATION, _NO_SUCH_PROCESS = 32, 87
+_ENDED_BY_CONSOLE: Final = 0xC000013A  # STATUS_CONTROL_C_EXIT
+_SLICE_MS: Final = 100  # a wait for a handle does not hear Ctrl-C
+
+_turns: Final[set[int]] = set()
+"""The handles of `alone`."""
+
+
+def child_command(module: str, arguments: Sequence[str]) -> list[str]:
+    """It gets SIGINT. A job object would kill it without a drain, and with it a node that it has started in the background."""
+    safe = ["-P"] if module.startswith("majula.") else []
+    return [sys.executable, *safe, "-m", "majula.system.programs.child", str(os.getpid()), module, *arguments]
+
+
+def stop_after(parent: int) -> None:
+    """See `macos`."""
+    with suppress(OSError):  # it has ended already
+        _winapi.WaitForSingleObject(_winapi.OpenProcess(_SYNCHRONIZE, False, parent), _winapi.INFINITE)
+    signal.raise_signal(signal.SIGINT)
+
+
+def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
+    """It gets a console without a window. Without any console, each Python that it starts would open a window."""
+    flags = subprocess.CREATE_NO_WINDOW | subprocess.CREATE_NEW_PROCESS_GROUP
+    start = partial(subprocess.Popen, command, **options)
+    try:
+        return start(creationflags=flags | subprocess.CREATE_BREAKAWAY_FROM_JOB)  # OpenSSH ends the job of a login
+    except PermissionError:  # the job lets no process leave
+        return start(creationflags=flags)
+
+
+def open_log(path: Path) -> int:
+    """O_APPEND is known only to the process that has opened a file. But a handle without other rights can only append."""
+    descriptor, process = files.open_private(path, os.O_WRONLY | os.O_CREAT), _winapi.GetCurrentProcess()
+    try:
+        rights = _APPEND | _READ_ATTRIBUTES | _SYNCHRONIZE
+        handle = _winapi.DuplicateHandle(process, msvcrt.get_osfhandle(descriptor), process, rights, False)
+    finally:
+        os.close(descriptor)
+    return msvcrt.open_osfhandle(handle, os.O_APPEND | os.O_NOINHERIT)
+
+
+def hand_over(module: str, arguments: Sequence[str]) -> NoReturn:
+    """There is no exec. So this process waits for a child, which hears Ctrl-C itself, and ends with its exit code."""
+    sys.stdout.flush()
+    while _turns:
+        _winapi.CloseHandle(_turns.pop())
+    for number in (signal.SIGINT, signal.SIGBREAK):
+        signal.signal(number, lambda *_: None)
+    code = subprocess.call(child_command(module, arguments))  # noqa: S603 - no shell, and our own interpreter
+    sys.exit(128 + signal.SIGINT if code == _ENDED_BY_CONSOLE else code)
+
+
+@contextmanager
+def alone(folder: Path) -> Iterator[None]:
+    """By an empty file that only one can open for writing. Unlike a lock, that passes to a child with the handle."""
+    try:
+        handle = _winapi.CreateFile(str(folder / "turn"), _winapi.GENERIC_WRITE, _SHARE_READING, 0, _OPEN_ALWAYS, 0, 0)
+    except OSError as error:
+        if error.winerror == _SHARING_VIOLATION:
+            raise BlockingIOError(errno.EAGAIN, "Another process has the turn") from error
+        raise OSError(error.errno, error.strerror, str(folder)) from error
+    _turns.add(handle)
+    try:
+        yield
+    finally:
+        if handle in _turns:
+            _turns.remove(handle)
+            _winapi.CloseHandle(handle)
+
+
+def run_detached(work: Callable[[], bytes]) -> bytes:
+    from majula.system.programs import worker  # noqa: PLC0415 - most commands need no pickle
+
+    for handle in _turns:
+        os.set_handle_inheritable(handle, True)
+    inherited = subprocess.STARTUPINFO(lpAttributeList={"handle_list": list(_turns)})
+    return worker.delegate(work, partial(start_detached, startupinfo=inherited))
+
+
+def stop_program(
+    pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, patience_s: float
+) -> bool:
+    """A program that does not answer is killed at once."""
+    try:
+        process = _winapi.OpenProcess(_SYNCHRONIZE | _TERMINATE, False, pid)
+    except OSError as error:
+        if error.winerror == _NO_SUCH_PROCESS:
+            return True
+        raise
+    try:
+        if not is_meant():  # from here on the handle keeps the pid from being used again
+            return True
+        if not ask() or (kill_after_s is not None and not _ends_within(process, kill_after_s)):
+            with suppress(PermissionError):  # it has just ended
+                _winapi.TerminateProcess(process, 1)
+        return _ends_within(process, patience_s)
+    finally:
+        _winapi.CloseHandle(process)
+
+
+def _ends_within(process: int, seconds: float) -> bool:
+    slices = range(1 + int(seconds * 1_000 / _SLICE_MS))
+    return any(_winapi.WaitForSingleObject(process, _SLICE_MS) == _winapi.WAIT_OBJECT_0 for _ in slices)
+
+
+def signal_group(pid: int, number: int) -> None:
+    """Every signal kills. The process must not have been waited for, or its pid may be another's by now."""
+    import psutil  # noqa: PLC0415 - few commands need it
+
+    with suppress(psutil.Error):  # it has ended
+        leader = psutil.Process(pid)
+        for member in (leader, *leader.children(recursive=True)):
+            with suppress(psutil.Error):
+                member.kill()
+
+
+def is_of_process_one(pid: int) -> bool:
+    return False
+
+
+def claim_name(name: str) -> int | None:
+    return None

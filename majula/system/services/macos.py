@@ -1,0 +1,117 @@
+"""The agent of launchd (launchd.plist(5), launchctl(1))."""
+
+from __future__ import annotations
+
+import sys
+
+assert sys.platform != "win32"
+
+import os
+import plistlib
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+from xml.parsers.expat import ExpatError
+
+from majula.system.services.shared import Launch, Refused, lasts, output_of, succeeds
+
+_LABEL: Final = "majula.node"
+_EXIT_S: Final = 30  # as TimeoutStopSec of the unit
+
+
+class Agent:
+    """The job that runs a launch. Its methods raise Refused.
+
+    Attributes:
+        path: of the file that describes it.
+    """
+
+    KIND: Final = "launchd agent"
+
+    def __init__(self, launch: Launch) -> None:
+        self._launch = launch
+        self._domain = f"gui/{os.getuid()}"
+        self._target = f"{self._domain}/{_LABEL}"
+        self.path = Path.home() / "Library/LaunchAgents" / f"{_LABEL}.plist"
+
+    @property
+    def text(self) -> str:
+        """Of the installed job; empty: there is none for this file."""
+        settings = self._settings()
+        return plistlib.dumps(settings).decode() if settings else ""
+
+    @property
+    def is_name_taken(self) -> bool:
+        """By any job, also that of another file."""
+        return os.path.lexists(self.path)
+
+    @property
+    def python(self) -> Path | None:
+        """That the installed job starts."""
+        settings = self._settings()
+        return Path(settings["ProgramArguments"][0]) if settings else None
+
+    @property
+    def is_running(self) -> bool:
+        with suppress(Refused):  # it is not loaded
+            return bool(re.search(r"^\s*pid = \d", output_of("launchctl", "print", self._target), re.MULTILINE))
+        return False
+
+    @property
+    def has_desktop(self) -> bool:
+        """Whether the user is logged in at the screen. Else the job cannot start, as over SSH after a boot."""
+        return succeeds("launchctl", "print", self._domain)
+
+    def wanted_text(self) -> str:
+        """For this launch. What the user has changed in the installed job stays."""
+        launch = self._launch
+        settings = self._settings() or {
+            "Label": _LABEL,
+            "ProgramArguments": ["", "-P", "-m", launch.module, str(launch.file)],
+            "WorkingDirectory": str(launch.file.parent),
+            "EnvironmentVariables": dict(launch.variables),
+            "StandardErrorPath": str(launch.log),
+            "RunAtLoad": True,
+            "KeepAlive": {"SuccessfulExit": False},
+            "ExitTimeOut": _EXIT_S,
+            "ProcessType": "Interactive",  # else launchd throttles its processor time and its disk
+        }
+        settings["ProgramArguments"][0] = str(launch.python)
+        try:
+            return plistlib.dumps(settings).decode()
+        except ValueError:
+            raise Refused("an agent cannot name a path with control characters") from None
+
+    def register(self) -> None:
+        """Let the job in `path` start at the next login. launchd finds the file by itself."""
+
+    def remove(self) -> None:
+        """The job starts no more. One that runs may be stopped."""
+        self.path.unlink()
+        self.stop()
+
+    def start(self) -> None:
+        """Returns when the manager has been asked."""
+        self.stop()  # launchd reads the file only when it loads the job
+        output_of("launchctl", "bootstrap", self._domain, str(self.path))
+        output_of("launchctl", "kickstart", self._target)  # it may put off RunAtLoad
+
+    def stop(self) -> None:
+        """Until the next `start` or login."""
+        if not self._is_loaded():
+            return
+        # `bootout` returns, or fails, before the job has ended. Until then `bootstrap` fails with "Input/output error".
+        succeeds("launchctl", "bootout", self._target)
+        if lasts(self._is_loaded, 2 * _EXIT_S):
+            raise Refused(f"`launchctl bootout {self._target}` has not ended the agent")
+
+    def _is_loaded(self) -> bool:
+        return succeeds("launchctl", "print", self._target)
+
+    def _settings(self) -> dict[str, Any]:
+        with suppress(FileNotFoundError, ValueError, ExpatError, LookupError, TypeError):  # none, or none that launchd reads
+            settings: dict[str, Any] = plistlib.loads(self.path.read_bytes())
+            if settings["ProgramArguments"][-2:] == [self._launch.module, str(self._launch.file)]:
+                return settings
+        return {}

@@ -1,0 +1,59 @@
+"""What a job starts, and how its manager is called."""
+
+from __future__ import annotations
+
+import subprocess
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from majula.system.terminal import command_line
+
+_POLL_S: Final = 0.1
+
+
+class Launch(NamedTuple):
+    """`python -m MODULE FILE` in the folder of the file, with standard error appended to the log. All paths are absolute."""
+
+    python: Path
+    module: str
+    file: Path
+    log: Path
+    variables: Mapping[str, str]
+
+
+class Refused(Exception):
+    """The manager has refused, or the job cannot be written for it. The text says why."""
+
+
+def output_of(*command: str) -> str:
+    """What a command of the manager prints. Raises Refused."""
+    try:
+        done = subprocess.run(  # noqa: S603 - the system's own program, without a shell
+            command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
+        )
+    except OSError as error:
+        raise Refused(f"{command[0]}: {error.strerror}") from error
+    if done.returncode:
+        reason = done.stderr.strip().partition("\n")[0] or f"exit code {done.returncode}"
+        raise Refused(f"`{command_line([Path(command[0]).stem, *command[1:]])}` has failed ({reason})")
+    return done.stdout
+
+
+def succeeds(*command: str) -> bool:
+    try:
+        output_of(*command)
+    except Refused:
+        return False
+    return True
+
+
+def lasts(condition: Callable[[], bool], seconds: float) -> bool:
+    """Wait while the condition holds. Returns whether it has for all that time."""
+    deadline = time.monotonic() + seconds
+    while condition():
+        if time.monotonic() > deadline:
+            return True
+        time.sleep(_POLL_S)
+    return False
