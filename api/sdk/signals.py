@@ -7,13 +7,13 @@ tell which handler it replaces.
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import Any
 
+from majula.system.process import on_fork
 from majula.system.terminal import SHUTDOWN_SIGNALS
 
 
@@ -58,8 +58,7 @@ class _Signals:
 
 _signals = _Signals()
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_signals.forget)
+on_fork(after_in_child=_signals.forget)
 
 
 @contextmanager
