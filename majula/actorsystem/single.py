@@ -63,7 +63,7 @@ class SingleSystem:
         del self._endpoint.mailboxes[mailbox.local_id]
         creator = self._creators.pop(mailbox.local_id)
         if error is not None and not isinstance(error, Dropped):
-            _log.error("%s ends", actor.role, exc_info=error, extra={"actor_role": actor.role})
+            _log.error("%s (%s) ends", actor.role, mailbox.address, exc_info=error, extra={"actor_role": actor.role})
         reason = "stopped" if error is None else str(error) if isinstance(error, Dropped) else describe(error)
         if error is not None and mailbox.has_started and actor.ends_its_host and self._on_spoiled(actor.role, reason):
             return

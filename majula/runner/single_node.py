@@ -18,6 +18,7 @@ with paused_collector():
     import threading
     import time
     from collections.abc import Callable
+    from concurrent.futures import ThreadPoolExecutor
     from contextlib import AsyncExitStack, closing, suppress
     from pathlib import Path
     from typing import NoReturn
@@ -52,6 +53,9 @@ with paused_collector():
     from majula.system import process
 
 _log = logging.getLogger("majula.runner.single_node")
+
+_THREADS = 64
+"""At most. All roles share them, so a stalled disk or resolver must leave some for the others."""
 
 _BARRED_S = BudgetLimits().retry_s / 2
 """Long enough for its supervisor to put a role into quarantine, and over before that one tries it again."""
@@ -150,6 +154,7 @@ class SingleNode(Node):
 
     def _run(self) -> int:
         asyncio.set_event_loop(self._loop)
+        self._loop.set_default_executor(ThreadPoolExecutor(_THREADS))
         set_title(f"majula {self._config.node_id} runner")
         self._leash.listen(self._on_word)
         LogBridge.install(self._log, self._config.node_id, self._config.log.level)
