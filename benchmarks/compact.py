@@ -1,7 +1,9 @@
-"""What does `processes: compact` save? `python -m benchmarks compact`: CPU and memory of an idle linked node with a Raft group.
+"""What do `processes: compact` and `single` save? `python -m benchmarks compact`: CPU and memory of an idle linked node with a
+Raft group; then calls and tunnels between two nodes of either layout.
 
-Three nodes in a ring with TLS form one group. The figures are the mean of the three, so the leader counts. An earlier commit, the
-default of this checkout and `compact` run one after the other, so that they share no pages.
+Three nodes in a ring with TLS form one group. The figures are the mean of the three, so the leader counts. An earlier commit and
+the layouts of this checkout run one after the other, so that they share no pages. Calls are those of `mesh`, tunnels those of
+`tunnel`; what counts is the median of the ratios within a round.
 """
 
 from __future__ import annotations
@@ -9,17 +11,20 @@ from __future__ import annotations
 import argparse
 import asyncio
 import compileall
+import random
+import statistics
 import time
 from pathlib import Path
 
 import msgspec
 
 import majula
-from benchmarks import before, linked_nodes, machine, node, report, targets
-from benchmarks.scope import ROOT, Scope
+from benchmarks import before, linked_nodes, machine, node, report, targets, tunnel
+from benchmarks.peers.records import PeersRun
+from benchmarks.scope import ROOT, Scope, StartFailed, python, tail
 from majula.errors import Unavailable
 
-DEFAULT, COMPACT = "default", "compact"
+DEFAULT, COMPACT, SINGLE = "default", "compact", "single"
 _NODES = 3
 _PATIENCE_S = 30.0
 
@@ -33,7 +38,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CompactRun(msgspec.Struct, kw_only=True):
-    """One run of `python -m benchmarks compact`. `variants`: by `revision`, `DEFAULT` and `COMPACT`."""
+    """One run of `python -m benchmarks compact`. `variants`: by `revision` and layout. `speed`: each round's, by layout."""
 
     benchmark: str = "compact"
     machine: machine.Machine
@@ -41,12 +46,14 @@ class CompactRun(msgspec.Struct, kw_only=True):
     seconds: float
     revision: str
     variants: dict[str, Figures] = {}
+    speed: dict[str, list[dict[str, float]]] = {}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--revision", default="d0238aa", help="the earlier commit, as git names it (default d0238aa)")
     parser.add_argument("--secs", type=float, default=30.0, help="how long to watch each variant (default 30)")
     parser.add_argument("--settle", type=float, default=10.0, help="seconds after the start that are not watched (default 10)")
+    parser.add_argument("--rounds", type=int, default=5, help="of calls and tunnels (default 5)")
 
 
 def run(arguments: argparse.Namespace) -> None:
@@ -54,8 +61,12 @@ def run(arguments: argparse.Namespace) -> None:
     with Scope() as files:
         earlier = files.directory / "earlier"
         before.unpack(arguments.revision, earlier)
-        for name, checkout, more in ((arguments.revision, earlier, ""), (DEFAULT, ROOT, ""), (COMPACT, ROOT, node.COMPACT)):
-            record.variants[name] = _watch(checkout, more, arguments)
+        record.variants[arguments.revision] = _watch(earlier, "", arguments)
+    for name, more in ((DEFAULT, ""), (COMPACT, node.COMPACT), (SINGLE, node.SINGLE)):
+        record.variants[name] = _watch(ROOT, more, arguments)
+    for _ in range(arguments.rounds):
+        for name in random.sample([COMPACT, SINGLE], 2):
+            record.speed.setdefault(name, []).append(_calls(name, arguments) | _tunnel(name, arguments))
     path = arguments.out or report.RESULTS / f"compact-{record.began}.json"
     report.write(record, path)
     print(f"\n{render(record)}\nRecord: {path}")
@@ -93,6 +104,26 @@ async def _write(address: str) -> None:
                 return
 
 
+def _calls(layout: str, arguments: argparse.Namespace) -> dict[str, float]:
+    with Scope() as scope:
+        out = scope.directory / "calls.json"
+        options = ["--rounds", "1", "--cases", "rpc", "--only", f"majula-2-{layout}", "--out", str(out)]
+        options += ["--pin", ",".join(map(str, sorted(arguments.pin)))] if arguments.pin else []
+        scope.spawn(python("benchmarks", "mesh", *options), name="calls").wait()
+        cases = msgspec.json.decode(out.read_bytes(), type=PeersRun).cases if out.exists() else []
+        if not (found := before.figures(cases[0].outcome) if cases else {}):
+            raise StartFailed(tail(scope.log("calls")))
+    return {"calls/s": found["calls/s"], "call us": found["p50 us"]}
+
+
+def _tunnel(layout: str, arguments: argparse.Namespace) -> dict[str, float]:
+    way = tunnel.COMPACT if layout == COMPACT else tunnel.SINGLE
+    with Scope(pinned_cores=arguments.pin) as scope:
+        port, processes = tunnel.WAYS[way](scope, tunnel.start_service(scope))
+        sample = tunnel.measure(scope, port, processes, 0, way, size=400_000_000, echoes=2_000)
+    return {"tunnel MB/s": sample.mb_per_s, "echo us": sample.echo_us}
+
+
 def render(record: CompactRun) -> str:
     rows = [[name, f"{one.cpu_percent:.2f}", f"{one.pss_mb:.1f}", f"{one.processes:g}"] for name, one in record.variants.items()]
     earlier, compact = record.variants[record.revision], record.variants[COMPACT]
@@ -100,5 +131,17 @@ def render(record: CompactRun) -> str:
         targets.COMPACT_PSS.row(compact.pss_mb / earlier.pss_mb),
         targets.COMPACT_CPU.row(compact.cpu_percent / earlier.cpu_percent),
     ]
-    head = ["", "CPU % of a core", "PSS MB", "processes"]
-    return "\n".join([report.table(f"Idle for {record.seconds:g} s", head, rows), report.table("ratios", targets.HEAD, ratios)])
+    if single := record.variants.get(SINGLE):
+        ratios.append(targets.SINGLE_PSS.row(single.pss_mb / record.variants[DEFAULT].pss_mb))
+        ratios.append(targets.SINGLE_CPU.row(single.cpu_percent / compact.cpu_percent))
+    tables = [report.table(f"Idle for {record.seconds:g} s", ["", "CPU % of a core", "PSS MB", "processes"], rows)]
+    if record.speed:
+        medians = [
+            [name, *(report.number(statistics.median(one[figure] for one in rounds)) for figure in targets.SINGLE_SPEED)]
+            for name, rounds in record.speed.items()
+        ]
+        tables.append(report.table("Between two nodes, medians", ["", *targets.SINGLE_SPEED], medians))
+        pairs = list(zip(record.speed[SINGLE], record.speed[COMPACT], strict=True))
+        for figure, target in targets.SINGLE_SPEED.items():
+            ratios.append(target.row(statistics.median(one[figure] / other[figure] for one, other in pairs)))
+    return "\n".join([*tables, report.table("ratios", targets.HEAD, ratios)])

@@ -46,7 +46,7 @@ ROOMY_LIMITS = """\
         limit_messages: 1048576
 """
 
-COMPACT = "processes: compact\n"
+COMPACT, SINGLE = "processes: compact\n", "processes: single\n"
 
 
 class Node:

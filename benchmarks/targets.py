@@ -196,6 +196,14 @@ IDLE_CPU = Target(title="idle node, share of one core", must=2.0, is_ceiling=Tru
 IDLE_PSS = Target(title="idle node, all processes", must=200.0, is_ceiling=True, unit=" MB")
 COMPACT_PSS = Target(title="compact / the earlier default: memory", must=0.6, goal=0.4, is_ceiling=True)
 COMPACT_CPU = Target(title="compact / the earlier default: CPU", must=0.5, goal=0.2, is_ceiling=True)
+SINGLE_PSS = Target(title="single / default: memory", must=0.4, goal=0.3, is_ceiling=True)
+SINGLE_CPU = Target(title="single / compact: CPU", must=1.0, is_ceiling=True)
+SINGLE_SPEED = {
+    "calls/s": Target(title="single / compact: calls, 64 in flight", must=0.9),
+    "call us": Target(title="single / compact: one call, p50", must=1.1, is_ceiling=True),
+    "tunnel MB/s": Target(title="single / compact: throughput of a tunnel", must=0.9),
+    "echo us": Target(title="single / compact: echo through a tunnel, p50", must=1.1, is_ceiling=True),
+}
 FAILOVER = Target(title="from a cut to traffic by another way", must=1.5, is_ceiling=True, unit=" s")
 RAFT_FAILOVER = Target(title="from the death of the leader to the next write", must=0.6, is_ceiling=True, unit=" s")
 RAFT_HANGING_DISK = Target(title="from a hanging disk at the leader to the next write", must=5.0, is_ceiling=True, unit=" s")

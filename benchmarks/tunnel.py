@@ -1,7 +1,7 @@
 """What does a tunnel cost beside `ssh -L`? `python -m benchmarks tunnel`: one download, and the echo of one byte.
 
 All ways lead to the same service on this machine and are encrypted. The tunnel goes from one node to another, whose links run in
-processes of their own, in that of the gateway, or with `processes: compact`. The forwarding is that of OpenSSH (package
+processes of their own, in that of the gateway, or in a small layout. The forwarding is that of OpenSSH (package
 openssh-server). In each round every way is built anew, in a random order. CPU is that of both nodes, or of SSH's client and
 server.
 """
@@ -26,7 +26,7 @@ from benchmarks import linked_nodes, machine, node, report, targets
 from benchmarks.scope import Scope, StartFailed, python, wait_until
 from tests import openssh
 
-SSH, TUNNEL, SHARED, COMPACT = "ssh -L", "tunnel", "tunnel with the links", "tunnel, compact"
+SSH, TUNNEL, SHARED, COMPACT, SINGLE = "ssh -L", "tunnel", "tunnel with the links", "tunnel, compact", "tunnel, single"
 _BLOCK_BYTES = 256 * 1024
 QUESTION_BYTES = 8
 _WARM_UP_BYTES = 32 << 20
@@ -66,7 +66,7 @@ def run(arguments: argparse.Namespace) -> None:
             machine.wait_until_quiet(patience_s=arguments.patience)
             with Scope(pinned_cores=arguments.pin) as scope:
                 port, processes = WAYS[way](scope, start_service(scope))
-                sample = _measure(scope, port, processes, number, way, size=arguments.mb * 1_000_000, echoes=arguments.echoes)
+                sample = measure(scope, port, processes, number, way, size=arguments.mb * 1_000_000, echoes=arguments.echoes)
             record.samples.append(sample)
             print(f"{number + 1}  {way:22}  {sample.mb_per_s:4.0f} MB/s  {sample.cpu_s_per_gb:.2f} s/GB  {sample.echo_us:.0f} us")
     path = arguments.out or report.RESULTS / f"tunnel-{record.began}.json"
@@ -156,6 +156,7 @@ WAYS: Mapping[str, Callable[[Scope, int], tuple[int, Sequence[int]]]] = {
     TUNNEL: _tunnel(""),
     SHARED: _tunnel("mesh: {links_in: gateway}\n"),
     COMPACT: _tunnel(node.COMPACT),
+    SINGLE: _tunnel(node.SINGLE),
 }
 
 
@@ -179,7 +180,8 @@ def leads_there(port: int) -> bool:
 # --- the client
 
 
-def _measure(scope: Scope, port: int, processes: Sequence[int], number: int, way: str, *, size: int, echoes: int) -> Sample:
+def measure(scope: Scope, port: int, processes: Sequence[int], number: int, way: str, *, size: int, echoes: int) -> Sample:
+    """One download and some echoes by a way of `WAYS`, in round `number`."""
     download(port, _WARM_UP_BYTES)
 
     def cpu_s() -> float:

@@ -85,6 +85,7 @@ _LAYOUTS: tuple[tuple[str, str, Callable[[int], Callable[[Scope], Server]]], ...
     ("", "default settings", _start_majula),
     ("-shared", "links in the gateway's process", partial(_start_majula, more="mesh: {links_in: gateway}\n")),
     ("-compact", "processes: compact", partial(_start_majula, more=node.COMPACT)),
+    ("-single", "processes: single", partial(_start_majula, more=node.SINGLE)),
 )
 
 
