@@ -31,6 +31,8 @@ HUNG_S: Final = 10.0
 """One loop does all the work of the node, and a restart costs every connection, so it gets longer than a role's process."""
 
 _ENDS_KEPT: Final = 64
+# On a small machine the restart of a process takes so long that the usual window would never fill.
+_OF_A_ROLE: Final = BudgetLimits(window_s=120.0)
 # Without `site`, it takes a third less memory.
 _WATCHDOG: Final = "import sys; sys.path.append(sys.argv[1]); from majula.runner.watchdog import main; main()"
 
@@ -83,10 +85,10 @@ class Memory(msgspec.Struct):
 
     def delays(self) -> dict[Role, tuple[End, float | None]]:
         """The last end of each culprit, and the seconds until the restart after it; None: its restart budget is spent."""
-        limits = BudgetLimits()
         budgets: dict[Role, RestartBudget] = {}
         found: dict[Role, tuple[End, float | None]] = {}
         for end in self.ends:
+            limits = _OF_A_ROLE if end.culprit else BudgetLimits()
             budget = budgets.setdefault(end.culprit, RestartBudget(limits))
             delay_s = budget.died(end.at)
             if delay_s is None:

@@ -153,8 +153,10 @@ async def test_role_that_ends_the_process_again_and_again_goes_into_quarantine_a
     async with Node(extra=f"{SINGLE}\n{TUNNEL}", module=MODULE) as node:
         order_fault(node.run_dir, "tunnel", "always")
         await node.until_said("child.quarantined", "tunnel")
-        status = await node.status()
-        assert (status["state"], REASON in status["problem"]) == ("degraded", True)
+        async with asyncio.timeout(PATIENCE_S):
+            while (status := await node.status())["state"] != "degraded":  # the roles behind it start now
+                await asyncio.sleep(0.01)
+        assert REASON in status["problem"]
         client = await node.connect()
         await client.register("same", lambda value: value, sync=True)
         assert await client.call("same", 1) == 1
