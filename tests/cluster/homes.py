@@ -53,6 +53,7 @@ class Home:
         deadline = time.monotonic() + 30
         while words not in (said := self.run("majula status")):
             assert time.monotonic() < deadline, said
+            time.sleep(0.5)
         return said
 
     def invite(self, words: str = "") -> str:

@@ -158,7 +158,7 @@ class MeshRig:
                     routes = {}
                 if condition(routes):
                     return routes
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(0.03)
 
     # --- harm
 

@@ -76,7 +76,7 @@ async def test_channel_is_there_when_the_change_is_answered_and_gone_when_its_re
     assert await node.pid(f"gateway:{node.ports[0]}") == gateway
     async with asyncio.timeout(PATIENCE_S):
         while (await client.status()).state != "serving":
-            pass  # each turn waits for an answer
+            await asyncio.sleep(0.05)
 
 
 async def test_change_for_which_a_port_cannot_be_bound_is_refused_as_a_whole(node: Node, client: majula.Client) -> None:

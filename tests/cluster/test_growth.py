@@ -245,6 +245,7 @@ async def leaks(machines, play):
                 return {}
             if time.monotonic() > deadline:
                 break
+            await asyncio.sleep(1)  # each measure walks through the heaps of all processes
         print(f"grown: {found}")
         before, suspects = after, found
     return suspects

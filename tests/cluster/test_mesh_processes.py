@@ -146,7 +146,7 @@ async def test_a_node_that_is_killed_and_started_again_is_the_same_node_and_the_
         record_recovery("node", "killed and restarted", time.monotonic() - began, _FILE)
         async with asyncio.timeout(PATIENCE_S):  # b's announcement alone makes a route, to c as a remembers it
             while (after := {line.node: line.boot_epoch for line in await client.nodes()})["c"] == before["c"]:
-                pass  # each turn is a question and its answer
+                await asyncio.sleep(0.05)
     assert after["c"] > before["c"]
     assert load.received == list(range(load.published))
     # Routers would rather count one loss too many than let a call wait in vain: what is under way at a death may end by an error,

@@ -50,7 +50,7 @@ async def test_node_run_is_the_node_itself_which_status_shows_and_stop_ends(tmp_
         killed = await node.pid("router")
         os.kill(killed, signal.SIGKILL)
         while await node.pid("router") == killed:
-            pass  # each turn is a question and its answer
+            await asyncio.sleep(0.05)
         await node.wait_ready()
         code, out, _ = await run_majula("status", *where)
         assert (code, "ago  router: killed by SIGKILL" in out) == (0, True)

@@ -67,10 +67,10 @@ async def test_port_closes_with_the_last_rule(mesh: MeshRig) -> None:
         await client.add_tunnel(str(port), "b:5432", "only", at="a")
         assert "does not expose" in await client.check_tunnel("only")
         while not await is_open(port):
-            pass
+            await asyncio.sleep(0.05)
         await client.remove_tunnel("only")
         while await is_open(port):
-            pass
+            await asyncio.sleep(0.05)
 
 
 async def test_service_is_reached_through_the_other_node_until_its_tunnel_is_removed(mesh: MeshRig, service: int) -> None:
@@ -116,7 +116,7 @@ async def refusal(mesh: MeshRig, node: str, port: int, at: str) -> str:
     async with asyncio.timeout(PATIENCE_S):
         await client.add_tunnel(str(port), f"{node}:5432", "refused", at=at)
         while not (line := (await client.tunnels())[-1]).error:
-            pass  # each turn is one question and its answer
+            await asyncio.sleep(0.05)
         await mesh.nodes[node].until_said("tunnel.refused")
         await client.remove_tunnel("refused")
     assert line.state == "waiting"
@@ -151,7 +151,7 @@ async def until_state(mesh: MeshRig, state: str) -> None:
     client = await mesh.client("b")
     async with asyncio.timeout(PATIENCE_S):
         while [line.state for line in await client.tunnels()] != [state]:
-            pass  # each turn is one question and its answer
+            await asyncio.sleep(0.05)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -193,6 +193,7 @@ async def test_node_that_has_restarted_listens_again(mesh: MeshRig, published: i
             with contextlib.suppress(ConnectionRefusedError):
                 assert await echoed(published) == b"line\n"
                 break
+            await asyncio.sleep(0.05)
 
 
 async def test_node_that_stops_in_order_leaves_its_port_open_for_its_return(mesh: MeshRig, published: int) -> None:

@@ -56,6 +56,7 @@ async def listed(client: majula.Client, condition: Callable[[raft.GroupLine], bo
             for line in (await client.ask(raft.LIST, raft.GroupsRequest())).groups:
                 if line.group == "orders" and condition(line):
                     return line
+            await asyncio.sleep(0.02)
 
 
 async def leader(client: majula.Client, *, but: str = "") -> str:
@@ -90,6 +91,7 @@ async def test_writes_go_on_when_the_process_of_the_leader_fails(
         while at < after:
             with suppress(NotNow, NotFound):  # until the member has a new process
                 at = (await client.raft("orders").status(node=first)).at
+            await asyncio.sleep(0.05)
     assert after > before
     assert await get(client, "before") == fault
 

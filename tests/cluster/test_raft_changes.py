@@ -85,7 +85,7 @@ async def until_metric(node: NodeRig, name: str, is_wanted: Callable[[float], bo
     pattern = re.compile(rf'^majula_raft_{name}{{role="{ROLE}"}} (.+)$', re.MULTILINE)
     async with asyncio.timeout(PATIENCE_S):
         while not any(is_wanted(float(value)) for value in pattern.findall(await client.metrics())):
-            pass
+            await asyncio.sleep(0.05)
 
 
 async def test_group_grows_and_shrinks_under_writes_also_where_admin_is_not_granted(tmp_path: Path) -> None:

@@ -55,7 +55,7 @@ async def remove_entry(mesh: LastingMesh, name: str, group: str) -> None:
     client = await mesh.client("a")
     async with asyncio.timeout(PATIENCE_S):
         while any(line.group == group and name in running_nodes(line) for line in (await client.raft_groups()).groups):
-            pass
+            await asyncio.sleep(0.05)
 
 
 async def test_name_is_free_after_destroy_at_all_gateways_and_the_files_can_be_restored(mesh: LastingMesh) -> None:
@@ -114,7 +114,7 @@ async def test_configure_and_join_succeed_before_the_other_founders_are_there(me
     client = await mesh.client("b")
     async with asyncio.timeout(PATIENCE_S):
         while all(line.group != "early" for line in (await client.raft_groups()).groups):
-            pass
+            await asyncio.sleep(0.05)
     assert "b is learner: it waits for c" in await run(mesh.nodes["b"], "majula raft join early")
 
 

@@ -67,10 +67,10 @@ class Group:
                 try:
                     async with majula.connect(self.mesh.nodes[name].address()) as client:
                         while not condition(found := await client.raft(GROUP).status(node=name)):
-                            await asyncio.sleep(0.01)
+                            await asyncio.sleep(0.05)
                         return found
                 except MajulaError:  # the member starts
-                    await asyncio.sleep(0.01)
+                    await asyncio.sleep(0.05)
 
     async def statuses(self) -> list[StatusAnswer]:
         return list(await asyncio.gather(*map(self.status, self.names)))
@@ -79,7 +79,7 @@ class Group:
         """After a cut there may be two for a moment: the one with the highest term."""
         async with asyncio.timeout(PATIENCE_S):
             while not (leading := [status for status in await self.statuses() if status.state == "leader"]):
-                pass  # each turn is a question and its answer
+                await asyncio.sleep(0.05)
         return max(leading, key=lambda status: status.term).node
 
     async def until_equal(self) -> None:
@@ -87,6 +87,7 @@ class Group:
         async with asyncio.timeout(PATIENCE_S):
             found = await self.statuses()
             while len({status.at for status in found}) > 1:
+                await asyncio.sleep(0.05)
                 found = await self.statuses()
         assert len({status.hash for status in found}) == 1
 

@@ -44,9 +44,11 @@ class World:
                 try:
                     found: raft.StatusAnswer = await client.ask(raft.STATUS, raft.StatusRequest("orders"), node=node)
                 except MajulaError:
-                    continue  # the node knows of its group a moment after its start
-                if condition(found):
-                    return found
+                    pass  # the node knows of its group a moment after its start
+                else:
+                    if condition(found):
+                        return found
+                await asyncio.sleep(0.02)
 
     async def follower(self, client: majula.Client) -> str:
         """A node whose member does not lead."""
@@ -144,7 +146,7 @@ async def test_node_joins_as_a_learner_gets_a_copy_of_what_the_log_has_no_more_a
     await learner.ask(raft.LEAVE, raft.LeaveRequest("orders"))
     async with asyncio.timeout(PATIENCE_S):
         while "raft_group:orders" in await world.mesh.nodes["d"].roles():
-            pass  # each turn is one question and its answer
+            await asyncio.sleep(0.05)
 
 
 async def test_learner_without_its_grant_gets_no_new_values_and_catches_up_when_it_has_it_again(world: World) -> None:

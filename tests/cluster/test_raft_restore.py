@@ -37,7 +37,7 @@ async def test_group_begins_anew_from_a_backup_and_from_a_stopped_member(tmp_pat
         last = await put(client, "after", "the backup")
         orders = (await mesh.client("c")).raft("orders")
         while (await orders.status(node="c")).at < last:
-            pass  # a and b may have committed it without c, whose file is restored below
+            await asyncio.sleep(0.05)  # a and b may have committed it without c, whose file is restored below
         for name in NAMES:
             await mesh.stop(name)
 
@@ -114,7 +114,7 @@ async def test_learner_that_kept_its_file_over_a_restore_stops(tmp_path: Path) -
         await leader(await mesh.client("d"))
         written = await put(await mesh.client("d"), "k", "old")
         while (await orders.status(node="d")).at < written:
-            pass  # each turn is one question and its answer
+            await asyncio.sleep(0.05)
         await mesh.stop("a")
         await run("raft", "restore", "orders", (tmp_path / "voter").rename(tmp_path / "left") / FILE, mesh.nodes["a"].config)
         await mesh.restart("a")

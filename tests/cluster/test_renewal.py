@@ -43,7 +43,7 @@ async def until_status_says(node: Node, text: str) -> None:
     """A status has the figures of each role's last heartbeat."""
     async with asyncio.timeout(30):
         while text not in (await run_majula("status", "--run-dir", str(node.run_dir)))[1]:
-            pass
+            await asyncio.sleep(0.5)
 
 
 async def until_renewed_again(node: Node) -> None:

@@ -41,6 +41,6 @@ async def test_node_works_after_each_restore_with_the_same_a_lower_and_no_stored
                 await near.upload("n2", tmp_path / "letter", f"copy{start}")
                 await far.ask(election.JOIN, election.ElectionJoinRequest(f"door{start}"))
                 while [(line.group, line.node) for line in (await near.elections()).candidates] != [(f"door{start}", "n2")]:
-                    pass  # each turn waits for an answer
+                    await asyncio.sleep(0.05)
             assert (tmp_path / f"copy{start}").read_text() == "dear"
             await far.close()

@@ -59,7 +59,7 @@ async def test_request_for_a_link_is_in_the_audit(nodes):
         await client.connect_to_node("audited")
     async with asyncio.timeout(PATIENCE_S):
         while ("links.connect", "audited") not in [(entry.what, entry.detail.get("peer")) for entry in await client.audit()]:
-            pass  # the answer may overtake its entry
+            await asyncio.sleep(0.05)  # the answer may overtake its entry
 
 
 async def test_node_that_is_not_there_is_named(nodes):

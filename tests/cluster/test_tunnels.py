@@ -50,7 +50,7 @@ class World:
         client = await self.mesh.client("a")
         async with asyncio.timeout(PATIENCE_S):
             while sum(tunnel.connections for tunnel in await client.tunnels()) != count:
-                pass  # each turn is one question and its answer
+                await asyncio.sleep(0.05)
 
     async def is_reset(self, rule: str) -> bool:
         """Connect and send nothing. Returns at the end of the connection whether that was a reset."""

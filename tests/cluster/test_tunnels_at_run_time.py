@@ -216,7 +216,7 @@ async def test_datagrams_to_an_unknown_node_are_reported(node: Node, client: maj
         host, _, port = address.partition(":")
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as program:
             while not (error := (await client.tunnels())[0].error):
-                pass  # the actor may have just started, without any paths
+                await asyncio.sleep(0.05)  # the actor may have just started, without any paths
             program.sendto(b"anybody?", (host, int(port)))
         assert error.startswith("no path leads to a node 'nowhere'")
         await node.until(lambda: any(event["reason"] == error for event in node.said("tunnel.failed")))

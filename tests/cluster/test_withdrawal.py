@@ -66,7 +66,7 @@ class World(NamedTuple):
     async def until_ended(self, name: str) -> None:
         async with asyncio.timeout(PATIENCE_S):
             while await self.alive(name):
-                pass  # each turn waits for answers
+                await asyncio.sleep(0.05)
 
     async def deny(self, *scopes: str) -> None:
         await self.owner.change_config({"mesh": {"remote_policy": [{"nodes": ["*"], "allow": ["*:*"], "deny": scopes}]}})
@@ -185,7 +185,7 @@ async def test_waiting_command_blames_its_revoked_token(world: World, command: s
             await world.owner.publish("ready", 1, retain=True)
             if "reader" in words:
                 while not (await world.owner.clients("reader")).clients:
-                    pass  # each turn waits for an answer
+                    await asyncio.sleep(0.05)
                 await world.owner.send("reader", 1)
             assert process.stdout is not None
             while await process.stdout.readline() == b"waiting\n":

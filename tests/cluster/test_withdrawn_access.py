@@ -120,7 +120,7 @@ async def test_policy_that_hides_a_candidate_warns_at_the_change_and_in_elect_st
         await client.ask(election.JOIN, election.ElectionJoinRequest("door"))
     async with asyncio.timeout(PATIENCE_S):
         while len((await far.elections()).candidates) < 2:
-            pass  # each turn waits for an answer
+            await asyncio.sleep(0.05)
     changed = await far.change_config({"mesh": {"remote_policy": [{"nodes": ["n1"]}]}})
     assert any("elect:" in warning for warning in changed.warnings)
     shown = await asyncio.to_thread(CliRunner().invoke, main, ["elect", "status", "--address", mesh.nodes["n2"].address()])

@@ -1,5 +1,6 @@
 """A program of the Go API maps paths of its gateway to a service behind another node."""
 
+import asyncio
 import json
 
 import aiohttp
@@ -93,7 +94,7 @@ async def test_status_calls_mapped_paths_insecure(mesh, http, service):
     await get(http, "/majula/map/start", remote_node="n2", url=f"http://{service}/echo")
     client = await mesh.connect("n1")
     while not (lines := [line for line in (await client.status()).insecure if "mapped" in line]):
-        pass  # each turn is one question and its answer
+        await asyncio.sleep(0.05)
     assert "majula proxies set" in lines[0]
 
 

@@ -48,6 +48,7 @@ async def mesh(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRi
                 while True:
                     with suppress(Unavailable):
                         await client.raft("order").get("k")
+                    await asyncio.sleep(0.1)
         yield found
 
 
@@ -241,7 +242,7 @@ async def test_commands_read_the_nearest_copy(mesh: MeshRig, group: majula.RaftG
         for name in VOTERS:
             copy = (await mesh.client(name)).raft("orders")
             while not (await copy.get("near", local=True)).revision:
-                pass  # each turn is one question and its answer
+                await asyncio.sleep(0.05)
     assert (await command(mesh, "scan", "orders", "near", "--local")).stdout == "near  1\n"
     assert "age_s" in json.loads((await command(mesh, "get", "orders", "near", "--local", "--json")).stdout)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack
@@ -154,7 +155,7 @@ async def test_a_program_that_just_ends_leaves_nothing(clients: list[SeedClient]
     await beta.expect("ACK")
     await beta.close()
     while "error" not in await alpha.call("gone", "beta", node="n1"):
-        pass  # its end travels by a table; a call to it before that is answered as well
+        await asyncio.sleep(0.05)  # its end travels by a table; a call to it before that is answered as well
 
 
 @pytest.mark.parametrize(

@@ -80,6 +80,7 @@ def until_listed(machine: Machine, what: str, is_wanted: Callable[[dict], bool])
     deadline = time.monotonic() + PATIENCE_S
     while not any(map(is_wanted, lines := json.loads(machine.run(f"majula {what} --json"))[what.rsplit(maxsplit=1)[-1]])):
         assert time.monotonic() < deadline, lines
+        time.sleep(0.5)
 
 
 def test_three_machines_link_in_five_commands_and_a_stolen_one_is_removed_in_one(machines: dict[str, Machine]) -> None:

@@ -1,5 +1,7 @@
 """The actors of two Raft groups, which share a process."""
 
+import asyncio
+
 import msgspec
 import pytest
 
@@ -29,6 +31,7 @@ async def at_leader(rig, role, operation, request):
         except MajulaError as error:
             if type(error) is not MajulaError:  # `not_leader` is no code of clients, so it has no class here
                 raise
+        await asyncio.sleep(0.02)
 
 
 async def test_exception_restarts_that_group_only(tmp_path):
@@ -51,7 +54,7 @@ async def test_member_with_a_stored_claim_serves_nothing_from_its_start(tmp_path
         (tmp_path / "orders" / SPLIT).write_bytes(msgspec.json.encode(Claim(own, own + 1, ("a", "b"))))
         await rig.recovered(ORDERS, rig.harm(ORDERS, "exception in handler"))
         while (kind := (await rig.perform(ORDERS, raft.STATUS, raft.StatusRequest("orders"))).problem_kind) == "file":
-            pass  # each turn is one question and its answer
+            await asyncio.sleep(0.05)
         assert kind == "split"
         with pytest.raises(Unavailable, match="lists n1 as a voter"):
             await rig.perform(ORDERS, raft.CHANGES, raft.ChangesRequest("orders", 0, local=True))

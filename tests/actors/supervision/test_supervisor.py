@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import time
@@ -101,7 +102,7 @@ async def test_child_has_its_figures_as_soon_as_it_runs(rig: SupervisorRig) -> N
     await rig.running("one", *BELOW)
     killed = rig.kill("one").incarnation
     while (child := (await rig.status())["one"]).incarnation == killed or child.state != "running":
-        pass
+        await asyncio.sleep(0.05)
     assert child.statistics["answer"] == 42
 
 
