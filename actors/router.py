@@ -91,6 +91,7 @@ from majula.routing.sessions import CLIENTS, SESSIONS
 from majula.routing.settings import RouterSettings
 from majula.routing.why import why
 from majula.signaling.operations import CONNECT, ConnectNodeRequest
+from majula.system.clock import PreciseLoopClock
 from majula.tables import Acknowledged, Changed, Changes, Effect, TableExchange, Unacknowledged
 from majula.tables.publisher import TablePublisher
 from majula.wire.mesh import Trace, life
@@ -130,6 +131,7 @@ class RouterActor(MajulaActor):
             self._trust = found.trust
             self._last_seen = await asyncio.to_thread(LastSeenFile, Path(config.identity.data_dir))
         now = self.loop.time()
+        self._precise_time = PreciseLoopClock(self.loop.time)
         self._directory = ClientDirectory()
         self._tables = TableExchange(role=self.role, incarnation=self.incarnation, random32=secrets.randbits(32), now=now)
         self._clients = self._tables.gather(SESSIONS, of=roles.GATEWAYS, into=CLIENTS, merge=self._directory)
@@ -286,7 +288,7 @@ class RouterActor(MajulaActor):
                 self._core.traced(word)
             else:
                 # The loop's clock has whole milliseconds, and a round trip can be shorter.
-                self._core.frame(*word, time.monotonic())
+                self._core.frame(*word, self._precise_time())
         self._step([])
 
     def on_writable(self, target: Address) -> None:
@@ -473,14 +475,14 @@ class RouterActor(MajulaActor):
     @serves(PING)
     async def ping(self, request: PingRequest, caller: Caller) -> PingAnswer:
         answer: asyncio.Future[PingAnswer] = self.loop.create_future()
-        self._core.ping(answer, request.target, request.wait_s, time.monotonic())
+        self._core.ping(answer, request.target, request.wait_s, self._precise_time())
         self._step([])
         return await answer
 
     @serves(TRACE)
     async def trace(self, request: TraceRequest, caller: Caller) -> TraceAnswer:
         answer: asyncio.Future[TraceAnswer] = self.loop.create_future()
-        self._core.trace(answer, request.target, request.wait_s, time.monotonic())
+        self._core.trace(answer, request.target, request.wait_s, self._precise_time())
         self._step([])
         return await answer
 

@@ -60,8 +60,8 @@ class KcpTransport(asyncio.Transport):
     ) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=sock.dialer is None)
-        # Not the loop's clock, which has whole milliseconds.
-        self.conversation = Conversation(number, time.monotonic())
+        # Not the loop's clock, which has whole milliseconds, nor `time.monotonic`, which is coarser still on Windows.
+        self.conversation = Conversation(number, time.perf_counter())
         super().__init__({"ssl_object": self._tls, "conversation": self.conversation})
         self._owner, self._loop, self._sock, self._send, self._on_end = owner, owner.loop, sock, send, on_end
         self.established: asyncio.Future[OSError | None] = self._loop.create_future()
@@ -156,7 +156,7 @@ class KcpTransport(asyncio.Transport):
             if self._cookie is not None:
                 self._is_scheduled = False
                 self._send([control(self.conversation.number, HELLO, self._cookie)])
-                self._arm(time.monotonic() + _HELLO_S)
+                self._arm(time.perf_counter() + _HELLO_S)
                 return
             self._deliver()
             self._is_scheduled = False
@@ -203,7 +203,7 @@ class KcpTransport(asyncio.Transport):
 
     def _transmit(self) -> None:
         conversation = self.conversation
-        if datagrams := conversation.datagrams_to_send(time.monotonic()):
+        if datagrams := conversation.datagrams_to_send(time.perf_counter()):
             self._send(datagrams)
         if self._is_closing and conversation.sender.is_done:
             self.end(None)
@@ -220,7 +220,7 @@ class KcpTransport(asyncio.Transport):
             if self._timer is not None:
                 self._timer.cancel()
             self._timer_at = deadline
-            self._timer = self._loop.call_later(max(deadline - time.monotonic(), 0.001), self._on_timer)
+            self._timer = self._loop.call_later(max(deadline - time.perf_counter(), 0.001), self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer_at = inf
@@ -237,7 +237,7 @@ class KcpEndpoint:
     def __init__(self, owner: SocketOwner, counts: Counter[str]) -> None:
         self._owner, self._counts = owner, counts
         self.transports: dict[tuple[str, bytes], KcpTransport] = {}
-        self._cookies = Cookies(secrets.token_bytes(32), time.monotonic())
+        self._cookies = Cookies(secrets.token_bytes(32), time.perf_counter())
         self._accepting: tuple[ConnectionAdmission, Certificate] | None = None
         self._buffers: SocketBuffers | None = None
 
@@ -281,12 +281,12 @@ class KcpEndpoint:
             if not is_valid:
                 self._counts["datagrams_invalid_total"] += 1
         if busy is not None and self._buffers is not None:
-            busy.conversation.receive_datagrams = self._buffers.share(busy, time.monotonic())
+            busy.conversation.receive_datagrams = self._buffers.share(busy, time.perf_counter())
 
     def _answer_stranger(self, address: str, datagram: bytes, reply: Send) -> bool:
         """No answer is longer than its request, and answers are never answered."""
         number, command, cookie = int.from_bytes(datagram[:4], "little"), datagram[4], datagram[HEADER.size :]
-        now = time.monotonic()
+        now = time.perf_counter()
         if PUSH <= command <= TELL_WINDOW:
             reply([control(number, UNKNOWN)])
         elif command != HELLO or len(cookie) != COOKIE_BYTES:

@@ -10,6 +10,12 @@ from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+_EARLY_S: Final = 0.002  # the loop counts whole milliseconds, and a timer may fire one early
+_APART_S: Final = 0.02
 
 
 def now() -> float:
@@ -20,3 +26,23 @@ def now() -> float:
         return time.perf_counter()  # QueryPerformanceCounter includes standby and hibernation
     else:
         return time.clock_gettime(time.CLOCK_MONOTONIC)  # on macOS not that of `time.monotonic`
+
+
+def to_loop_time(deadline: float, loop_time: Callable[[], float]) -> float:
+    """For a timer: the loop's time at which `now` will have reached a deadline. Set the timer again after a sleep."""
+    return deadline if deadline == inf else loop_time() + (deadline - now()) + _EARLY_S
+
+
+class PreciseLoopClock:
+    """The time of an event loop, with the fractions of a millisecond that the loop leaves out."""
+
+    def __init__(self, loop_time: Callable[[], float]) -> None:
+        self._loop_time = loop_time
+        self._offset_s = 0.0
+
+    def __call__(self) -> float:
+        precise, coarse = time.perf_counter() + self._offset_s, self._loop_time()
+        if abs(coarse - precise) < _APART_S:
+            return precise
+        self._offset_s += coarse - precise  # they have other origins, or only one has counted a sleep
+        return coarse

@@ -1,5 +1,6 @@
 """Two ends on a path, in virtual time."""
 
+from math import ceil, floor, inf
 from random import Random
 
 import pytest
@@ -83,3 +84,21 @@ def test_bursts_that_a_shaper_lets_pass_do_not_make_a_sender_overrun_it(delay_ms
         pair.run(0.01)
     assert pair.a.sent_bytes < 1.15 * len(pair.b.received)
     assert pair.a.conversation.sender.unsent_bytes <= 2 * BODY_BYTES
+
+
+@pytest.mark.parametrize("delay_ms", [0.05, 25])
+@pytest.mark.parametrize("is_clock_coarse", [False, True])
+def test_timers_and_clock_of_windows_neither_stall_nor_spin(delay_ms, is_clock_coarse):
+    """Both have steps of 15.6 ms. With such a clock, most round trips on a short path take no time."""
+    pair = Pair(Impairment(delay_ms=delay_ms, loss=0.02, rate_bit_s=20e6), now=1.0)
+    for end in (pair.a, pair.b):
+        tick(end.conversation, is_clock_coarse)
+    assert carry(pair, 1_000_000) > 2e6
+    assert pair.steps < 10_000
+
+
+def tick(conversation, is_clock_coarse):
+    send, next_deadline = conversation.datagrams_to_send, conversation.next_deadline
+    conversation.next_deadline = lambda: next_deadline() if next_deadline() == inf else ceil(64 * next_deadline()) / 64
+    if is_clock_coarse:
+        conversation.datagrams_to_send = lambda now: send(floor(64 * now) / 64)
