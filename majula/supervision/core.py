@@ -62,6 +62,8 @@ from majula.supervision.spec import SupervisorSettings, validate, with_settings
 
 # 0.25 s: time for the answer of a child that drains until the deadline.
 DRAIN_ALLOWANCE_S = 0.25
+# A timer that is late by so much shows that the supervisor itself has not run, as when the machine sleeps.
+_STOOD_STILL_S = 2.0
 
 Mode = Literal["idle", "running", "draining", "drained", "given_up", "stopping", "stopped"]
 
@@ -104,6 +106,8 @@ class SupervisorCore:
 
     def handle(self, event: Event, now: float) -> list[Effect]:
         """The effects of an event. Events of earlier incarnations and of unknown roles have none."""
+        if now > self.next_deadline() + _STOOD_STILL_S:
+            self._renew_time_limits(now)
         match event:
             case SupervisorStarted():
                 self._mode = "running"
@@ -362,6 +366,12 @@ class SupervisorCore:
                 child.is_due, child.timer_at = True, inf
 
     # --- decisions
+
+    def _renew_time_limits(self, now: float) -> None:
+        """The children have probably not run either, so the time that has passed does not count against them."""
+        for child in self._children.values():
+            if child.state in ("starting", "stopping") and child.timer_at < inf:
+                child.timer_at = now + (child.spec.start_s if child.state == "starting" else child.spec.shutdown_s)
 
     def _watch(self, child: Child) -> None:
         child.missed = child.missed + 1 if child.asked else 0

@@ -1,0 +1,30 @@
+"""The machine sleeps for an hour, and the supervisor's clock jumps."""
+
+from majula.supervision.events import StopRequested, TimerFired
+from tests.unit.supervision.world import World, spec
+
+
+def sleep(world):
+    world.now += 3_600
+    world.feed(TimerFired())
+
+
+def test_child_that_starts_gets_its_time_again_and_no_more():
+    world = World([spec("a", start_s=10.0)])
+    world.slow.add("a")
+    sleep(world.begin())
+    world.run_for(9.9)
+    assert "a kill" not in world.log
+    world.run_for(0.2)
+    assert "a kill" in world.log
+
+
+def test_child_that_stops_gets_its_time_again_and_no_more():
+    world = World([spec("a", shutdown_s=5.0)]).begin()
+    world.stubborn.add("a")
+    world.feed(StopRequested())
+    sleep(world)
+    world.run_for(4.9)
+    assert "a kill" not in world.log
+    world.run_for(0.2)
+    assert "a kill" in world.log
