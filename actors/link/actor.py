@@ -277,6 +277,14 @@ class LinkActor(MajulaActor):
                 self.spawn(self._reload_certificate(self._certificate), name="link.certificate")
         self._after_event(now)
 
+    def on_wake(self, slept_s: float) -> None:
+        """Peers have probably given their connections up. A quiet one would take many seconds to notice that."""
+        now = self._time()
+        for connection in self._connections.all:
+            connection.protocol.heartbeat.wake(now)
+        self._targets.woke()
+        self._after_event(now)
+
     async def on_drain(self, deadline: float) -> None:
         """Accept and dial nobody, write what waits, then end each connection with a reason, so that peers reconnect elsewhere."""
         if self._waiting_for_sockets is not None:

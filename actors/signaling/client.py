@@ -93,6 +93,8 @@ class SignalingClient:
         self._proxied: Welcome | None = None  # of a server that was reached through a proxy, which hides its address
         self._resolving: asyncio.Task[tuple[str, ...]] | None = None
         self._must_leave = asyncio.Event()
+        self._has_woken = asyncio.Event()
+        self._backoff = Backoff(Random(), most_s=min(settings.reconnect_s, _RECONNECT_S))  # noqa: S311 - jitter, no secret
         self._message_bytes = 0
         self._server = ServerAddresses()
         self._servers: set[Endpoint] = set()  # its endpoints
@@ -140,6 +142,12 @@ class SignalingClient:
         """Give the registration up for a while, if there is one: another machine with this key needs it."""
         self._must_leave.set()
 
+    def woke(self) -> None:
+        """The machine has slept: the server and the NAT may have forgotten it."""
+        self._backoff.woke()
+        self._has_woken.set()
+        self.check_soon()
+
     def check_soon(self) -> None:
         """The node's addresses may have changed."""
         self._is_check_due.set()
@@ -162,7 +170,7 @@ class SignalingClient:
             check = self._check = Netcheck(servers or self._server.endpoints, must_answer=self._server.must_answer)
             self._is_answered.clear()
             for wait_s in _CHECK_WAITS_S if self._sock is not None else ():
-                for server, request in check.requests(secrets.token_bytes(NONCE_BYTES), time.monotonic()):
+                for server, request in check.requests(secrets.token_bytes(NONCE_BYTES), time.perf_counter()):
                     self.send(server, [request])
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(wait_s):
@@ -211,15 +219,14 @@ class SignalingClient:
             self._on_datagrams(datagrams, source, ancillary)
         else:
             for datagram in datagrams:
-                self._check.receive(datagram, source, time.monotonic())
+                self._check.receive(datagram, source, time.perf_counter())
             if self._check.is_complete:
                 self._is_answered.set()
 
     # --- the WebSocket
 
     async def _stay_registered(self) -> None:
-        settings, loop = self._settings, self._actor.loop
-        backoff = Backoff(Random(), most_s=min(settings.reconnect_s, _RECONNECT_S))  # noqa: S311 - jitter, no secret
+        settings, loop, backoff = self._settings, self._actor.loop, self._backoff
         while True:
             began_at, is_copy = loop.time(), False
             try:
@@ -239,7 +246,10 @@ class SignalingClient:
             if problem != self.problem:
                 self._actor.event("signaling.unreachable", url=settings.url, reason=problem)
                 self._set_problem(problem)
-            await asyncio.sleep(backoff.slow() if is_copy else backoff.failed(open_s=open_s))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(backoff.slow() if is_copy else backoff.failed(open_s=open_s)):
+                    await self._has_woken.wait()
+            self._has_woken.clear()
 
     async def _stay_at_own_server(self) -> None:
         """The server believes its Unix socket, so there is no handshake."""
@@ -318,7 +328,7 @@ class SignalingClient:
         self._set_problem("")
         self._on_message(welcome)
         ping_s = min(settings.heartbeat_s, _PING_S)
-        works = (self._read(sock), self._keep_checking(own), self._leave_when_told())
+        works = (self._read(sock), self._keep_checking(own), self._leave_when_told(), self._ping_after_sleep(sock))
         await sock.run(*works, ping_s=ping_s, pong_s=_PONG_S, write_s=_WRITE_S)
 
     async def _welcome(self, sock: SignalingSocket) -> Welcome:
@@ -374,6 +384,12 @@ class SignalingClient:
     async def _leave_when_told(self) -> None:
         await self._must_leave.wait()
         raise HandshakeRefused(DUPLICATE_KEY, "another machine with the same key has the place in the mesh")
+
+    async def _ping_after_sleep(self, sock: SignalingSocket) -> None:
+        while await self._has_woken.wait():
+            self._has_woken.clear()
+            if not await sock.answers():
+                raise TimeoutError
 
     async def _keep_checking(self, own: str) -> None:
         """Returns when the machine has lost the address from which the WebSocket was opened, or has another proxy."""

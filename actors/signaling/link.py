@@ -39,6 +39,7 @@ from majula.nat.netcheck import Endpoint
 from majula.nat.ways import KEY_BYTES, PROBE, PROBE_ANSWER, Ways
 from majula.signaling.operations import NETCHECK, NetcheckAnswer, NetcheckRequest
 from majula.signaling.protocol import Nodes, Packets, Welcome
+from majula.system.clock import PreciseLoopClock
 from majula.system.sockets import Ancillary, with_ttl
 from majula.wire.frames import encode_frame
 
@@ -67,6 +68,7 @@ class SignalingLinkActor(LinkActor):
     async def _open_channel(self, config: LinkSettings, now: float) -> None:
         assert config.signaling is not None
         self._signaling = config.signaling
+        self._precise_time = PreciseLoopClock(self.loop.time)
         self._paths: dict[bytes, _Path] = {}  # by the first four bytes of their datagrams
         self._listed: set[str] = set()
         self._endpoint = KcpEndpoint(self, self._counts)
@@ -116,7 +118,12 @@ class SignalingLinkActor(LinkActor):
     def on_deadline(self, deadline: float) -> None:
         super().on_deadline(deadline)
         for path in list(self._paths.values()):
-            self._step(path, max(deadline, time.monotonic()))
+            self._step(path, max(deadline, self._precise_time()))
+
+    def on_wake(self, slept_s: float) -> None:
+        super().on_wake(slept_s)
+        self._client.woke()
+        self._remembered.woke()
 
     async def on_stop(self) -> None:
         await super().on_stop()
@@ -171,7 +178,7 @@ class SignalingLinkActor(LinkActor):
         assert connection is not None and sock.conversation is not None
         had_ended = connection.protocol.ended is not None
         super().data_received(sock, data)
-        ended, now = connection.protocol.ended, time.monotonic()
+        ended, now = connection.protocol.ended, self._precise_time()
         if ended is not None:
             is_wrong = not had_ended and ended.code in ("wrong_peer", "other_key") and not _began_at(sock)
             if is_wrong and self._connections.throttle.occurred((SIGNALING, ended.code), now):
@@ -240,7 +247,7 @@ class SignalingLinkActor(LinkActor):
             if path is not None and path.peer == message.node:
                 address = path.address
                 if path.ways.confirmed:
-                    path.ways.peer_used_relay(time.monotonic())
+                    path.ways.peer_used_relay(self._precise_time())
                     self._arm_at(path.ways.next_deadline())
             if is_node_id(message.node):
                 self._endpoint.receive(address, message.datagrams, partial(self._send_to, message.node))
@@ -297,9 +304,9 @@ class SignalingLinkActor(LinkActor):
         segments = []
         for datagram in datagrams:
             if len(datagram) > 4 and datagram[4] in (PROBE, PROBE_ANSWER):
-                if reply := path.ways.receive(datagram, sender, time.monotonic()):
+                if reply := path.ways.receive(datagram, sender, self._precise_time()):
                     self._client.send(sender, [reply], ancillary)
-                self._step(path, time.monotonic())
+                self._step(path, self._precise_time())
             else:
                 segments.append(datagram)
         if path.ways.is_peer(sender):
@@ -308,7 +315,7 @@ class SignalingLinkActor(LinkActor):
     # --- ways
 
     def _client_changed(self) -> None:
-        now = time.monotonic()
+        now = self._precise_time()
         for path in self._paths.values():
             path.ways.own_changed(self._client.reachability, now)
             self._step(path, now)
@@ -342,7 +349,7 @@ class SignalingLinkActor(LinkActor):
             path.conversation.sender.path_changed(has_failed=path.used is None)
             if path.used is None:
                 # Now, not at KCP's next timeout: the peer may have heard nothing for two thirds of `dead_after_s`.
-                if repeated := path.conversation.datagrams_to_send(time.monotonic()):
+                if repeated := path.conversation.datagrams_to_send(time.perf_counter()):
                     self._send_to(path.peer, repeated)
                 self._client.check_soon()
         self._report_way(path)
@@ -355,7 +362,7 @@ class SignalingLinkActor(LinkActor):
     def _follow_heartbeat(self, path: _Path) -> None:
         heartbeat = path.connection.protocol.heartbeat
         _, silence_s = heartbeat.agreed
-        if path.ways.follow(silence_s, time.monotonic(), is_quiet=heartbeat.is_quiet and path.conversation.sender.is_done):
+        if path.ways.follow(silence_s, self._precise_time(), is_quiet=heartbeat.is_quiet and path.conversation.sender.is_done):
             self._arm_at(path.ways.next_deadline())
 
     def _report_way(self, path: _Path) -> None:

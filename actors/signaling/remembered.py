@@ -145,6 +145,11 @@ class RememberedPeers:
         self._locator.hurry(node, time.monotonic())
         self.update()
 
+    def woke(self) -> None:
+        """The machine has slept, and may be in another network now."""
+        for node in self._locator.silent:
+            self.hurry(node)
+
     def receive(self, datagram: bytes, sender: Endpoint) -> None:
         """Take a LOCATED."""
         if self._locator.receive(datagram, sender, time.monotonic()):

@@ -88,7 +88,7 @@ class MajulaActor(Actor):
     def on_deadline(self, deadline: float) -> None:
         """The time given to `arm` is reached."""
 
-    def on_wake(self) -> None:
+    def on_wake(self, slept_s: float) -> None:
         """The machine has slept, so connections may be dead and timers may have stood still. It is noticed by a gap between the
         supervisor's pings. A stall of the machine looks the same, so check things instead of ending them."""
 

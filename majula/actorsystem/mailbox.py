@@ -311,7 +311,7 @@ class ActorMailbox:
         """See `MajulaActor.notice_wake`."""
         before, self._awake_at = self._awake_at, clock.now()
         if self._awake_at - before > _SLEPT_S and self.state == State.RUNNING:
-            self.actor.on_wake()
+            self.actor.on_wake(self._awake_at - before)
 
     def report(self, target: Address, sequence: int = 0) -> None:
         """Send a Pong."""

@@ -16,6 +16,12 @@ STABLE_S: Final = 0.25
 UNSTABLE_FAILURES: Final = 3
 """A shorter one counts as so many failures at most, so that it is tried again within a second, but not ten times in one."""
 
+QUICK_ATTEMPTS: Final = 30
+QUICK_S: Final = 1.0
+"""After a sleep the network takes a while to return. So many attempts follow each other after this pause at most."""
+UNANSWERED_S: Final = 2.0
+"""An attempt that has waited so long in vain is repeated after this pause at most: the peer may be a laptop about to wake."""
+
 SLOW: Final = frozenset(("duplicate", DUPLICATE_KEY, "same_id", "wrong_peer", "version"))
 """Reasons for which an attempt soon after would fail likewise."""
 
@@ -33,11 +39,15 @@ class Backoff:
         random: for the jitter.
     """
 
-    __slots__ = ("_failures", "_most_s", "_random")
+    __slots__ = ("_failures", "_most_s", "_quick_attempts", "_random")
 
     def __init__(self, random: Random, *, most_s: float = MOST_S) -> None:
         self._random, self._most_s = random, most_s
-        self._failures = 0
+        self._failures = self._quick_attempts = 0
+
+    def woke(self) -> None:
+        """The machine has slept: earlier failures say nothing, and the next ones may only mean that it has no network yet."""
+        self._failures, self._quick_attempts = 0, QUICK_ATTEMPTS
 
     def failed(self, *, open_s: float = 0.0) -> float:
         """Seconds to wait. open_s: how long the connection was open before it failed."""
@@ -47,6 +57,9 @@ class Backoff:
             self._failures = min(self._failures, UNSTABLE_FAILURES)
         pause_s: float = min(self._most_s, FIRST_S * 2.0 ** min(self._failures, 16))
         self._failures += 1
+        if self._quick_attempts:
+            self._quick_attempts -= 1
+            pause_s = min(pause_s, QUICK_S)
         return pause_s * self._random.uniform(0.5, 1.0)
 
     def slow(self) -> float:
@@ -55,12 +68,13 @@ class Backoff:
 
 
 class _Slot:
-    __slots__ = ("backoff", "is_busy", "opened_at", "try_at")
+    __slots__ = ("backoff", "began_at", "is_busy", "opened_at", "try_at")
 
     def __init__(self, random: Random) -> None:
         self.backoff = Backoff(random)
         self.try_at = 0.0  # at once
         self.is_busy = False
+        self.began_at = inf  # of the last attempt
         self.opened_at = -1.0  # below 0: not open
 
 
@@ -102,6 +116,11 @@ class Dialer:
         """End the pause: the peer may be there now."""
         self._slots[0].try_at = 0.0
 
+    def woke(self) -> None:
+        """The machine has slept; see `Backoff.woke`."""
+        self._slots[0].backoff.woke()
+        self.hurry()
+
     def router_restarted(self, now: float) -> None:
         """Forget `cover`, which the former router has said; the new one gets the time to say it again."""
         if self._is_covered:
@@ -117,6 +136,7 @@ class Dialer:
         found = [number for number, slot in enumerate(self._slots) if now >= self._try_at(number, slot)]
         for number in found:
             self._slots[number].is_busy = True
+            self._slots[number].began_at = now
         return found
 
     def next_deadline(self) -> float:
@@ -134,6 +154,8 @@ class Dialer:
         slot = self._slots[number]
         open_s = now - slot.opened_at if slot.opened_at >= 0 else 0.0
         pause_s = slot.backoff.slow() if code in SLOW else slot.backoff.failed(open_s=open_s)
+        if code == "unreachable" and now - slot.began_at >= UNANSWERED_S:
+            pause_s = min(pause_s, UNANSWERED_S * self._random.uniform(0.5, 1.0))
         self._duplicates = self._duplicates + 1 if code == "duplicate" else 0
         if self._stale_s and self._duplicates:
             pause_s = min(pause_s, self._stale_s * self._duplicates)  # the peer may have slower heartbeats

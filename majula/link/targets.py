@@ -72,6 +72,11 @@ class Targets:
             if peers is None or peer in peers:
                 target.dialer.hurry()
 
+    def woke(self) -> None:
+        """The machine has slept: dial now, and with short pauses."""
+        for target in self._targets.values():
+            target.dialer.woke()
+
     def undial(self, peer: str) -> Dialer | None:
         """Stop dialing this peer. Returns its dialer, whose connections the caller ends; None: it was not dialed."""
         target = self._targets.pop(peer, None)

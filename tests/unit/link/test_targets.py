@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from majula.link.dialing import Dialer
+from majula.link.dialing import QUICK_ATTEMPTS, Dialer
 from majula.link.targets import Targets
 from majula.messages import link
 
@@ -106,3 +106,22 @@ def test_redial_begins_a_new_link_that_names_the_same_dialer(targets: Targets) -
     assert targets.link_of(used, 0, b"1" * 16) == b"1" * 16
     targets.dial("a", ("192.0.2.2:1",))
     assert targets.link_of(used, 0, b"2" * 16) == b"1" * 8 + b"2" * 8
+
+
+def test_after_a_sleep_attempts_begin_at_once_and_follow_quickly_for_a_while(targets: Targets) -> None:
+    targets.dial("b", ("b:1",))
+    waiting = dialer(targets)
+    for _ in range(10):
+        waiting.failed(0, "unreachable", "", 0.0)
+    targets.woke()
+    assert due(targets) == [("b", 0)]
+    pauses_s = [waiting.failed(0, "unreachable", "", 0.0) for _ in range(QUICK_ATTEMPTS + 1)]
+    assert max(pauses_s[:-1]) <= 1.0 < pauses_s[-1]
+
+
+@pytest.mark.parametrize(("took_s", "is_soon"), [(5.0, True), (0.1, False)])
+def test_only_a_peer_that_does_not_answer_at_all_is_dialed_again_soon(targets: Targets, took_s: float, is_soon: bool) -> None:
+    targets.dial("b", ("b:1",))
+    for now in range(0, 1_000, 100):
+        pause_s = dialer(targets, now).failed(0, "unreachable", "", now + took_s)
+    assert (pause_s <= 2.0) is is_soon
