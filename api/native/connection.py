@@ -208,6 +208,8 @@ class NativeConnection(asyncio.Protocol):
             return
         # A client that reads is alive, however slow.
         silent_s = now - max(self.heard_at, self.moved_at)
+        if silent_s >= _PING_S * (self._last_ping + 2):  # a ping was left out, as the machine has slept: begin with the first
+            self.moved_at, silent_s, self._last_ping = now - _PING_S, _PING_S, 0
         if silent_s < _PING_S:
             self._last_ping = 0
         elif silent_s >= _PING_S * (_PINGS + 1):

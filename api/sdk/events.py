@@ -81,6 +81,10 @@ class Drained(Struct, frozen=True):
     """Event: no call is open, in either direction, and nothing waits to be written."""
 
 
+class Woke(Struct, frozen=True):
+    """Event: the machine has slept while the clock of the loop stood still."""
+
+
 class TimerFired(Struct, frozen=True):
     """Event: the deadline passed. Early or repeated firing does no harm."""
 
@@ -158,5 +162,5 @@ class Failed(Struct, frozen=True):
     error: MajulaError
 
 
-Event = Start | Opened | Lost | Received | AddDesired | RemoveDesired | SendRequest | Forget | Drained | TimerFired | Close
+Event = Start | Opened | Lost | Received | AddDesired | RemoveDesired | SendRequest | Forget | Drained | Woke | TimerFired | Close
 Effect = Dial | Send | Disconnect | SessionEnded | Resume | Settle | Withdrawn | Refused | Drain | Announce | Failed

@@ -29,12 +29,13 @@ from majula.api.sdk.middleware import Chain, Middleware
 from majula.api.sdk.outbox import BUFFER_BYTES, RUN_BYTES, Outbox
 from majula.api.sdk.payloads import Codec, encoder
 from majula.api.sdk.provider import Provider
-from majula.api.sdk.session_core import Phase, SessionCore
+from majula.api.sdk.session_core import WAKE_S, Phase, SessionCore
 from majula.api.sdk.state import Reports, State, StateCallback, report_cut_off, report_lost
 from majula.api.sdk.subscription import Subscription
 from majula.api.sdk.transport import CONNECT_S, TRYING_S, Connection, attempt_error, dial, load, missing, reason_of
 from majula.api.sdk.trust import Secret, Trust
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolError
+from majula.system import clock
 from majula.wire import headers as wire
 from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, decode_header, encode_frame, split_run, unpack_length
 
@@ -108,6 +109,7 @@ class Session:
         self._reason = ""  # of the last state that had one
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = inf
+        self._asleep_s = inf  # by how much `clock.now` was ahead of the loop's clock
         self._connections = 0
         self._pinged = (-1, 0.0)  # number of the last PING, and when it went out
         self._rtt_s = 0.0
@@ -258,7 +260,13 @@ class Session:
     def _step(self, event: events.Event) -> None:
         """Pass an event to the core, and carry out its effects: writes, futures, the timer."""
         loop = self._loop
-        for effect in self._core.handle(event, loop.time() if loop else 0.0):
+        now = loop.time() if loop else 0.0
+        effects = self._core.handle(event, now)
+        if loop:
+            before_s, self._asleep_s = self._asleep_s, clock.now() - now
+            if self._asleep_s > before_s + WAKE_S:
+                effects += self._core.handle(events.Woke(), now)
+        for effect in effects:
             match effect:
                 case events.Send(header, body):
                     if type(header) is wire.Ping:

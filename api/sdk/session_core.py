@@ -47,6 +47,7 @@ from majula.api.sdk.events import (
     Ticket,
     TimerFired,
     Withdrawn,
+    Woke,
 )
 from majula.api.sdk.state import State
 from majula.api.sdk.transport import Unreachable
@@ -78,6 +79,8 @@ LEAVING_S = 60.0
 
 PING_S = 20.0
 PING_LIMIT = 2
+WAKE_S = 3.0
+"""After a sleep of the machine, the gateway has so long to answer one ping."""
 
 RETRY_FIRST_S = 0.05
 RETRY_LIMIT_S = 5.0
@@ -208,6 +211,8 @@ class SessionCore:
                 return []
             case Drained():
                 return [Disconnect(), *self._lost("the gateway asked to reconnect", now)] if self.phase is Phase.LEAVING else []
+            case Woke():
+                return self._ping_after_sleep(now)
             case TimerFired():
                 return self._timer(now)
             case Close():
@@ -488,6 +493,13 @@ class SessionCore:
     def _ping_at(self) -> float:
         return self._heard_at + PING_S * (self._pinged + 1)
 
+    def _ping_after_sleep(self, now: float) -> list[Effect]:
+        """A gateway on this machine has slept too, and answers. One elsewhere has probably given the connection up."""
+        if not self._heartbeat or self.phase not in (Phase.OPEN, Phase.LEAVING):
+            return []
+        self._heard_at, self._pinged = now + WAKE_S - PING_S * (PING_LIMIT + 1), PING_LIMIT
+        return [Send(headers.Ping(0))]
+
     def _timer(self, now: float) -> list[Effect]:
         effects: list[Effect] = []
         if now >= self._sweep_at:
@@ -497,6 +509,8 @@ class SessionCore:
                 return effects + self._dial(now)
             return [*effects, Disconnect(), *self._lost(f"no answer from the gateway while {self.phase.value}", now)]
         if self._heartbeat and self.phase in (Phase.OPEN, Phase.LEAVING) and now >= self._ping_at():
+            if now > self._ping_at() + (WAKE_S if self._pinged >= PING_LIMIT else PING_S):  # the clock has jumped
+                return effects + self._ping_after_sleep(now)
             if self._pinged >= PING_LIMIT:
                 return [*effects, Disconnect(), *self._lost(f"nothing heard for {now - self._heard_at:.0f} s", now)]
             self._pinged += 1

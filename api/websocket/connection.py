@@ -434,6 +434,8 @@ class WebSocketConnection(asyncio.Protocol):
             if self._admission is None and now - self._began_at > self._limits.header_s:
                 self._claim_late()
         elif now - self.heard_at > PING_S * (self._pings + 1):
+            if now - self.heard_at > PING_S * (self._pings + 2):  # a ping was left out, as the machine has slept
+                self.heard_at, self._pings = now - PING_S, 0
             if self._pings >= 2 and self._opening.dialect != "seed":
                 self._context.switch.close(self._session, ConnectionLost("two pings were not answered"), now)
                 self._context.wake()

@@ -36,8 +36,9 @@ from majula.api.sdk.events import (
     Start,
     TimerFired,
     Withdrawn,
+    Woke,
 )
-from majula.api.sdk.session_core import PING_S, Phase, SessionCore, desired_key
+from majula.api.sdk.session_core import PING_S, WAKE_S, Phase, SessionCore, desired_key
 from majula.api.sdk.trust import Secret
 from majula.errors import ConnectionLost, DeadlineExceeded, PermissionDenied, ProtocolError, Unauthorized
 from majula.wire import headers
@@ -339,6 +340,19 @@ def test_a_silent_gateway_is_pinged_twice_and_then_left() -> None:
     assert [type(header) for header in sent(harness.fire())] == [headers.Ping]
     assert names(harness.fire()) == ["disconnected"]
     assert harness.now == 100.0 + 3 * PING_S
+
+
+@pytest.mark.parametrize(("jump_s", "event"), [(3_600, TimerFired()), (0, Woke())])
+@pytest.mark.parametrize("answers", [True, False])
+def test_after_a_sleep_the_gateway_has_a_short_time_for_one_ping(jump_s: float, event: Event, answers: bool) -> None:
+    harness = Harness().open()
+    harness.now = woke_at = harness.now + jump_s
+    assert sent(harness.tell(event)) == [headers.Ping(0)]
+    assert harness.core.next_deadline() == woke_at + WAKE_S
+    if answers:
+        harness.hear(headers.Pong(0))
+    harness.fire()
+    assert (harness.core.phase is Phase.OPEN) is answers
 
 
 def test_any_sign_of_life_is_enough() -> None:
