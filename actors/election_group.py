@@ -1,6 +1,7 @@
 """The election groups of a node: it answers their candidates, and exchanges their rows with the router.
 
 The gateways keep a copy of the rows, so nobody loses duty when this actor restarts. The rules are in `majula.election`.
+They run on `clock.now`, so that no duty outlasts its time while the machine sleeps. The tables run on the loop's clock.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.link import Alert
 from majula.messages.operations import Caller, NodeRequest, OperationResponse, SessionEnded
 from majula.operations import Operation
+from majula.system import clock
 from majula.tables import Acknowledged, Changed, TableExchange
 from majula.tables import Effect as TableEffect
 
@@ -53,7 +55,8 @@ class ElectionGroupActor(MajulaActor):
     config_type = ElectionSettings
 
     async def on_start(self, config: ElectionSettings) -> None:
-        now = self._started_at = self.loop.time()
+        now = self.loop.time()
+        self._started_at = clock.now()
         self._settings = config
         self._tables = TableExchange(role=self.role, incarnation=self.incarnation, random32=secrets.randbits(32), now=now)
         self._backup = self._tables.recover(CANDIDATES, of=roles.GATEWAYS)
@@ -75,7 +78,7 @@ class ElectionGroupActor(MajulaActor):
     def on_settings(self, config: ElectionSettings) -> None:
         self._settings = config
         if self._core is not None:
-            self._core.apply_settings(config, self._tables.held(_OTHERS), self.loop.time())
+            self._core.apply_settings(config, self._tables.held(_OTHERS), clock.now())
             self._step([])
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
@@ -89,7 +92,7 @@ class ElectionGroupActor(MajulaActor):
         if self._core is not None and has_ended:
             self._core.sessions_ended(role)
             if role == self._way_out:
-                self._core.requests_lost(now)
+                self._core.requests_lost(clock.now())
         self._step(self._tables.role_changed(role, address, incarnation, now))
 
     def on_message(self, message: Message, sender: Address) -> None:
@@ -99,7 +102,7 @@ class ElectionGroupActor(MajulaActor):
             self.spawn(self._end_session(message), name="election.session_ended")
         elif isinstance(message, OperationResponse) and self._core is not None:
             answer = None if message.code else message.answer
-            self._core.answered(message.number, answer, now, code=message.code, message=message.message)
+            self._core.answered(message.number, answer, clock.now(), code=message.code, message=message.message)
         self._step(self._tables.receive(message, sender, now) or [])
 
     def on_writable(self, target: Address) -> None:
@@ -108,6 +111,11 @@ class ElectionGroupActor(MajulaActor):
     def on_deadline(self, deadline: float) -> None:
         now = max(deadline, self.loop.time())
         self._step(self._tables.timer(now), now)
+
+    def on_wake(self, slept_s: float) -> None:
+        if self._core is not None:
+            self._core.woke(slept_s, clock.now())
+            self._step([])
 
     async def on_withdrawal(self, withdrawals: Withdrawals) -> None:
         for detail in (await self._recovered()).withdraw(withdrawals):
@@ -137,11 +145,11 @@ class ElectionGroupActor(MajulaActor):
         elections = await self._recovered()
         if self._is_draining:
             raise Draining("this node stops")
-        now = self.loop.time()
+        now = clock.now()
         try:
             elections.join(request, caller, now)
         finally:
-            self._step([], now)  # also a refused one may have replaced its predecessor
+            self._step([])  # also a refused one may have replaced its predecessor
         if not (operations.is_lock(request.group, request.backed_by) and self._is_repeated(request.group, caller)):
             self._audit(operations.JOIN, request, caller)
         return elections.describe(request.group, request.candidate, caller, now)
@@ -149,8 +157,8 @@ class ElectionGroupActor(MajulaActor):
     @serves(operations.STATUS, bound=_WAITING)
     async def status(self, request: ElectionStatusRequest, caller: Caller) -> CandidateAnswer:
         elections = await self._recovered()
-        name, asked_at = (request.group, request.candidate), self.loop.time()
-        self._step([], asked_at)  # after a pause of this process, timers are overdue
+        name, asked_at = (request.group, request.candidate), clock.now()
+        self._step([])  # after a pause of this process, timers are overdue
         elections.heartbeat(*name, caller, asked_at)
         found = elections.describe(*name, caller, asked_at)
         if found.token != request.token or not request.wait_s:
@@ -165,7 +173,7 @@ class ElectionGroupActor(MajulaActor):
         elections = await self._recovered()
         elections.give_up(request)
         self._step([])
-        return elections.describe(request.group, request.candidate, None, self.loop.time())
+        return elections.describe(request.group, request.candidate, None, clock.now())
 
     @serves(operations.LEAVE, bound=_WAITING)
     async def leave(self, request: ElectionEndRequest, caller: Caller) -> None:
@@ -200,6 +208,7 @@ class ElectionGroupActor(MajulaActor):
     async def _recovered(self) -> Elections:
         await self._is_recovered.wait()
         assert self._core is not None
+        self.notice_wake()
         return self._core
 
     def _audit(self, operation: Operation, request: ElectionJoinRequest | ElectionEndRequest, caller: Caller) -> None:
@@ -225,16 +234,17 @@ class ElectionGroupActor(MajulaActor):
         while True:
             for news in self._tables.carry_out(effects, self.send, now):
                 if isinstance(news, Changed):
-                    self._apply(news, now)
+                    self._apply(news)
                 elif isinstance(news, Acknowledged) and news.token == _HANDOVER:
                     self._has_handed_over.set()
                 elif isinstance(news, Acknowledged) and self._core is not None:
                     self._core.confirmed(news.token)
             if self._core is None or not (effects := self._run(self._core, now)):
                 break
+        deadline = self._tables.next_deadline()
         if self._core is not None:
             self._alert_links(Alert(self._core.has_candidates))
-        deadline = min(self._tables.next_deadline(), self._core.next_deadline() if self._core is not None else inf)
+            deadline = min(deadline, clock.to_loop_time(self._core.next_deadline(), self.loop.time))
         self.arm(deadline if deadline < inf else None)
 
     def _alert_links(self, alert: Alert) -> None:
@@ -245,14 +255,14 @@ class ElectionGroupActor(MajulaActor):
                 if role.startswith(roles.LINKS):
                     self.send(address, alert)
 
-    def _apply(self, changed: Changed, now: float) -> None:
+    def _apply(self, changed: Changed) -> None:
         """Collect rows of other nodes until their table is complete, or start the core with the recovered rows."""
         if changed.table == _OTHERS:
             self._mesh_changes |= {**dict.fromkeys(changed.removed), **changed.entries}
             return
         started_at = self._started_at if self.incarnation == 1 else -inf
         self._core = Elections(
-            self.node_id, self._settings, wall_clock=time.time, rows=changed.entries, started_at=started_at, now=now
+            self.node_id, self._settings, wall_clock=time.time, rows=changed.entries, started_at=started_at, now=clock.now()
         )
 
     def _run(self, elections: Elections, now: float) -> list[TableEffect]:
@@ -260,9 +270,9 @@ class ElectionGroupActor(MajulaActor):
         completed = self._tables.take_complete()
         if completed:
             changes, self._mesh_changes = self._mesh_changes, {}
-            elections.mesh_changed(changes.items(), now)
+            elections.mesh_changed(changes.items(), clock.now())
         found: list[TableEffect] = []
-        effects = elections.take_effects(now)
+        effects = elections.take_effects(clock.now())
         for effect in effects:
             found += self._carry_out(effect, now)
         if not self._is_recovered.is_set():

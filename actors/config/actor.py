@@ -63,6 +63,7 @@ from majula.messages.operations import Caller
 from majula.operations import ConfigChangeAnswer, Operation
 from majula.raft import operations as raft
 from majula.raft.member_operations import CONFIGURE, DESTROY, ConfigureRequest, DestroyAnswer, DestroyRequest
+from majula.system import clock
 from majula.tunnel import operations as tunnel
 
 _log = logging.getLogger(__name__)
@@ -250,7 +251,7 @@ class ConfigActor(MajulaActor):
 
     def _open(self, settings: ConfigActorSettings) -> LiveConfiguration:
         live = open_live(settings, self.node_id, _certificate, self._prepare, self._count_waiting)
-        error = live.begin(is_first=self.incarnation == 1, at=time.time(), now=time.monotonic(), unstored=self._unstored.revision)
+        error = live.begin(is_first=self.incarnation == 1, at=time.time(), now=clock.now(), unstored=self._unstored.revision)
         if error is not None:
             _log.warning("config.not_kept", extra={"reason": error.message})
         return live

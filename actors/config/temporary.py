@@ -21,6 +21,7 @@ from majula.messages.base import Role
 from majula.messages.operations import Caller
 from majula.operations import ConfigChangeAnswer, ConfigItem
 from majula.rates import EventThrottle
+from majula.system import clock
 from majula.tunnel.operations import OPEN, TunnelOpenAnswer, TunnelOpenRequest, TunnelRemoveRequest, TunnelStartRequest
 
 # How long other ports are tried for a request that names none. Other changes of the configuration wait meanwhile.
@@ -50,7 +51,7 @@ class TemporaryPorts:
         self._changing = changing
         self._apply = apply
         self._withdrawals = withdrawals
-        self._time = actor.loop.time
+        self._time = clock.now
         self._refusals = EventThrottle()
 
     async def open(self, request: TunnelOpenRequest, caller: Caller) -> TunnelOpenAnswer:

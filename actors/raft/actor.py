@@ -174,6 +174,10 @@ class RaftGroupActor(MajulaActor):
             self._member.on_timer(max(deadline, self._transport.now))
         self._transport.timer(deadline)
 
+    def on_wake(self, slept_s: float) -> None:
+        if self._member is not None:
+            self._member.woke()
+
     async def on_drain(self, deadline: float) -> None:
         """Let another member lead before this node is gone. It may need this one's vote, and its disk for the first commit."""
         member = self._member
@@ -381,7 +385,7 @@ class RaftGroupActor(MajulaActor):
         if problem is not None and (problem.kind in _WRONG_COPY or not has_copy):
             raise self._not_working(problem)
         member = self._active()
-        return member, 0.0 if member.core.is_leader else member.freshness.age_s(self.loop.time())
+        return member, member.age_s()
 
     def _not_working(self, problem: Problem) -> Unavailable:
         return Unavailable(f"the member at {self.node_id} has no valid copy: {problem.text}", retry_after_s=1.0)

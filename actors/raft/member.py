@@ -31,8 +31,10 @@ from majula.raft.snapshots import SnapshotPart, SnapshotSender, SnapshotWanted, 
 from majula.raft.splits import Claim
 from majula.raft.state import Outcome, Snapshot, State, StateWrite
 from majula.raft.store import Store
+from majula.system import clock
 from majula.wire.mesh import RAFT_TYPE, SNAPSHOT_TYPE
 
+_BUFFERED_S = 1.0  # after a sleep, what has waited in sockets is read within this time
 # What entries have changed in the state goes to disk together: after this time, or so many entries.
 _SAVE_S = 1.0
 _SAVE_ENTRIES = 1_024
@@ -97,7 +99,9 @@ class RaftMember:
         """Read only while the disk is not busy."""
         self._unsaved = 0
         self._save_at = transport.now + _SAVE_S if state.revision else inf  # the file may have room to give back
-        self._expiry = Expiry()
+        self._expiry = Expiry()  # like `freshness`, it runs on `clock.now`
+        self._stale_until = -inf  # messages may be from before a sleep
+        self._has_slept = False  # as the leader, and no majority has answered since
         self._lanes = Lanes()
         self._snapshots = SnapshotSender(self._make_snapshot)
         self._comparison = Comparison()
@@ -127,7 +131,26 @@ class RaftMember:
 
     def left_s(self, key: str) -> float | None:
         """What is left of a key's TTL. None: it has none."""
-        return self._expiry.left_s(self.state, key, self._actor.loop.time())
+        return self._expiry.left_s(self.state, key, clock.now())
+
+    def age_s(self) -> float:
+        """How old its state may be."""
+        self._actor.notice_wake()
+        return 0.0 if self._is_current else self.freshness.age_s(clock.now())
+
+    @property
+    def _is_current(self) -> bool:
+        return self.core.is_leader and not self._has_slept
+
+    def woke(self) -> None:
+        """The machine has slept: keys may have expired, and another member may lead."""
+        self._stale_until = self._transport.wake() + _BUFFERED_S
+        if self.core.is_leader:
+            self._has_slept = True
+            self.read(self._end_doubt)
+
+    def _end_doubt(self, _: object) -> None:
+        self._has_slept = False  # after an error it does not lead any more
 
     def change_members(self, node: str, on_commit: Callable[[object], None], *, is_voter: bool) -> None:
         """Add or remove a voter. `on_commit` gets an error if the leadership ends first. Raises as `RaftCore.change_members`."""
@@ -198,7 +221,9 @@ class RaftMember:
                 self._lanes.answered(node, message)
             self.core.receive(node, message, now)
             if node == self.core.leader and type(message) is messages.Append:
-                self.freshness.committed(message.commit, now)
+                self._actor.notice_wake()
+                if now >= self._stale_until:
+                    self.freshness.committed(message.commit, clock.now())
         elif kind == SNAPSHOT_TYPE:
             found = decode_transfer(data)
             if isinstance(found, SnapshotWanted):
@@ -310,9 +335,8 @@ class RaftMember:
 
     def next_deadline(self) -> float:
         """When a turn is due."""
-        return min(
-            self.core.next_deadline(), self._expiry.next_deadline(), self._compare_at, inf if self._is_busy else self._save_at
-        )
+        expiry_at = clock.to_loop_time(self._expiry.next_deadline(), self._actor.loop.time)
+        return min(self.core.next_deadline(), expiry_at, self._compare_at, inf if self._is_busy else self._save_at)
 
     def on_timer(self, now: float) -> None:
         if now >= self.core.next_deadline():
@@ -328,6 +352,7 @@ class RaftMember:
 
     def turn(self) -> None:
         """Do what the core asks for."""
+        self._actor.notice_wake()
         core, transport, state = self.core, self._transport, self.state
         revision, has_sent = state.revision, False
         while state.revision < revision + _TURN_ENTRIES and (ready := core.take()) is not None:
@@ -358,8 +383,8 @@ class RaftMember:
                 self._refuse(ready.lost, ready.superseded)
             for node in ready.snapshot_for:
                 self._send_part(node, self._snapshots.needed(node, core.first_index, transport.now))
-        if core.is_leader:
-            self.freshness.committed(state.revision, transport.now)
+        if self._is_current:
+            self.freshness.committed(state.revision, clock.now())
         self.freshness.applied(state.revision)
         if state.revision >= revision + _TURN_ENTRIES:
             self._actor.loop.call_soon(transport.turn_or_crash)
@@ -377,7 +402,7 @@ class RaftMember:
 
     def _expire_keys(self) -> None:
         core = self.core
-        command = self._expiry.take(self.state, self._transport.now, term=core.term if core.is_leader else 0)
+        command = self._expiry.take(self.state, clock.now(), term=core.term if core.is_leader else 0)
         if command is not None:
             with suppress(NotLeader, Overloaded):  # it is proposed again
                 core.propose(encode_command(command), self._transport.now)

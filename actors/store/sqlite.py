@@ -17,6 +17,7 @@ from majula.store.engine import Contents, Delivery, Record
 from majula.store.operations import BackupAnswer, How, Start
 from majula.store.settings import StoreSettings
 from majula.store.tables import Tables
+from majula.system import clock
 
 T = TypeVar("T")
 
@@ -104,15 +105,15 @@ class SqliteEngine:
     def _commit(self, requests: list[Request], tidies: bool) -> list[Any]:
         """In the thread."""
         if not tidies:
-            return self._database.commit(requests, time.monotonic(), time.time())
-        self._database.tidy(time.monotonic())
-        return self._database.commit([Tables.expire, *requests], time.monotonic(), time.time())[1:]
+            return self._database.commit(requests, clock.now(), time.time())
+        self._database.tidy(clock.now())
+        return self._database.commit([Tables.expire, *requests], clock.now(), time.time())[1:]
 
     async def _between_commits(self, function: Callable[[float, float], T]) -> T:
         """Call it in the thread, with the steady clock and the wall clock."""
         if self._is_closed:
             raise Unavailable("the store is stopping", retry_after_s=1.0)
-        return await self._loop.run_in_executor(self._thread, lambda: function(time.monotonic(), time.time()))
+        return await self._loop.run_in_executor(self._thread, lambda: function(clock.now(), time.time()))
 
     async def _ask(self, request: Callable[[Tables], T], size_bytes: int = 0) -> T:
         if self._is_closed:

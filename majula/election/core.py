@@ -3,6 +3,7 @@
     busy     -> standby   all reachable nodes have its row, or the timeout is over
     standby  -> on duty   nobody is on duty, and no candidate has a lower place
     on duty  -> standby   it gives up, or another one is on duty with a higher token; it gets the last place
+    any      -> busy      its machine has slept for the timeout
     any      -> removed   it leaves, its session ends, or it sends no heartbeat for the timeout
 
 Places and the counters of tokens come from one logical clock, which is ahead of every number that the node has seen, and of the
@@ -151,6 +152,7 @@ class Elections:
         wall_clock: seconds since 1970.
         rows: the table of the actor's predecessor.
         started_at: when the node has started; -inf: long ago.
+        now: this and all other times go on while the machine sleeps.
     """
 
     def __init__(
@@ -165,6 +167,7 @@ class Elections:
     ) -> None:
         self._node_id = node_id
         self._policy = RemotePolicy(settings.remote_policy)
+        self._has_channels = settings.has_channels
         self._started_at = started_at if settings.has_channels else -inf
         self._groups: dict[str, _Group] = {}
         self._joined: dict[str, _Group] = {}  # those with candidates here
@@ -323,6 +326,18 @@ class Elections:
         for candidate in self._candidates():
             self._remove(candidate, "its node stops")
 
+    def woke(self, slept_s: float, now: float) -> None:
+        """The machine has slept. Its rows of other nodes are old, so it waits for its links as after a start."""
+        if not self._has_channels:
+            return
+        self._started_at = now
+        for candidate in self._candidates():
+            row = candidate.row
+            if not row.backed_by and slept_s >= row.overtime_s:  # the others may have given it up
+                self._awaited.pop(candidate.awaited, None)
+                candidate.busy_until = now + row.overtime_s
+                self._set(candidate, "busy", reason="its machine has slept")
+
     def mesh_changed(self, changes: Iterable[tuple[str, bytes | None]], now: float) -> None:
         """Rows of `mesh.candidates` have changed, and the table is complete. Before the first call nobody takes duty."""
         if not self._is_mesh_known:
@@ -338,6 +353,7 @@ class Elections:
     def apply_settings(self, settings: ElectionSettings, mesh: Mapping[str, bytes], now: float) -> None:
         """Judge the rows of `mesh.candidates` by another policy."""
         self._policy = RemotePolicy(settings.remote_policy)
+        self._has_channels = settings.has_channels
         if self._is_mesh_known:
             self.mesh_changed(mesh.items(), now)
 

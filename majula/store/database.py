@@ -1,7 +1,7 @@
 """Transactions on the file of a store, and what happens after a failure. All functions block; call them in one thread.
 
 database = Database(path, settings)
-results = database.commit([lambda tables: tables.append(records), ...], time.monotonic(), time.time())
+results = database.commit([lambda tables: tables.append(records), ...], clock.now(), time.time())
 """
 
 from __future__ import annotations

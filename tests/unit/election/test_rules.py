@@ -414,3 +414,32 @@ def test_lock_is_not_passed_to_a_node_that_cannot_reach_the_raft_group():
     world.run_for(1.5)
     release(world, "a")
     assert holder_within(world, 4.1) == "c/x"
+
+
+def test_holder_that_has_slept_gives_its_duty_up_and_does_not_displace_its_successor():
+    world = joined()
+    world.split(0, 0, 1)
+    assert holders(world, 10) == "ac"
+    world.nodes["c"].core.woke(10.0, world.net.now)
+    world.nodes["c"].step()
+    assert holders(world, 1.5) == "a"
+    world.split(0, 0, 0)
+    assert (holders(world, 10), len(world.duties)) == ("a", 2)
+
+
+def test_candidate_that_joins_after_a_sleep_waits_for_the_links():
+    world = joined()
+    world.split(0, 0, 1)
+    laptop = world.nodes["c"]
+    laptop.beating.clear()
+    assert holders(world, 10) == "a"
+    laptop.core.woke(10.0, world.net.now)
+    laptop.join("x")
+    assert holders(world, 1.5) == "a"
+
+
+def test_sleep_that_is_shorter_than_the_timeout_ends_no_duty():
+    world = joined()
+    world.nodes["c"].core.woke(2.9, world.net.now)
+    world.nodes["c"].step()
+    assert (holders(world, 10), len(world.duties)) == ("c", 1)

@@ -1,0 +1,1 @@
+"""A `sitecustomize` that shifts the clocks of a node."""
