@@ -55,7 +55,6 @@ else:
     from majula.system.files.posix import (
         AND_THEN,
         MAX_SOCKET_PATH_BYTES,
-        PRIVATE_DISK_ADVICE,
         command_for,
         copy_access,
         disk_of,
@@ -80,6 +79,7 @@ else:
 
     if sys.platform == "linux":
         from majula.system.files.linux import (
+            PRIVATE_DISK_ADVICE,
             SPARE_AUTHORITIES,
             allocate,
             comparable,
@@ -94,6 +94,7 @@ else:
     else:
         from majula.system.files.encrypted_key import load_key
         from majula.system.files.macos import (
+            PRIVATE_DISK_ADVICE,
             SPARE_AUTHORITIES,
             allocate,
             comparable,

@@ -16,6 +16,9 @@ from majula.system.files.results import Exposure
 if TYPE_CHECKING:
     import ssl
 
+PRIVATE_DISK_ADVICE: Final = "mount it with umask=077"
+"""For a disk on which no file is private."""
+
 SPARE_AUTHORITIES: Final[str] = ""
 """A file with the system's certificate authorities, for a Python that finds none; empty: there is no such file."""
 

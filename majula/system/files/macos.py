@@ -18,6 +18,8 @@ from majula.system.files import macos_acl
 from majula.system.files.posix import exposure_by_mode, quoted
 from majula.system.files.results import Exposure
 
+PRIVATE_DISK_ADVICE: Final = "use a disk with APFS that does not ignore ownership"
+
 SPARE_AUTHORITIES: Final[str] = "/etc/ssl/cert.pem"
 """The Python of python.org has no authorities until its user installs some."""
 
@@ -28,8 +30,9 @@ _MAX_ROOT_BYTES: Final = 60  # leaves room for the name of a run directory, and 
 
 
 def exposure(path: Path | str, descriptor: int | None = None, *, allows_group: bool = False) -> Exposure | None:
-    """By the mode and by the ACL."""
-    return exposure_by_mode(path, descriptor, allows_group=allows_group) or _exposure_by_acl(path, descriptor)
+    """By the mode, the ACL and the disk."""
+    by_mode = exposure_by_mode(path, descriptor, allows_group=allows_group)
+    return by_mode or _exposure_by_acl(path, descriptor) or _exposure_by_disk(Path(path))
 
 
 def _exposure_by_acl(path: Path | str, descriptor: int | None) -> Exposure | None:
@@ -38,15 +41,20 @@ def _exposure_by_acl(path: Path | str, descriptor: int | None) -> Exposure | Non
 
 
 def exposure_by_folder(folder: Path, *, allows_reading: bool = False) -> Exposure | None:
-    """New files inherit from its ACL, whatever their modes. And external disks ignore owners unless they are told not to."""
+    """New files inherit from its ACL, whatever their modes."""
+    return _exposure_by_acl(folder, None) or _exposure_by_disk(folder)
+
+
+def _exposure_by_disk(path: Path) -> Exposure | None:
+    """By default an external disk shows each user as the owner of all its files."""
     import psutil  # noqa: PLC0415 - slow to import
 
-    real = folder.resolve()
+    real = path.resolve()
     mounts = [mount for mount in psutil.disk_partitions(all=True) if real.is_relative_to(mount.mountpoint)]
     mount = max(mounts, key=lambda mount: len(mount.mountpoint), default=None)
     if mount is not None and "ignore-ownership" in mount.opts.split(","):
         return Exposure("its disk ignores owners", f"sudo diskutil enableOwnership {quoted(mount.mountpoint)}")
-    return _exposure_by_acl(folder, None)
+    return None
 
 
 def comparable(name: str) -> str:

@@ -23,9 +23,6 @@ MAX_SOCKET_PATH_BYTES: Final = 100
 AND_THEN: Final = " && "
 """Joins commands that the user is told to run."""
 
-PRIVATE_DISK_ADVICE: Final = "mount it with umask=077"
-"""For a disk on which no file is private."""
-
 
 def user_id() -> int:
     """The number of the user whose rights this process has. 0 is root."""

@@ -6,9 +6,11 @@ import shutil
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
+import psutil
 import pytest
 
 from majula.system import files
@@ -53,6 +55,17 @@ def test_the_flags_of_an_opening_mean_what_they_mean_to_os(tmp_path):
         files.open_private(tmp_path / "missing", os.O_RDONLY)
     with pytest.raises(ValueError, match="null"):
         files.open_private(f"{path}\0more", os.O_RDONLY)
+
+
+def test_a_private_file_is_not_opened_through_a_link(tmp_path):
+    path, link = private(tmp_path / "file"), tmp_path / "link"
+    with suppress(OSError):
+        link.symlink_to(path)
+    if not link.is_symlink():
+        pytest.skip("this system makes no symbolic link for this user")
+    with pytest.raises(OSError, match="link"):
+        files.open_private(link, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+    assert files.read_bytes(link) == RAW
 
 
 def test_a_lock_refuses_a_second_one_and_lets_others_read(tmp_path):
@@ -168,6 +181,18 @@ def test_only_a_disk_without_full_syncs_gets_a_plain_one_on_macos(tmp_path, monk
             stack.enter_context(pytest.raises(OSError, match="refused"))
         macos.sync(99)
     assert bool(synced) == is_synced
+
+
+def test_no_file_is_private_on_a_disk_of_macos_that_ignores_owners(tmp_path, monkeypatch):
+    if sys.platform == "win32":
+        pytest.skip("Windows cannot import the modules of macOS")
+    from majula.system.files import macos  # noqa: PLC0415
+
+    files.make_private_folder(stick := tmp_path.resolve() / "stick")
+    mounts = [SimpleNamespace(mountpoint="/", opts="rw"), SimpleNamespace(mountpoint=str(stick), opts="rw,ignore-ownership")]
+    monkeypatch.setattr(psutil, "disk_partitions", lambda **_: mounts)
+    assert macos.exposure(private(tmp_path / "key")) is None
+    assert "enableOwnership" in macos.exposure(private(stick / "key")).command
 
 
 def test_an_acl_of_macos_counts_where_it_lets_others_read_or_write():
