@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import posixpath
-import shlex
 import stat
 import sys
 from collections import deque
@@ -21,6 +20,7 @@ from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import draw, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_options, run_stoppable, show
 from majula.errors import Cancelled, Incomplete, InvalidRequest, MajulaError
+from majula.system.files import quoted
 from majula.system.folders import has_drive, matching_paths, with_home, with_slashes
 from majula.transfer import operations as transfer
 from majula.transfer.operations import FileLine, TransferLine
@@ -260,7 +260,7 @@ def _print_how_to_go_on(options: NodeOptions, lines: list[TransferLine], not_sta
         words += ["--address", options.address] if options.address else []
         _note("The node goes on copying.")
         for verb in ("watch", "cancel"):
-            _note(f"  majula transfers {verb} {shlex.join(words)}")
+            _note(f"  majula transfers {verb} {' '.join(map(quoted, words))}")
     if not_started:
         _note(f"The last {not_started} may not have started: see `majula transfers list`.")
 
