@@ -1,0 +1,69 @@
+"""The streams and signals of a command."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+from subprocess import DEVNULL, PIPE
+
+import pytest
+
+from majula.system import NAME, terminal
+
+BEGUN = "import sys\nfrom majula.api.cli.start import *\nbegin()\n"
+
+
+def test_pipes_carry_utf_8() -> None:
+    environment = {name: value for name, value in os.environ.items() if name not in ("PYTHONUTF8", "PYTHONIOENCODING")}
+    code = f"{BEGUN}text = input()\nprint(len(text), text, end='')\nprint(text, end='', file=sys.stderr)"
+    done = subprocess.run(
+        [sys.executable, "-c", code], input="ü日本\n".encode(), capture_output=True, env=environment | {"LC_ALL": "C.UTF-8"}
+    )
+    assert (done.stdout.decode(), done.stderr.decode()) == ("3 ü日本", "ü日本")
+
+
+def test_command_whose_reader_has_left_ends_without_a_word() -> None:
+    code = f"{BEGUN}with output_errors():\n    while True: print('x' * 1000)"
+    with subprocess.Popen([sys.executable, "-c", code], stdin=DEVNULL, stdout=PIPE, stderr=PIPE) as process:
+        process.stdout.close()
+        assert (process.stderr.read(), process.wait()) == (b"", 141)
+
+
+def test_nobody_types_at_the_null_device() -> None:
+    with open(os.devnull) as nothing:
+        assert not terminal.is_typed(nothing)
+
+
+def test_interrupt_waits_for_the_end_of_the_block() -> None:
+    former, steps = signal.signal(signal.SIGINT, signal.default_int_handler), []
+    try:
+        with pytest.raises(KeyboardInterrupt), terminal.held_interrupts():
+            signal.raise_signal(signal.SIGINT)
+            steps.append("stored")
+    finally:
+        signal.signal(signal.SIGINT, former)
+    assert steps == ["stored"]
+
+
+@pytest.mark.parametrize("number", terminal.SHUTDOWN_SIGNALS)
+def test_loop_hears_a_signal_to_stop(number: int) -> None:
+    async def listen() -> int:
+        heard = asyncio.get_running_loop().create_future()
+        terminal.on_stop_signals(asyncio.get_running_loop(), heard.set_result, [number])
+        signal.raise_signal(number)
+        return await heard
+
+    former, loop = signal.getsignal(number), asyncio.new_event_loop()
+    try:
+        assert loop.run_until_complete(listen()) == number
+    finally:
+        loop.close()
+        signal.signal(number, former)
+
+
+def test_hint_is_quoted_for_the_shell_of_the_system() -> None:
+    line = terminal.command_line(["majula", "me@home", "a b", "x&y"])
+    assert line == ('majula me@home "a b" "x&y"' if NAME == "Windows" else "majula me@home 'a b' 'x&y'")
