@@ -178,8 +178,10 @@ class LinkSocket(asyncio.Protocol):
         """Write frames."""
         if self._transport is not None and not self._is_closing:
             data = frames[0] if len(frames) == 1 else b"".join(frames)
-            writer_of(self._transport)(data)
-            if self._portions is not None:
+            if self._portions is None:  # KCP
+                self._transport.write(data)
+            else:
+                writer_of(self._transport)(data)
                 self._portions.unsent_bytes += len(data)
 
     def close(self, last_frames: list[bytes]) -> None:
