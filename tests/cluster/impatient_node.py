@@ -2,7 +2,7 @@
 
 from majula.actors.config import disk, tokens
 from majula.actors.io import last_seen, late_write
-from majula.runner import log_relay, tree
+from majula.runner import forked_tree, log_relay
 from majula.runner.__main__ import main
 from tests.cluster.findings_node import replace
 
@@ -12,5 +12,5 @@ if __name__ == "__main__":
     replace(disk, STALLED_S=0.5)
     replace(tokens, CLOSE_S=0.5)
     replace(log_relay, _FLUSH_S=0.25)
-    replace(tree, _GONE_S=0.25)
+    replace(forked_tree, _GONE_S=0.25)
     main()
