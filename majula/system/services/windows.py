@@ -62,6 +62,7 @@ class Task:
         self._name = f"majula-{own_sid()}"  # all users share the names
         self._lock = launch.file.parent / "task" / "task.lock"
         self.path = self._lock.with_name("task.xml")
+        self._is_registered: bool | None = None
 
     @property
     def text(self) -> str:
@@ -69,7 +70,9 @@ class Task:
 
     @property
     def is_name_taken(self) -> bool:
-        return succeeds(_schtasks(), "/Query", "/TN", self._name)
+        if self._is_registered is None:  # a command asks often, and `schtasks` is slow
+            self._is_registered = succeeds(_schtasks(), "/Query", "/TN", self._name)
+        return self._is_registered
 
     @property
     def python(self) -> Path | None:
@@ -93,7 +96,7 @@ class Task:
             raise Refused(f"a task needs {python}, which is missing")
         variables = [f"{name}={value}" for name, value in launch.variables.items()]
         words = ["-P", "-m", "majula.system.services.task", self._lock, launch.log, launch.module, launch.file, *variables]
-        arguments = subprocess.list2cmdline(words)
+        arguments = subprocess.list2cmdline(map(str, words))
         if "%" in f"{python}{arguments}":
             raise Refused("a task cannot name a path with %, which it takes for a variable")
         if former := self.text:
@@ -106,9 +109,11 @@ class Task:
             copy = Path(folder, self.path.name)  # schtasks reads only UTF-16 reliably
             copy.write_text(f'<?xml version="1.0" encoding="UTF-16"?>\n{self.path.read_text("utf-8")}', "utf-16")
             output_of(_schtasks(), "/Create", "/F", "/TN", self._name, "/XML", str(copy))
+        self._is_registered = True
 
     def remove(self) -> None:
         output_of(_schtasks(), "/Delete", "/F", "/TN", self._name)
+        self._is_registered = False
         self.path.unlink()
 
     def start(self) -> None:

@@ -126,15 +126,17 @@ def test_job_takes_over_once_and_restart_and_down_go_through_it(manager: Path, c
         machine.run([command, json.dumps(options)])
         return holder_of(folders.data_dir())
 
-    service = LoginService(folders.node_file())
+    def service() -> LoginService:
+        return LoginService(folders.node_file())
+
     try:
         assert run("up", single=True, port=free_ports(1)[0]) != (taken := run("up", service=True))
-        assert service.is_active and run("up", service=True) == run("up") == taken
-        assert run("restart") not in (taken, None) and service.is_active
-        assert run("down") is None and not service.is_active
+        assert service().is_active and run("up", service=True) == run("up") == taken
+        assert run("restart") not in (taken, None) and service().is_active
+        assert run("down") is None and not service().is_active
         assert "so does the next login" in capsys.readouterr().out
-        assert run("up") and service.is_active
-        assert run("down", disable=True) is None and not service.is_name_taken
+        assert run("up") and service().is_active
+        assert run("down", disable=True) is None and not service().is_name_taken
         assert not lasts(lambda: (manager / "job").exists(), 30)
         assert folders.log_file().read_text().count('"node.ready"') == 4
     finally:
