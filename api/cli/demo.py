@@ -26,7 +26,7 @@ from majula import roles, system
 from majula.api.cli.control import CONTROL, ask
 from majula.api.cli.exits import Stopped, exit_on_error, unfinished
 from majula.api.cli.requests import on_stop_signals
-from majula.errors import CallRefused, DeadlineExceeded, InternalError, InvalidRequest, Unavailable
+from majula.errors import CallRefused, ConnectionLost, DeadlineExceeded, InternalError, InvalidRequest, Unavailable
 from majula.system import programs
 from majula.system.terminal import held_interrupts
 
@@ -264,6 +264,11 @@ async def _show_restart(home: _Node, weather: majula.Client, echo: Echo) -> None
     restarted = await home.pid_of(role, other_than=killed)
     what = f"kill -9 {killed}, the actor {role}" if system.HAS_ALL_PARTS else f"killed pid {killed}, the process with all actors"
     echo(f"crash    {what} of home: it is back as pid {restarted}")
-    found = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
+    found = None
+    while found is None:
+        try:
+            found = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
+        except (ConnectionLost, Unavailable):  # if the whole process has died, its clients and laptop must connect again
+            await asyncio.sleep(_POLL_S)
     _expect("the key", found.value, "celsius")
     echo(f"         the key is still there: unit={found.value}")
