@@ -114,7 +114,7 @@ def _runner_of(config: NodeConfig) -> Callable[[LoadedConfig, Plan], int]:
 
             return run_watched
         from majula.runner.forked_node import run_forked  # noqa: PLC0415
-        from majula.system.linux import kernel_problem  # noqa: PLC0415
+        from majula.system.linux import kernel_problem  # type: ignore[attr-defined, unused-ignore]  # noqa: PLC0415
     if problem := kernel_problem():
         raise NodeExit(WRONG_SYSTEM, f"{problem}; or set `processes: single`")
     return run_forked
