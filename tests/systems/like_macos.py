@@ -11,6 +11,8 @@ Python cannot open files yet when `install` runs, so modules are imported late, 
 
 import sys
 
+from .linux_only import is_linux_only
+
 PROCFS = "/sys/proc"
 LONGEST_SOCKET_PATH = 103
 
@@ -163,9 +165,11 @@ def change(module):
 
 
 class Finder:
-    """Finds a module by the other finders, and changes it after it has run."""
+    """Finds a module by the other finders, and changes it after it has run. It refuses Majula's modules for Linux."""
 
     def find_spec(self, name, path=None, target=None):
+        if is_linux_only(name):
+            raise ImportError(f"{name} runs only on Linux (tests/systems/linux_only.py)")
         if name not in LACKING and name not in CHANGES:
             return None
         specs = (finder.find_spec(name, path, target) for finder in sys.meta_path if finder is not self)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ast
 import configparser
+import functools
+import gc
 import importlib
 import importlib.metadata
 import os
@@ -21,6 +23,7 @@ import pytest
 import majula
 import majula.actors
 import majula.api
+from tests.systems.linux_only import LINUX_ONLY, is_linux_only
 
 ROOT = Path(__file__).parents[2]
 FOLDERS = {"majula": ROOT / "majula", "majula.actors": ROOT / "actors", "majula.api": ROOT / "api"}
@@ -39,6 +42,21 @@ def sources(*folders: Path) -> Iterator[Path]:
             yield from (Path(directory, name) for name in sorted(files) if name.endswith(".py"))
 
 
+@functools.cache
+def syntax(path: Path) -> list[ast.AST]:
+    """All nodes of a file's syntax tree, the module first."""
+    return list(ast.walk(ast.parse(path.read_text())))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def kept_syntax() -> Iterator[None]:
+    """The trees are a million objects without cycles, which the garbage collector would search again and again."""
+    gc.disable()
+    yield
+    syntax.cache_clear()
+    gc.enable()
+
+
 def module_name(path: Path) -> str:
     """The import name of a file of the package."""
     root, folder = next((root, folder) for root, folder in reversed(FOLDERS.items()) if path.is_relative_to(folder))
@@ -55,6 +73,7 @@ def settings() -> dict[str, object]:
     return found
 
 
+@functools.cache
 def layers() -> configparser.ConfigParser:
     parser = configparser.ConfigParser()
     parser.read(ROOT / ".importlinter")
@@ -124,7 +143,7 @@ def test_built_package_holds_every_module_of_the_tree_and_needs_no_warning(tmp_p
 
 
 def imported_modules(path: Path) -> Iterator[str]:
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in syntax(path):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
@@ -186,8 +205,8 @@ def test_no_file_outgrows_its_subject() -> None:
 
 def test_no_loop_of_an_actor_waits_by_wait_for() -> None:
     """In Python 3.11 it swallows a cancellation that comes together with the result, and the loop goes on for ever."""
-    trees = {str(path.relative_to(ROOT)): ast.parse(path.read_text()) for path in sources(ROOT / "actors")}
-    loops = [(name, node) for name, tree in trees.items() for node in ast.walk(tree) if isinstance(node, ast.For | ast.While)]
+    trees = {str(path.relative_to(ROOT)): syntax(path) for path in sources(ROOT / "actors")}
+    loops = [(name, node) for name, nodes in trees.items() for node in nodes if isinstance(node, ast.For | ast.While)]
     assert [f"{name}:{loop.lineno}" for name, loop in loops if "asyncio.wait_for(" in ast.unparse(loop)] == []
 
 
@@ -225,6 +244,52 @@ def test_layer_contracts_hold() -> None:
     assert result.returncode == 0, result.stdout + result.stderr
 
 
+# --- systems
+
+_ASKS_FOR_THE_SYSTEM = {"sys": ("platform",), "os": ("name", "uname"), "platform": ("system", "uname", "platform")}
+
+
+def questions_for_the_system(path: Path) -> Iterator[int]:
+    """The lines that ask on which system they run."""
+    for node in syntax(path):
+        match node:
+            case ast.Attribute(ast.Name(module), name) if name in _ASKS_FOR_THE_SYSTEM.get(module, ()):
+                yield node.lineno
+            case ast.ImportFrom(module, names) if any(one.name in _ASKS_FOR_THE_SYSTEM.get(module, ()) for one in names):
+                yield node.lineno
+
+
+def test_only_the_package_system_asks_which_system_this_is() -> None:
+    files = [
+        path for path in (*sources(*FOLDERS.values()), *ROOT.glob("*.py")) if not path.is_relative_to(ROOT / "majula/system")
+    ]
+    assert [f"{path.relative_to(ROOT)}:{line}" for path in files for line in questions_for_the_system(path)] == []
+
+
+@pytest.mark.parametrize("text", ["sys.platform", "os.name == 'nt'", "platform.system()", "from sys import platform"])
+def test_question_for_the_system_is_found(tmp_path: Path, text: str) -> None:
+    (path := tmp_path / "module.py").write_text(text)
+    assert list(questions_for_the_system(path)) == [1]
+
+
+def imported_at_once(path: Path) -> Iterator[str]:
+    """What a module imports under no condition and outside of functions. Each name of a `from` may be a module."""
+    for node in syntax(path)[0].body:
+        for inner in node.body if isinstance(node, ast.With) else [node]:
+            if isinstance(inner, ast.Import):
+                yield from (alias.name for alias in inner.names)
+            elif isinstance(inner, ast.ImportFrom):
+                yield from (f"{inner.module}.{alias.name}" for alias in inner.names)
+
+
+def test_no_module_of_all_systems_imports_one_that_runs_only_on_linux() -> None:
+    """It may do so under a condition. `tests/systems` shows that none holds on the main path: there these imports fail."""
+    modules = {module_name(path): path for path in sources(*FOLDERS.values())}
+    assert set(LINUX_ONLY) <= set(modules)
+    shared = [name for name in modules if not is_linux_only(name) and not re.fullmatch(r"majula\.system\.\w+\.linux", name)]
+    assert [f"{name}: {other}" for name in shared for other in imported_at_once(modules[name]) if is_linux_only(other)] == []
+
+
 # --- pure cores
 
 
@@ -242,7 +307,7 @@ def impure(path: Path) -> list[str]:
     ignored = {line.split(" -> ")[1] for line in _allowances() if line.split(" -> ")[0] == name}
     banned = listed("pure-cores", "forbidden_modules") - ignored
     found = []
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in syntax(path):
         if isinstance(node, ast.Import):
             found += [(node.lineno, alias.name) for alias in node.names if alias.name.split(".")[0] in banned | {"random"}]
         elif isinstance(node, ast.ImportFrom):
