@@ -1,17 +1,22 @@
 # Each target is one line that can be pasted.
-.PHONY: setup test test-all test-long test-oldest test-newest lint types layers sim fault bench docs demo
+.PHONY: setup test test-all test-systemd test-macos wine test-wine test-long test-oldest test-newest lint types layers sim fault fault-layouts bench docs demo
 setup: ; python3 -m venv .venv && .venv/bin/pip install -q -e '.[dev,bench]'
 demo: ; .venv/bin/majula demo
 test: ; .venv/bin/python -m pytest
-test-all: ; .venv/bin/python -m pytest tests --ignore=tests/unit --ignore=tests/cluster/test_main_path.py
+test-all: ; .venv/bin/python -m pytest tests --ignore=tests/unit --ignore=tests/cluster/test_main_path.py --ignore=tests/systems --ignore=tests/installed/test_systemd.py
+test-systemd: ; .venv/bin/python -m pytest tests/installed/test_systemd.py
+test-macos: ; .venv/bin/python -m pytest tests/systems/test_main_path.py -k macos
+wine: ; .ci/wine
+test-wine: wine ; .venv/bin/python -m pytest tests/systems/test_main_path.py -k windows
 test-long: ; .venv/bin/python -m pytest tests -m long --hypothesis-profile=long
 # With the lowest versions that pyproject.toml allows, and with a newer Python. `uv` finds both.
 test-oldest: ; PYTHON=3.11 RESOLUTION=lowest-direct tests/versions.sh
 test-newest: ; PYTHON=3.13 RESOLUTION=highest tests/versions.sh
 lint: ; .venv/bin/ruff check .
-types: ; .venv/bin/mypy
+types: ; .venv/bin/python -m tests.systems.check_types
 layers: ; .venv/bin/lint-imports
 sim: ; .venv/bin/python -m tests.simulation tables --runs 200
 fault: ; .venv/bin/python -m pytest tests/actors tests/cluster
+fault-layouts: ; .venv/bin/python -m pytest tests/cluster/test_layout_faults.py -m long
 bench: ; .venv/bin/python -m benchmarks peers
 docs: ; .venv/bin/python -m tests.documents.pages

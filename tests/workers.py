@@ -23,7 +23,6 @@ LONG_FILES = (
     "tests/cluster/test_growth.py",
     "tests/security/test_gateway_document.py",
     "tests/cluster/test_removal.py",
-    "tests/installed/test_systemd.py",
     "tests/browser/test_console.py",
     "tests/cluster/test_stalls.py",
     "tests/netns/test_machines.py",
