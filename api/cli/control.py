@@ -6,7 +6,6 @@ import json
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from shlex import quote
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -22,7 +21,8 @@ from majula.api.local_sockets import (
     without_servers,
 )
 from majula.errors import Conflict, MajulaError, NoSuchNode, Unavailable, from_code
-from majula.system.files import user_id
+from majula.system.files import quoted, user_id
+from majula.system.process import KILL_COMMAND
 from majula.system.sockets import connect_local, is_listening
 
 CONTROL = "control.sock"
@@ -104,7 +104,7 @@ def find_control_socket(
     choose = preferred if prefers_up else without_servers
     found = [run_dir / CONTROL for run_dir in choose([path.parent for path in found])]
     if len(found) > 1:
-        listed = ", ".join(quote(str(path.parent)) for path in found)
+        listed = ", ".join(quoted(path.parent) for path in found)
         raise Conflict(f"several nodes run: {listed}; name one with --run-dir, or its address in {_ADDRESS}")
     return found[0]
 
@@ -131,7 +131,7 @@ def _check_locks(is_meant: Callable[[Path], bool], *, or_of_up: bool = False) ->
             continue
         deleted = [str(lock.parent) for lock in locks if lock.name != LOCK]
         cause = f"{' and '.join(deleted)} was deleted" if deleted else "it starts or stops, or the socket was deleted"
-        step = "run `majula restart`" if is_of_up else f"stop it by `kill {pid}`, then start it again"
+        step = "run `majula restart`" if is_of_up else f"stop it by `{KILL_COMMAND} {pid}`, then start it again"
         advice = step if deleted else f"if that lasts, {step}"
         raise Unavailable(f"a node runs (pid {pid}), but has no control socket: {cause}; {advice}")
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from shlex import quote
 from typing import Literal
 from urllib.parse import urlsplit
 
@@ -13,7 +12,7 @@ from msgspec import Struct
 
 from majula.api.local_sockets import find_sockets, preferred, run_roots
 from majula.errors import Conflict, InvalidRequest, NoSuchNode
-from majula.system.files import user_id
+from majula.system.files import quoted, user_id
 from majula.system.sockets import is_listening
 
 ENVIRONMENT = "MAJULA_ADDRESS"
@@ -98,7 +97,7 @@ def find_address(environment: Mapping[str, str], *, uid: int, temporary: Path = 
     searched = " and ".join(str(root) for root in roots)
     if not nodes:
         raise NoSuchNode(f"no node of this user runs here (searched {searched}); start one, or give an address or {ENVIRONMENT}")
-    found = ", ".join(quote(f"unix:{min(sockets, key=_age)}") for sockets in nodes.values())
+    found = ", ".join(quoted(f"unix:{min(sockets, key=_age)}") for sockets in nodes.values())
     message = f"{len(nodes)} nodes of this user run here; choose one by its address or {ENVIRONMENT}: {found}"
     raise Conflict(message, found=found)
 

@@ -61,6 +61,7 @@ else:
     )
 
 __all__ = [
+    "KILL_COMMAND",
     "O_NONBLOCK",
     "RELOAD_SIGNALS",
     "STOP_SIGNALS",
@@ -82,6 +83,9 @@ __all__ = [
     "untouched_memory",
     "wipe_variables",
 ]
+
+KILL_COMMAND: Final = "taskkill /F /PID" if sys.platform == "win32" else "kill"
+"""With a pid after it, for hints."""
 
 WAITS_ARE_INTERRUPTIBLE: Final = sys.platform != "win32"
 """Whether Ctrl-C ends a wait for a lock that has no timeout."""

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import socket
+import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import closing
@@ -101,7 +102,7 @@ def test_a_missing_socket_is_not_found(path: Path) -> None:
 
 
 if sys.platform == "win32":
-    from majula.system.sockets import windows_local
+    from majula.system.sockets import ssh, windows_local
 
     def port_of(path: Path) -> int:
         with open(files.open_to_read(path), "rb") as file:
@@ -147,6 +148,26 @@ if sys.platform == "win32":
             other.setblocking(False)
             with pytest.raises(BlockingIOError):
                 other.accept()
+
+    def test_the_proxy_command_of_ssh_copies_any_bytes_through_pipes() -> None:
+        sent = b"SSH-2.0\r\n\x1a\n"
+        with socket.create_server(("127.0.0.1", 0)) as tunnel:
+            command = ssh.command_line([sys.executable, "-I", "-S", ssh.__file__, f"127.0.0.1:{tunnel.getsockname()[1]}"])
+            with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as proxy:
+                with tunnel.accept()[0] as server:
+                    proxy.stdin.write(sent)
+                    proxy.stdin.flush()
+                    assert server.recv(100) == sent
+                    server.sendall(sent)
+                assert proxy.stdout.read() == sent
+        assert proxy.returncode == 0
+
+    def test_ssh_is_not_taken_from_the_working_directory(tmp_path: Path, monkeypatch) -> None:
+        (tmp_path / "ssh.exe").touch()
+        monkeypatch.chdir(tmp_path)
+        monkeypatch.setenv("PATH", ".")
+        assert ssh.find_program("ssh") is None
+        assert ssh.command_line([r"C:\Program Files\python.exe", "-P"]) == '"C:/Program Files/python.exe" -P'
 
 
 # --- with the loop of a node
