@@ -21,7 +21,16 @@ def delegate(work: Callable[[], bytes], start: _Start) -> bytes:
     process = start(
         [sys.executable, "-P", "-m", __name__], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
     )
-    return process.communicate(given)[0]
+    assert process.stdin is not None
+    assert process.stdout is not None
+    result = b""
+    with process.stdout, suppress(OSError, EOFError, pickle.UnpicklingError):  # it has died
+        with process.stdin:
+            process.stdin.write(given)
+        # Not until the end of the pipe: a process that outlives the work may have inherited it.
+        result = pickle.load(process.stdout)  # noqa: S301 - only the worker writes to it
+    process.wait()
+    return result
 
 
 def _serve() -> None:
@@ -30,7 +39,7 @@ def _serve() -> None:
         os.dup2(2, 1)  # what the work prints is no part of its result
         outcome = work()
         with suppress(OSError):  # the parent has gone
-            result.write(outcome)
+            result.write(pickle.dumps(outcome))
 
 
 if __name__ == "__main__":

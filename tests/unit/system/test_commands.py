@@ -63,7 +63,8 @@ async def test_fault_of_a_role_hits_the_whole_process_or_is_refused() -> None:
 
 
 @pytest.mark.long
-async def test_mesh_of_single_nodes_carries_a_call() -> None:
+async def test_mesh_of_single_nodes_carries_a_call(monkeypatch) -> None:
+    monkeypatch.setattr("majula.testing.node.PATIENCE_S", 120)  # two starts at once, under Wine
     async with Mesh(2, extra="processes: single") as mesh:
         near, far = await mesh.connect("n1"), await mesh.connect("n2")
         await far.register("double", lambda number: 2 * number, sync=True)
