@@ -50,7 +50,7 @@ def stop_after(parent: int) -> None:
 def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
     """It gets a console without a window. Without any console, each Python that it starts would open a window."""
     flags = subprocess.CREATE_NO_WINDOW | subprocess.CREATE_NEW_PROCESS_GROUP
-    start: Callable[..., subprocess.Popen[bytes]] = partial(subprocess.Popen[bytes], command, **options)
+    start: Callable[..., subprocess.Popen[Any]] = partial(subprocess.Popen, command, **options)
     try:
         return start(creationflags=flags | subprocess.CREATE_BREAKAWAY_FROM_JOB)  # OpenSSH ends the job of a login
     except PermissionError:  # the job lets no process leave
