@@ -87,8 +87,9 @@ def running(system: str) -> Iterator[None]:
     quiet = {"env": environment, "stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
     subprocess.run(["wineserver", "--wait"], timeout=PATIENCE_S, **quiet)
     try:
-        subprocess.run(["wineserver", "--persistent"], check=True, **quiet)
-        subprocess.run(["wine", "cmd", "/c", "exit"], check=True, **quiet)
+        on_one_core = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]  # as in the script `windows`
+        subprocess.run([*on_one_core, "wineserver", "--persistent"], check=True, **quiet)
+        subprocess.run([*on_one_core, "wine", "cmd", "/c", "exit"], check=True, **quiet)
         yield
     finally:
         subprocess.run(["wineserver", "--kill"], **quiet)
