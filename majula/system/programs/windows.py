@@ -14,7 +14,6 @@ import signal
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -50,11 +49,11 @@ def stop_after(parent: int) -> None:
 def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
     """It gets a console without a window. Without any console, each Python that it starts would open a window."""
     flags = subprocess.CREATE_NO_WINDOW | subprocess.CREATE_NEW_PROCESS_GROUP
-    start: Callable[..., subprocess.Popen[Any]] = partial(subprocess.Popen, command, **options)
     try:
-        return start(creationflags=flags | subprocess.CREATE_BREAKAWAY_FROM_JOB)  # OpenSSH ends the job of a login
+        # OpenSSH ends all processes in the job of a login.
+        return subprocess.Popen(command, creationflags=flags | subprocess.CREATE_BREAKAWAY_FROM_JOB, **options)  # noqa: S603
     except PermissionError:  # the job lets no process leave
-        return start(creationflags=flags)
+        return subprocess.Popen(command, creationflags=flags, **options)  # noqa: S603 - no shell
 
 
 def open_log(path: Path) -> int:
@@ -100,10 +99,19 @@ def alone(folder: Path) -> Iterator[None]:
 def run_detached(work: Callable[[], bytes]) -> bytes:
     from majula.system.programs import worker  # noqa: PLC0415 - most commands need no pickle
 
-    for handle in _turns:
-        os.set_handle_inheritable(handle, True)
-    inherited = subprocess.STARTUPINFO(lpAttributeList={"handle_list": list(_turns)})
-    return worker.delegate(work, partial(start_detached, startupinfo=inherited))
+    return worker.delegate(work, _start_with_turns)
+
+
+def _start_with_turns(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
+    """It gets copies that it cannot pass on. An inherited handle could reach the node, and refuse every later command."""
+    process = start_detached(command, **options)
+    target = _winapi.OpenProcess(_winapi.PROCESS_DUP_HANDLE, False, process.pid)
+    try:
+        for handle in _turns:
+            _winapi.DuplicateHandle(_winapi.GetCurrentProcess(), handle, target, 0, False, _winapi.DUPLICATE_SAME_ACCESS)
+    finally:
+        _winapi.CloseHandle(target)
+    return process
 
 
 def stop_program(
