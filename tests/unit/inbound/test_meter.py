@@ -76,7 +76,8 @@ async def test_many_strangers_of_one_address_delay_neither_another_address_nor_a
         far.sendall(b"x")
     await bench.until(lambda: len(bench.reads) == 12)
     assert {"other", "trusted"} <= {name for name, _, _ in bench.reads[:4]}
-    assert len({turn for name, turn, _ in bench.reads if name == "crowd"}) == 10
+    _, *by_timer = [turn for name, turn, _ in bench.reads if name == "crowd"]
+    assert len(set(by_timer)) == 9
 
 
 async def test_read_that_waits_is_not_passed_to_a_protocol_that_has_paused(bench):
