@@ -41,6 +41,9 @@ class Receiver:
     def turn_or_crash(self):
         self.member.turn()
 
+    def notice_wake(self):
+        pass
+
     def crash(self, error):
         pytest.fail(f"the actor has ended: {error!r}")
 
