@@ -31,6 +31,7 @@ Read in this order:
 - `console`     the web console with a thousand clients and 500 nodes.
 - `before`      an earlier commit beside this checkout, in one run.
 - `idlelink`   the bytes that an idle link sends.
+- `sleep`       how soon links return after a suspend; run it as `python -m benchmarks.sleep`.
 - `compact`     what `processes: compact` and `single` save on an idle linked node, and their speed.
 - `start`, `idle`, `idlemesh`, `memory`   how soon a node serves, what it costs idle, alone or linked, whether it grows.
 """
