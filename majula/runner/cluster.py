@@ -9,9 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import sys
 from collections.abc import Callable
-from itertools import cycle
 from pathlib import Path
 
 import majula
@@ -22,7 +20,6 @@ from majula.system.programs import HAS_SIGNALS, child_command
 from majula.system.terminal import SHUTDOWN_SIGNALS, command_line, on_stop_signals
 
 _LINE_BYTES = 1 << 20
-_COLOURS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)  # ANSI colours of the names
 _OF_NODES = range(64, 79)  # the exit codes of sysexits.h
 _USAGE = "usage: python -m majula.runner cluster FOLDER [--data FOLDER]"
 
@@ -58,9 +55,8 @@ class _Cluster:
 
     async def run(self) -> int:
         on_stop_signals(asyncio.get_running_loop(), lambda _: self._on_signal(), SHUTDOWN_SIGNALS)
-        colours = cycle(_COLOURS)
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(self._node(member, self._printer(member, next(colours)))) for member in self._members]
+            tasks = [group.create_task(self._node(member, self._printer(member))) for member in self._members]
         codes = [task.result() for task in tasks]
         return next((code for code in codes if code != OK), OK)
 
@@ -123,10 +119,8 @@ class _Cluster:
         if process.returncode is None and HAS_SIGNALS:  # else Ctrl-C has reached all processes of the console
             process.terminate()
 
-    def _printer(self, member: Member, colour: int) -> Print:
-        name = f"{member.name:{self._width}}"
-        shown = f"\x1b[{colour}m{name}\x1b[0m" if sys.stdout.isatty() and "NO_COLOR" not in os.environ else name
-        return lambda line: _print(f"{shown} | {line}")
+    def _printer(self, member: Member) -> Print:
+        return lambda line: _print(f"{member.name:{self._width}} | {line}")
 
 
 def _print(line: str) -> None:
