@@ -7,7 +7,6 @@ import time
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from shlex import quote
 from typing import Literal
 
 import msgspec
@@ -23,7 +22,7 @@ from majula.runner.listeners import Closed, Listener, closed_findings
 from majula.runner.machine_watch import MachineWatch
 from majula.runner.telemetry_reports import insecure_listeners
 from majula.runner.tree import Tree
-from majula.system.files import user_id
+from majula.system.files import quoted, user_id
 from majula.telemetry.health import node_findings
 from majula.telemetry.operations import RoleLine
 from majula.telemetry.roles import insecure_paths, role_line
@@ -138,22 +137,22 @@ def summary(
     closed = closed or {}
     listeners = [listener for listener in listeners if listener.name not in closed]
     lines = [
-        f"majula node {node_id} is ready after {ready_s:.2f} s (pid {pid}, configuration {quote(source)})",
-        f"  data       {quote(data_dir)}",
-        f"  run        {quote(run_dir)}",
+        f"majula node {node_id} is ready after {ready_s:.2f} s (pid {pid}, configuration {quoted(source)})",
+        f"  data       {quoted(data_dir)}",
+        f"  run        {quoted(run_dir)}",
     ]
     for listener in listeners:
         what = "http, ws" if listener.is_gateway_port else _WHAT.get(roles.kind_of(listener.role), "native")
-        lines.append(f"  {what:10} {quote(address_of(listener))}   {listener.role}")
+        lines.append(f"  {what:10} {quoted(address_of(listener))}   {listener.role}")
     gateways = [address for address in map(address_of, listeners) if address.startswith("http")]
     if has_console and gateways:
-        lines.append(f"  console    {quote(console_url(gateways[0]))}   `majula console` opens it")
+        lines.append(f"  console    {quoted(console_url(gateways[0]))}   `majula console` opens it")
     lines += [f"  closed     {one.text}" for one in closed.values()]
     quarantined = tuple(quarantined)
     width = max((len(role) for role in (*running, *quarantined)), default=0)
     lines += [f"  role       {role:{width}}  pid {entry.pid}" for role, entry in running.items()]
     lines += [f"  role       {role:{width}}  in quarantine: `majula status` says why" for role in sorted(quarantined)]
-    where = "" if Path(run_dir).parent in run_roots(os.environ, user_id()) else f" --run-dir {quote(run_dir)}"
+    where = "" if Path(run_dir).parent in run_roots(os.environ, user_id()) else f" --run-dir {quoted(run_dir)}"
     lines.append(f"  stop with Ctrl-C or SIGTERM; look with: majula status{where}")
     return "\n".join(lines)
 
