@@ -42,7 +42,7 @@ ARGUED = {
     "api/sdk/pool.py:": "a lock that its holders keep for a few instructions",
     "api/local_sockets.py:_service_roots": "the names in /run, which is in memory, once for the summary of a start",
     "api/listener.py:server_context": "two files of some KiB, at the start and when the certificate is another",
-    "runner/node_log.py:_open": "standard error is opened non-blocking, once in each process",
+    "system/process/linux.py:_open": "standard error is opened non-blocking, once in each process",
     "config/files.py:file_signature": "one question about the configuration file each second; nobody's traffic passes this actor",
 }
 """Where a call may stand that could block, and why it is no harm there."""
