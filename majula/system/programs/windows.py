@@ -128,11 +128,27 @@ def stop_program(
         if not is_meant():  # from here on the handle keeps the pid from being used again
             return True
         if not ask() or (kill_after_s is not None and not _ends_within(process, kill_after_s)):
-            with suppress(PermissionError):  # it has just ended
-                _winapi.TerminateProcess(process, 1)
+            return _kill_with_children(pid, process, patience_s)
         return _ends_within(process, patience_s)
     finally:
         _winapi.CloseHandle(process)
+
+
+def _kill_with_children(pid: int, process: int, patience_s: float) -> bool:
+    """A child that hangs would not notice the end of its watchdog. Not this process, nor those that it runs below."""
+    import psutil  # noqa: PLC0415 - few commands need it
+
+    children: list[psutil.Process] = []
+    with suppress(psutil.Error):  # it has just ended
+        own = psutil.Process()
+        spared = {own, *own.parents()}
+        children = [child for child in psutil.Process(pid).children(recursive=True) if child not in spared]
+    with suppress(PermissionError):  # likewise
+        _winapi.TerminateProcess(process, 1)
+    for child in children:
+        with suppress(psutil.NoSuchProcess):
+            child.kill()
+    return _ends_within(process, patience_s) and not psutil.wait_procs(children, patience_s)[1]
 
 
 def _ends_within(process: int, seconds: float) -> bool:

@@ -7,10 +7,12 @@ import os
 import socket
 import subprocess
 import sys
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from subprocess import PIPE
 
+import psutil
 import pytest
 
 from majula.api.cli.reply import run_command
@@ -85,6 +87,19 @@ def test_program_that_does_not_stop_is_killed(tmp_path: Path, answers: bool) -> 
         if answers:
             assert not stop(kill_after_s=None, patience_s=0)
         assert stop(kill_after_s=0, patience_s=60)
+
+
+def test_program_that_is_killed_at_once_takes_its_hung_child_along(tmp_path: Path) -> None:
+    hung = [sys.executable, "-IS", "-c", "import os, time; print(os.getpid(), flush=True); time.sleep(600)"]
+    with python(f"print(os.getpid(), flush=True); subprocess.call({hung!r}, stdout=sys.stdout)", tmp_path) as watchdog:
+        pid, child = int(watchdog.stdout.readline()), psutil.Process(int(watchdog.stdout.readline()))
+        try:
+            is_meant = lambda: watchdog.poll() is None  # noqa: E731
+            assert programs.stop_program(pid, is_meant=is_meant, ask=lambda: False, kill_after_s=None, patience_s=60)
+            assert programs.HAS_SIGNALS or not child.is_running()  # a signal leaves the child to the program
+        finally:
+            with suppress(psutil.NoSuchProcess):
+                child.kill()
 
 
 def test_child_appends_to_a_log_that_was_emptied(tmp_path: Path) -> None:
