@@ -253,8 +253,9 @@ class SingleNode(Node):
         self._keep()
 
     def _on_config(self, message: Settings | Condition | Prepare | Unstored, sender: Address) -> None:
+        former = self._plan.root
         super()._on_config(message, sender)
-        if isinstance(message, Settings):
+        if self._plan.root != former:  # each new config actor repeats the changes since the start of the node
             self._delays.clear()  # the change may be the cure of a barred role
         if isinstance(message, Settings | Unstored):
             self._keep()

@@ -151,12 +151,15 @@ async def test_stop_by_the_control_socket_is_no_death():
 async def test_role_that_ends_the_process_again_and_again_goes_into_quarantine_and_the_rest_serves():
     provokes("told to fail")
     async with Node(extra=f"{SINGLE}\n{TUNNEL}", module=MODULE) as node:
+        async with majula.connect(node.address()) as client:  # each new process hears of this change again
+            await client.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=PATIENCE_S)
         order_fault(node.run_dir, "tunnel", "always")
         await node.until_said("child.quarantined", "tunnel")
         async with asyncio.timeout(PATIENCE_S):
             while (status := await node.status())["state"] != "degraded":  # the roles behind it start now
                 await asyncio.sleep(0.01)
-        assert REASON in status["problem"]
+        assert "tunnel" in status["problem"]
+        assert (await node.roles())["tunnel"]["deaths"][0]["reason"] == REASON
         client = await node.connect()
         await client.register("same", lambda value: value, sync=True)
         assert await client.call("same", 1) == 1
