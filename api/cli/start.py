@@ -56,7 +56,7 @@ def main() -> None:
     with output_errors():
         raise_interrupts()
         try:
-            run_command(windows_expand_args=False)  # a pattern of topics is none of files
+            run_command(windows_expand_args=False)  # else click expands topic patterns as file names
         except Stopped as stopped:
             stopped.end_process()
             raise

@@ -141,7 +141,7 @@ def status_of(config: NodeConfig) -> dict[str, Any]:
 
 
 def _ask(pid: int, data_dir: Path, command: str) -> dict[str, Any]:
-    """The answer of the control socket of a directory's holder; empty: there is none."""
+    """The answer of the control socket of a directory's holder; empty: it does not answer."""
     for lock in locks_of(pid, data_dir):
         with suppress(Unavailable):
             return control.ask(lock.parent / control.CONTROL, {"command": command})

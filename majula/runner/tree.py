@@ -90,7 +90,7 @@ class Tree(ABC):
 
     @property
     def admin_pid(self) -> int:
-        """Of Thespian's admin; 0: there is none."""
+        """Of Thespian's admin; 0: this layout has no admin."""
         return 0
 
     @abstractmethod

@@ -158,7 +158,7 @@ class _Log:
             target = os.open(path, os.O_WRONLY | os.O_APPEND)  # on Windows an inherited descriptor does not append
         writer = log_writer.LineWriter(target)
         while entry := self._lines.get():
-            with suppress(OSError):  # likewise, or the disk had no room for its copy
+            with suppress(OSError):  # no such file, or the disk is too full for its copy
                 log_writer.rotate(path)
             writer.write(*entry)
 
