@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 from majula.api.tls import verifying_context
 from majula.errors import TooLarge, Unavailable
 from majula.nats.settings import NatsSettings
+from majula.wire.saved_text import decode_saved
 
 if TYPE_CHECKING:
     from nats.aio.client import Client
@@ -232,7 +233,7 @@ def _credentials(path: str) -> Any:
     """nats-py reads a file without a JWT for ever, and takes a carriage return for a part of the seed."""
     from nats.aio.client import RawCredentials  # noqa: PLC0415 - an extra
 
-    lines = [line.strip() for line in Path(path).read_text("utf-8-sig", "replace").splitlines()]
+    lines = [line.strip() for line in decode_saved(Path(path).read_bytes(), "replace").splitlines()]
     for mark, form in (("BEGIN NATS USER JWT", r"[\w.-]+"), ("BEGIN USER NKEY SEED", r"SU[A-Z2-7]{56}")):
         if not any(mark in line and re.fullmatch(form, following) for line, following in pairwise(lines)):
             raise ValueError(f"{path} is no credentials file: it has no valid section {mark}")

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from majula.api.cli.requests import read_line
+from majula.api.cli.values import read_line
 from majula.errors import InvalidRequest
 from majula.proxy.operations import DEFAULT_USER
 
@@ -34,7 +34,7 @@ def read_password() -> str:
     if sys.stdin.isatty():
         text: str = click.prompt("Password for visitors", hide_input=True, confirmation_prompt=True, err=True)
     else:
-        text = read_line().removeprefix("\ufeff").removesuffix("\n").removesuffix("\r")
+        text = read_line().removesuffix("\n").removesuffix("\r")
         if not text:
             raise InvalidRequest("standard input is empty, and --password reads the password from it")
         if "\ufffd" in text:

@@ -22,7 +22,7 @@ import msgspec
 from majula.api.cli import control
 from majula.api.cli.exits import OK, TOO_LATE, Stopped, exit_on_error, unfinished
 from majula.api.cli.output import CLEAR_SCREEN, draw, print_json, printable
-from majula.api.cli.values import read_input
+from majula.api.cli.values import read_line
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError
 from majula.operations import ConfigChangeAnswer, Operation
 from majula.raft.operations import WRITES
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from majula.api.sdk.state import State, StateCallback
 
 T = TypeVar("T")
-
-_TOKEN_BYTES = 4_096
 
 _COMPLETION_S = 1.0
 """A shell waits for the completion: a node that does not answer at once completes nothing."""
@@ -137,14 +135,6 @@ def token_source(source: str | None) -> str | None:
             raise InvalidRequest("standard input is empty, and --token - reads the token from it")
         return token
     raise InvalidRequest("--token takes file:PATH, env:NAME or -; a token itself would be visible in the list of processes")
-
-
-def read_line() -> str:
-    """The next line of standard input. Byte by byte: what follows it may be the message."""
-    line = b""
-    while len(line) < _TOKEN_BYTES and not line.endswith(b"\n") and (byte := read_input(1)):
-        line += byte
-    return line.decode(errors="replace")
 
 
 def connect(options: NodeOptions, *, client_id: str = "", on_state: StateCallback | None = None) -> Any:

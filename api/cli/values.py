@@ -8,6 +8,7 @@ import math
 import re
 import select
 import sys
+from codecs import BOM_UTF16_LE
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -17,11 +18,16 @@ from typing import Any
 import click
 
 from majula.errors import InvalidRequest, MajulaError
+from majula.wire.saved_text import decode_saved, is_utf16
 
 _CHUNK_BYTES = 1 << 16
+_LINE_BYTES = 4_096
 # `[::1]:9000` is an address, not a list.
 _YAML = re.compile(r"(?!\[[^\[\]]*\]:[0-9]+$)\s*[\[{]|'.*'$|(?:True|TRUE|False|FALSE)$")
 _INTEGERS = range(-(1 << 63), 1 << 64)  # of MessagePack
+
+_unread = bytearray()
+"""What `read_input` returns before the next bytes of standard input."""
 
 
 def read_value(text: str, *, raw: bool) -> object:
@@ -111,12 +117,27 @@ async def _read_in_thread() -> bytes:
     return await asyncio.wrap_future(found)
 
 
+def read_line() -> str:
+    """The next line of standard input, as a token or password. Byte by byte: what follows it may be the message."""
+    line, end = b"", b"\n"
+    while len(line) < _LINE_BYTES and (len(line) % len(end) or not line.endswith(end)) and (byte := read_input(1)):
+        line += byte
+        if len(line) == len(BOM_UTF16_LE) and is_utf16(line):
+            end = "\n".encode("utf-16-le" if line == BOM_UTF16_LE else "utf-16-be")
+    if is_utf16(line):
+        _unread.extend(line[:2])  # the rest is UTF-16 too, and must not pass for UTF-8
+    return decode_saved(line, "replace")
+
+
 def read_input(limit_bytes: int = _CHUNK_BYTES) -> bytes:
     """The next bytes of standard input; none at its end.
 
     Past Python's buffers: the token on the first line takes nothing from the messages that follow, and a thread that waits here
     holds no lock that the end of the program needs.
     """
+    if mark := bytes(_unread[:limit_bytes]):
+        del _unread[:limit_bytes]
+        return mark
     source = getattr(sys.stdin.buffer, "raw", sys.stdin.buffer)
     while (data := source.read(limit_bytes)) is None:  # another program has made it non-blocking
         select.select([source], [], [])

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Mapping
 from concurrent.futures import Future
 from ipaddress import ip_address
@@ -19,6 +18,7 @@ from majula.api.sdk.pool import Pool
 from majula.errors import InvalidRequest, Unauthorized
 from majula.system.files import user_id
 from majula.system.sockets import uid_of
+from majula.wire.saved_text import decode_saved
 
 if TYPE_CHECKING:
     import ssl  # loaded where it is used: a client on a Unix socket needs none of it
@@ -173,7 +173,7 @@ def read_token(given: str | None, environment: Mapping[str, str]) -> str:
             raise InvalidRequest(
                 f"the file {where}, which should have the token, cannot be read: {error.strerror or error}"
             ) from None
-        text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig", "replace")
+        text = decode_saved(data, "replace")
         if not text.strip():
             raise InvalidRequest(f"the file {where}, which should have the token, is empty")
     else:

@@ -7,13 +7,14 @@ scalar and knows numbers as in JSON, `true` and `false`. It refuses text that ot
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
 import yaml
+
+from majula.wire.saved_text import is_utf16
 
 MAX_BYTES = 128 * 1024
 """A node file of a hundred channels has 20 KB. PyYAML reads about 150 KB a second: this bounds the time as well."""
@@ -165,7 +166,6 @@ class _Loader(yaml.SafeLoader):
 
 
 _BROKEN = "broken"  # the tag of a node whose problem is already reported
-_UTF_16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 # What word processors and web pages put in place of a space. In a comment it does no harm.
 _SPACE = re.compile(r"^[^#\n]*?([\xa0\u2000-\u200b\u202f\u3000])", re.MULTILINE)
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff]")
@@ -177,7 +177,7 @@ def _decode(data: bytes, problems: Problems) -> str | None:
     except UnicodeDecodeError as error:
         before = data[: error.start]
         column = len(before[before.rfind(b"\n") + 1 :].decode("utf-8", "replace")) + 1
-        cause = "this is UTF-16" if data.startswith(_UTF_16) else f"invalid UTF-8: byte 0x{data[error.start]:02x}"
+        cause = "this is UTF-16" if is_utf16(data) else f"invalid UTF-8: byte 0x{data[error.start]:02x}"
         problems.add(Mark(before.count(b"\n") + 1, column), f"{cause}; save the file as UTF-8")
         return None
     bad = _CONTROL.search(text)

@@ -21,6 +21,7 @@ from majula.errors import ConfigError, Conflict, DiskFull
 from majula.identity.settings import AUTHORITY_REGISTER, NODE_CERTIFICATE
 from majula.storage import DISK_FAULTS, sync_directory
 from majula.system import files
+from majula.wire.saved_text import decode_saved, is_utf16
 
 MAX_SECRET_BYTES = 4_096
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,128}")
@@ -54,12 +55,14 @@ def read_secret(path: Path, *, is_wrapped: bool = False) -> str:
                 raise ValueError(f"other users have access to the secret in {name} {exposure}")
             if (owner := files.owner_of(file.fileno())) not in (files.user_id(), 0):
                 raise ValueError(f"the secret in {name} belongs to another user (uid {owner})")
-            data = file.read(MAX_SECRET_BYTES + 1)
+            data = file.read(2 * (MAX_SECRET_BYTES + 2))  # UTF-16 has a mark, and takes two bytes for one
     except OSError as error:
         raise ValueError(f"{name} cannot be read: {error.strerror}") from None
-    line = data if is_wrapped else data.partition(b"\n")[0].rstrip(b"\r")
     try:
-        text = line.decode("utf-8-sig")
+        if is_utf16(data):
+            data = decode_saved(data).encode()
+        line = data if is_wrapped else data.partition(b"\n")[0].rstrip(b"\r")
+        text = decode_saved(line)
     except UnicodeDecodeError:
         raise ValueError(f"{name} is not UTF-8 text") from None
     if not text or len(line) > MAX_SECRET_BYTES:

@@ -25,6 +25,7 @@ from majula.config.stores import check_stores
 from majula.config.values import public_key
 from majula.errors import ConfigError
 from majula.system.files import user_id
+from majula.wire.saved_text import decode_saved
 
 DEFAULT_NAME = "<default>"
 """The file name of the built-in configuration in messages."""
@@ -289,7 +290,7 @@ def _resolve_keys(config: NodeConfig, places: Places, around: Surroundings, prob
             return key
         try:
             path = around.path(key.removeprefix("file:"))
-            key = public_key(read_file(path).decode("ascii", "replace").strip())
+            key = public_key(decode_saved(read_file(path), "replace").strip())
             if key.startswith("file:"):
                 raise ValueError(f"{quote(str(path))} contains no public key")
         except ConfigError as error:

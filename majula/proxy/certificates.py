@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Collection, Iterable
 from hashlib import sha256
@@ -21,6 +20,8 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 from msgspec import Struct
+
+from majula.wire.saved_text import decode_saved
 
 _WARNING_S: Final = 14 * 86_400.0
 _OBTAINED: Final = re.compile(rb"Obtained: ([0-9]{1,12})\s")
@@ -147,8 +148,7 @@ def as_ascii(data: bytes) -> bytes:
     Editors and shells of Windows write byte order marks and UTF-16; joined files have marks in their middle. Pasted text has
     other line ends, indents or empty lines.
     """
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = data.decode("utf-16" if is_wide else "ascii", errors="ignore").encode("ascii", errors="ignore")
+    text = decode_saved(data, "ignore").encode("ascii", errors="ignore")
     return _PEM_BODY.sub(lambda found: b"\n".join([found[1], *found[2].split(), b""]), text)
 
 

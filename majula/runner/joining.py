@@ -7,6 +7,7 @@ prompt, standard input, a file or an environment variable, but never from an arg
 from __future__ import annotations
 
 import asyncio
+import io
 import os
 import re
 import secrets
@@ -16,6 +17,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
+from typing import cast
 from urllib.parse import urlsplit
 
 import msgspec
@@ -34,6 +36,7 @@ from majula.runner import uplink
 from majula.runner.exits import BAD_CONFIG, OK, USAGE, NodeExit
 from majula.runner.lock import DirectoryLock
 from majula.system import files, terminal
+from majula.wire.saved_text import is_utf16
 
 ANSWER_S = 15.0
 DEFAULT_PORT = 18_080
@@ -142,6 +145,8 @@ def _lines_of(source: str | None) -> Iterable[str]:
     if source is None:
         raise ValueError("there is no terminal for the invite: use --token file:PATH, env:NAME or -")
     if source == "-":
+        if isinstance(sys.stdin, io.TextIOWrapper) and is_utf16(cast("io.BufferedReader", sys.stdin.buffer).peek(2)):
+            sys.stdin.reconfigure(encoding="utf-16")
         return iter(lambda: sys.stdin.readline(4_096), "")
     kind, _, rest = source.partition(":")
     if kind == "file":

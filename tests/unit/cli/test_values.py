@@ -6,13 +6,14 @@ import asyncio
 import io
 import json
 import os
+import sys
 from collections.abc import Callable, Sequence
 
 import click
 import pytest
 
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable, rate
-from majula.api.cli.values import Duration, read_arguments, read_change, read_lines, read_pairs, read_value
+from majula.api.cli.values import Duration, read_arguments, read_change, read_line, read_lines, read_pairs, read_value
 from majula.errors import InvalidRequest
 
 
@@ -212,3 +213,18 @@ def test_setting_is_flow_style_or_text(text: str, value: object) -> None:
 def test_malformed_flow_style_names_its_key() -> None:
     with pytest.raises(InvalidRequest, match="hosts: invalid YAML"):
         read_change(("hosts=[a, b",))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_token_and_password_are_read_as_powershell_saves_them(monkeypatch: pytest.MonkeyPatch, encoding: str) -> None:
+    password = "\u0a05\u0100\u0a05\r\n"  # in UTF-16 it has the bytes of a line end, across two characters
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(f"\ufeffmjl_a\r\n{password}".encode(encoding))))
+    assert (read_line(), read_line()) == ("mjl_a\r\n", password)
+    read_value("-", raw=True)  # leaves nothing for the next test
+
+
+def test_message_after_a_token_in_utf_16_does_not_pass_for_utf_8(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO("mjl_a\r\nhello".encode("utf-16"))))
+    read_line()
+    with pytest.raises(InvalidRequest, match="not UTF-8"):
+        read_value("-", raw=False)

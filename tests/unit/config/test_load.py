@@ -296,6 +296,21 @@ def test_byte_order_mark_is_no_part_of_a_secret(files: Files) -> None:
     assert plain == marked != ""
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_secret_and_key_are_read_as_powershell_saves_them(files: Files, encoding: str) -> None:
+    for name, text in (("token", "hG7wKq2ZpL9xVbN4mT1cRd\r\nsecond line"), ("key", "ab" * 32)):
+        files.secret(name, "")
+        (files.directory / name).write_bytes(f"\ufeff{text}\r\n".encode(encoding))
+    config = files.load(PATHS.format(files.directory)).config
+    assert (config.token, config.mesh.peers[0].key) == ("hG7wKq2ZpL9xVbN4mT1cRd", "ab" * 32)
+
+
+def test_only_the_first_line_of_a_secret_must_be_text(files: Files) -> None:
+    files.secret("token", "")
+    (files.directory / "token").write_bytes(b"hG7wKq2ZpL9xVbN4mT1cRd\n\xff")
+    assert files.load("node_id: n\ntoken: file:token\n").config.token == "hG7wKq2ZpL9xVbN4mT1cRd"
+
+
 def test_directory_that_exists_under_the_literal_name_stays_in_use(files: Files) -> None:
     files.environment |= {"HOME": "/home/me", "X": "x"}
     (files.directory / "~" / "data").mkdir(parents=True)

@@ -56,6 +56,18 @@ def test_invite_is_read_however_it_was_copied(
         assert read_invite(source) == INVITATION
 
 
+@pytest.mark.parametrize("source", ["file:invite", "-"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_invite_is_read_as_powershell_saves_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str, encoding: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_file(Path("invite"), f"\ufeffinvite for home:\r\n{WORD[:30]}\r\n{WORD[30:]}\r\n".encode(encoding))
+    with open("invite", encoding="utf-8") as saved:
+        monkeypatch.setattr(sys, "stdin", saved)
+        assert read_invite(source) == INVITATION
+
+
 @pytest.mark.parametrize(
     "text",
     [
