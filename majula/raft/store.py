@@ -38,7 +38,7 @@ from majula.raft.splits import SPLIT, Claim
 from majula.raft.sqlite import FULL_SYNCS, SPARE_BYTES, LogTable, free_bytes, placed_crc, shrink
 from majula.raft.state import IDS_KEPT, Remembered, State, StateWrite, Summary, Sweep, decode_part
 from majula.raft.wal import has_lost_commits
-from majula.storage import not_stored, read_file, sync_directory, write_file
+from majula.storage import OpenDatabase, close_file, not_stored, read_file, sync_directory, write_file
 from majula.system import files
 
 FORMAT: Final = 2
@@ -129,10 +129,11 @@ class Store:
             if group and (exposure := files.exposure_by_folder(directory)):
                 raise ConfigError(f"other users have access to new files in {directory} {exposure}")
             # SQLite would let others read it. The file may be a link to another disk.
-            os.close(files.open_private(os.path.realpath(self.path), os.O_RDWR | os.O_CREAT))
+            close_file(files.open_private(os.path.realpath(self.path), os.O_RDWR | os.O_CREAT))
             self.is_returning = (directory / RETURNING).exists()
             self.claim = _read_claim(directory / SPLIT)
             """When the file was opened: see `set_claim`."""
+            self._database = OpenDatabase(self.path)
             self._connection = sqlite3.connect(self.path, isolation_level=None, timeout=0)
         self._run = self._connection.execute
         self._writes: LogTable[_Write] = LogTable(self._run, "writes", _Write)
@@ -145,12 +146,14 @@ class Store:
             with self._explained():
                 self._open(group)
                 self._load()
+                self._database.add_log()
         except BaseException:
-            self._connection.close()
+            self.close()
             raise
 
     def close(self) -> None:
         self._connection.close()
+        self._database.close()
 
     # --- open
 

@@ -25,7 +25,7 @@ import msgspec
 from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.raft.sqlite import FULL_SYNCS, placed_crc
 from majula.raft.wal import has_lost_commits
-from majula.storage import not_stored, other_case_of, sync_directory
+from majula.storage import OpenDatabase, close_file, not_stored, other_case_of, sync_directory
 from majula.store.lineage import Counter, is_foreign
 from majula.store.operations import Kind, accept_command
 from majula.store.progress import Progress
@@ -136,6 +136,7 @@ class StoreFile:
         self._inode = 0
         self._open: tuple[sqlite3.Connection, Counter] | None = None
         self._descriptor = -1  # to close any descriptor of a file ends the locks of the process, so this one lasts as they do
+        self._closing = ExitStack()
         self._is_frozen = False
         self._changes = 0
         self._reserve_bytes = _RESERVE_BYTES
@@ -192,14 +193,16 @@ class StoreFile:
             raise ValueError("it is empty")
         self._inode, self._room_bytes = found.st_ino, None
         with ExitStack() as on_failure:
+            database = on_failure.enter_context(closing(OpenDatabase(self.path)))
             descriptor = files.open_to_read(self.path)
-            on_failure.callback(os.close, descriptor)
+            on_failure.callback(close_file, descriptor)
             if is_foreign(self._wal, files.read_at(descriptor, 100, 0)):
                 files.replace(self._wal, self._wal.with_name(f"{self._wal.name}.foreign"))
             connection = on_failure.enter_context(closing(sqlite3.connect(self.path, isolation_level=None, timeout=0)))
             connection.execute("PRAGMA locking_mode=EXCLUSIVE")
             connection.execute(FULL_SYNCS)
             version = self._check(connection)
+            database.add_log()
             connection.execute(f"PRAGMA journal_size_limit={_WAL_BYTES}")
             connection.execute("PRAGMA temp_store=MEMORY")  # to make an index; the node may have no folder for temporary files
             connection.execute("PRAGMA secure_delete=OFF")  # on Debian it is on: deleted rows would be overwritten
@@ -212,18 +215,14 @@ class StoreFile:
                 connection.execute("COMMIT")
             # In one step: the status reads it from another thread, and a new store has no reserve yet.
             self.is_full = not (self._reserve.exists() or self._make_reserve())
-            on_failure.pop_all()
+            self._closing = on_failure.pop_all()
         self._open, self._descriptor, self._changes = (connection, counter), descriptor, connection.total_changes
         return connection
 
     def close(self) -> None:
         """An open transaction is rolled back."""
-        if self._open is not None:
-            connection, self._open = self._open[0], None
-            try:
-                connection.close()
-            finally:
-                os.close(self._descriptor)
+        self._open = None
+        self._closing.close()
 
     def _check(self, connection: sqlite3.Connection) -> int:
         """Returns the format."""

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from majula.errors import Conflict, DiskFull, InternalError, InvalidRequest, MajulaError, NotFound, Overloaded, PermissionDenied
+from majula.storage import close_file, is_open_database
 from majula.system.folders import (
     ROOT_ALIASES,
     free_bytes,
@@ -112,7 +113,7 @@ def closing(descriptor: int) -> Iterator[int]:
     try:
         yield descriptor
     finally:
-        os.close(descriptor)
+        close_file(descriptor)
 
 
 def status_of(folder: int, name: bytes) -> os.stat_result | None:
@@ -132,7 +133,7 @@ def open_plain(folder: int, name: bytes, flags: int, *, may_be_linked: bool = Fa
     """Open a regular file. Raises InvalidRequest for anything else; a pipe does not block."""
     found = open_file(folder, name, flags)
     if not is_plain(os.fstat(found), may_be_linked=may_be_linked):
-        os.close(found)
+        close_file(found)
         raise not_plain((name,))
     return found
 
@@ -140,6 +141,12 @@ def open_plain(folder: int, name: bytes, flags: int, *, may_be_linked: bool = Fa
 def not_plain(names: Names) -> InvalidRequest:
     """The refusal of a link or a special file."""
     return InvalidRequest(f"a link or a special file is neither copied nor replaced: {shown(names)}")
+
+
+def check_not_database(names: Names, found: os.stat_result) -> None:
+    """Raises InvalidRequest for a file of a store or Raft group that runs in this process."""
+    if is_open_database(found):
+        raise InvalidRequest(f"the node has this database open, so use `majula backup` or `majula restore`: {shown(names)}")
 
 
 def own_place(path: str) -> Place:

@@ -9,9 +9,20 @@ import stat
 from blake3 import blake3
 
 from majula.errors import InvalidRequest, LimitReached
+from majula.storage import close_file
 from majula.system.folders import read_link, stored_bytes
 from majula.transfer.exclusions import Exclusions
-from majula.transfer.folders import Tree, cause_of, check_not_own, is_own, is_plain, not_plain, open_plain, stops_all
+from majula.transfer.folders import (
+    Tree,
+    cause_of,
+    check_not_database,
+    check_not_own,
+    is_own,
+    is_plain,
+    not_plain,
+    open_plain,
+    stops_all,
+)
 from majula.transfer.protocol import MOST_FILES, MOST_OTHERS, VERSION, Entry, Offer, Options, Progress, Request
 from majula.transfer.settings import JOURNAL, NAME_BYTES, PARTIAL, Names, Place, shown
 
@@ -116,8 +127,9 @@ class Listing:
         return False
 
     def _add_file(self, names: Names, found: os.stat_result) -> None:
+        check_not_database(names[-1:], found)
         if self._options.dry_run:  # a real copy learns it when it sends the file
-            os.close(open_plain(self._tree.folder(names[:-1]), names[-1], os.O_RDONLY, may_be_linked=self.may_be_linked))
+            close_file(open_plain(self._tree.folder(names[:-1]), names[-1], os.O_RDONLY, may_be_linked=self.may_be_linked))
         mode, holes = stat.S_IMODE(found.st_mode), max(0, found.st_size - stored_bytes(found))
         self.files.append(
             Entry(self._path(names), found.st_size, found.st_mtime_ns, bool(mode & stat.S_IXUSR), mode, hole_bytes=holes)

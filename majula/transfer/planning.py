@@ -16,7 +16,7 @@ from majula.system import NAME
 from majula.system.folders import HAS_LINKS, folded, name_problem, read_link, stored_bytes
 from majula.transfer.attributes import exact_mode, has_time, is_copy, points_outward
 from majula.transfer.exclusions import Exclusions
-from majula.transfer.folders import Tree, cause_of, check_not_own, not_plain, stops_all
+from majula.transfer.folders import Tree, cause_of, check_not_database, check_not_own, not_plain, stops_all
 from majula.transfer.partial import recover
 from majula.transfer.protocol import BLOCK_BYTES, SKIP, VERSION, Change, Entry, Offer, Options, Progress, Request
 from majula.transfer.settings import MOST_LEVELS, Names, Place, checked, shown
@@ -262,7 +262,8 @@ class Plan:
 
 
 def _check_kind(step: Step, found: os.stat_result) -> None:
-    """A folder is never replaced, and replaces nothing. A link is replaced only within a folder."""
+    """A folder is never replaced, and replaces nothing. A link is replaced only within a folder, an open database never."""
+    check_not_database(step.names[-1:], found)
     if step.entry.kind == "folder":
         if not stat.S_ISDIR(found.st_mode):
             raise InvalidRequest(f"a link or a file is in the way: {shown(step.names)}")
