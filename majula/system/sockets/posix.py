@@ -11,6 +11,7 @@ import pwd
 import socket
 import stat
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -30,17 +31,18 @@ def bind_local(path: str | Path, backlog: int, kind: socket.SocketKind = socket.
         OSError: the path is in use or cannot be written.
     """
     bound = socket.socket(socket.AF_UNIX, kind)
-    # By umask: with a chmod afterwards, other users could connect in between.
-    former = os.umask(0o177)
     try:
+        # Not by umask, which is that of all threads. Linux gives the file the mode of the socket; macOS refuses this call.
+        with suppress(OSError):
+            os.fchmod(bound.fileno(), 0o600)
         bound.bind(str(path))
+        if stat.S_IMODE(os.lstat(path).st_mode) != 0o600:  # nobody can connect before `listen`
+            os.chmod(path, 0o600, follow_symlinks=os.chmod not in os.supports_follow_symlinks)
         bound.listen(backlog)
         bound.setblocking(False)
     except OSError:
         bound.close()
         raise
-    finally:
-        os.umask(former)
     return bound
 
 

@@ -62,6 +62,25 @@ async def test_both_ends_of_a_local_socket_know_the_user_of_the_other(path: Path
     server.close()
 
 
+@pytest.mark.parametrize("takes_a_mode", [True, False])
+def test_a_local_socket_is_private_before_it_listens_without_a_change_of_the_umask(
+    path: Path, takes_a_mode: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The umask is that of all threads. On macOS, a socket takes no mode before it has a file."""
+    exposures, listen = [], socket.socket.listen
+
+    def checked_listen(bound: socket.socket, backlog: int) -> None:
+        exposures.append(files.why_not_private(path) if path.exists() else "")  # on Windows the file follows
+        listen(bound, backlog)
+
+    monkeypatch.setattr(socket.socket, "listen", checked_listen)
+    monkeypatch.delattr(os, "umask")
+    if not takes_a_mode:
+        monkeypatch.setattr(os, "fchmod", lambda *_: None, raising=False)
+    with sockets.bind_local(path, 8):
+        assert exposures == [""] and files.why_not_private(path) == ""
+
+
 async def test_a_client_waits_while_no_copy_of_the_socket_is_served(path: Path) -> None:
     loop = asyncio.get_running_loop()
     with sockets.bind_local(path, 8) as kept:
