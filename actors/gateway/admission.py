@@ -41,6 +41,7 @@ from majula.raft.groups import PROVIDER as RAFT
 from majula.routing import id_claims
 from majula.routing.id_claims import Admitted, AskRouter, Close, IdClaims, Rejected
 from majula.routing.sessions import SESSIONS, SessionRecord
+from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.headers import check_name
 
 # Seconds for spending a single-use token. It is written to disk in some 10 ms, and a restarted config actor is back within two
@@ -163,7 +164,9 @@ class SessionAdmission:
         identity.check_client(client_id)
         if self._gateway.switch.is_draining:
             raise Draining("this gateway is stopping; connect again")
-        self._gateway.switch.load.check()
+        # The owner's commands get in: they find and remove the cause of an overload.
+        if request.surface != "native" or identity.address or not request.agent.startswith(COMMAND_AGENT):
+            self._gateway.switch.load.check()
         secret = "" if request.surface == "seed" else request.secret or secrets.token_urlsafe(18)
         request = replace(request, client_id=client_id, secret=secret, agent=_printable(request.agent))
         # The token is part of the proof: with another token the secret does not take over a session.

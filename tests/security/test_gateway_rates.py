@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from majula.gateway.settings import GatewayLimits
+from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.frames import encode_frame, encode_run
 from majula.wire.headers import Ack, Error, Hello, Ping, Pong, Publish, Subscribe, Unsubscribe
 from tests.local_gateway import RawWebSocket, body_of, exchange, request, serve_http, status_of
@@ -139,7 +140,7 @@ async def test_overloaded_gateway_refuses_requests_and_new_clients_and_goes_on_w
         assert status_of(found) == 503 and b"Retry-After: 2" in found and body_of(found)["detail"]["reason"] == "loop_lag"
         assert (await RawWebSocket.open(guarded.port, headers=(bearer(token),))).status == 503
         late = await guarded.peer()
-        late.send(Hello(1, "late", "", token))
+        late.send(Hello(1, "late", "", token, agent=COMMAND_AGENT))  # only on the Unix socket a command gets in
         header, _ = await late.read()
         assert isinstance(header, Error) and header.code == "overloaded" and header.detail["retry_after_s"] == 2.0
         await peer.subscribe("t")
