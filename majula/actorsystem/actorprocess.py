@@ -25,7 +25,7 @@ from majula.actorsystem.endpoint import Endpoint
 from majula.actorsystem.forking import watch_main
 from majula.actorsystem.host import Host
 from majula.actorsystem.mailbox import ActorMailbox
-from majula.actorsystem.process import set_title
+from majula.actorsystem.process import error_of_callback, set_title
 from majula.messages.base import Address
 from majula.system.process import new_loop, untouched_memory
 
@@ -104,12 +104,10 @@ class ActorProcess:
         self._loop.stop()
 
     def _unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        error = context.get("exception")
-        if "transport" in context or "protocol" in context or error is None or "task" in context or "future" in context:
-            # The failure of one connection, which the loop closes, or of a task that the actor did not start by `spawn`.
-            _log.error("%s: %s", self._endpoint.name, context.get("message"), exc_info=error)
+        if (error := error_of_callback(context)) is not None:
+            self._mailbox.crash(error)
         else:
-            self._mailbox.crash(error)  # a callback of the actor
+            _log.error("%s: %s", self._endpoint.name, context.get("message"), exc_info=context.get("exception"))
 
     def _plain(self, payload: memoryview, sender: Address) -> None:
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+from typing import Any
 
 from majula.system.process import trim_memory
 
@@ -32,6 +33,12 @@ def describe(error: BaseException) -> str:
         return str(error)
     text = str(error).split("\n", 1)[0][:300]
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
+
+
+def error_of_callback(context: dict[str, Any]) -> BaseException | None:
+    """The exception that an event loop has caught in a callback. None: one connection has failed, which the loop closes, or a
+    task that nobody awaits."""
+    return context.get("exception") if context.keys().isdisjoint(("transport", "protocol", "task", "future")) else None
 
 
 def freeze() -> None:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from types import FrameType
 from typing import TYPE_CHECKING
 
 from majula.actorsystem.address import split
@@ -52,6 +53,20 @@ class SingleSystem:
         self._endpoint.mailboxes[local_id] = actor._mailbox = ActorMailbox(actor, self._endpoint, local_id, self)
         self._creators[local_id] = creator
         return actor.address
+
+    def whose(self, frames: Iterable[FrameType]) -> ActorMailbox | None:
+        """The running actor for which these frames work, the innermost first; None: they do not tell. Any thread may ask.
+
+        A frame works for an actor if it is a method of the actor or its mailbox, or of an object that has one as an attribute.
+        """
+        running = [one for one in list(self._endpoint.mailboxes.values()) if isinstance(one, ActorMailbox)]
+        mailboxes = {id(part): one for one in running for part in (one, one.actor)}
+        for frame in frames:
+            owner = frame.f_locals.get("self")
+            for part in (owner, *getattr(owner, "__dict__", {}).values()):
+                if id(part) in mailboxes:
+                    return mailboxes[id(part)]
+        return None
 
     def offspring(self, mailbox: ActorMailbox) -> _Children:
         """See `mailbox.Owner`."""

@@ -29,6 +29,7 @@ from majula.messages.supervision import (
 from majula.runner.tree import Hearers, Tree, TreeEnded
 from majula.supervision import PingSettings, SupervisorSettings
 from majula.system import linux
+from majula.system.process import reap_others
 
 _GONE_S: Final = 2.0
 
@@ -103,14 +104,7 @@ class ForkedTree(Tree):
 
     def reap(self) -> None:
         """Reap adopted orphans that have ended, at SIGCHLD. Not the admin: `serve` watches it by its descriptor."""
-        while True:
-            try:
-                found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-            except ChildProcessError:
-                return
-            if found is None or found.si_pid == self.admin_pid:
-                return
-            os.waitpid(found.si_pid, 0)
+        reap_others(self.admin_pid)
 
     async def _watch(self) -> None:
         """Ping the root supervisor, as supervisors ping their children. Thespian's admin and logger answer no pings, so check

@@ -17,7 +17,7 @@ from typing import Any, Literal, get_args
 import msgspec
 
 from majula import roles
-from majula.actorsystem.process import describe, freeze
+from majula.actorsystem.process import describe, error_of_callback, freeze
 from majula.api.cli.start import paused_collector
 from majula.config import LoadedConfig
 from majula.config.signaling_server import ServerNode, server_of
@@ -232,9 +232,8 @@ class Node(ABC):
     def _unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Handle an exception that the event loop has caught. If it comes from one connection or a task, log it. If it comes from
         a callback of this process, end the node too, because its state may be inconsistent."""
-        error = context.get("exception")
-        _log.error("%s", context.get("message"), exc_info=error)
-        if error is not None and self._fault is None and context.keys().isdisjoint(("transport", "protocol", "task", "future")):
+        _log.error("%s", context.get("message"), exc_info=context.get("exception"))
+        if self._fault is None and (error := error_of_callback(context)) is not None:
             self._fault = error
             self._wake.set()
 

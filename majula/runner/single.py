@@ -123,8 +123,10 @@ def run_watched(loaded: LoadedConfig, plan: Plan) -> int:
         "reload_signals": process.RELOAD_SIGNALS,
         "log_file": os.environ.get(LOG_FILE, ""),
     }
+    home = Path(majula.__file__).parents[1]
+    if home == Path(sys.path[0]).resolve():  # `run_node.py` of a clone, beside which another version may be installed
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(home), os.environ.get("PYTHONPATH")]))
     with locked(config) as locks:
-        # The last argument is for `ps`.
-        command = [sys.executable, "-I", "-S", "-c", _WATCHDOG, str(Path(majula.__file__).parents[1]), config.node_id]
+        command = [sys.executable, "-I", "-S", "-c", _WATCHDOG, str(home), config.node_id]  # the last one is for `ps`
         process.become(command, json.dumps(order).encode(), [number for lock in locks for number in lock.descriptors])
         return Watchdog(order).run()

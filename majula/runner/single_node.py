@@ -17,11 +17,12 @@ with paused_collector():
     import sys
     import threading
     import time
+    import traceback
     from collections.abc import Callable
     from concurrent.futures import ThreadPoolExecutor
     from contextlib import AsyncExitStack, closing, suppress
     from pathlib import Path
-    from typing import NoReturn
+    from typing import Any, NoReturn
 
     import msgspec
 
@@ -31,7 +32,7 @@ with paused_collector():
     from majula.actorsystem.address import outside_name
     from majula.actorsystem.asker import Asker
     from majula.actorsystem.local_endpoint import LocalEndpoint
-    from majula.actorsystem.process import describe, set_title
+    from majula.actorsystem.process import describe, error_of_callback, set_title
     from majula.actorsystem.single import SingleSystem
     from majula.config.actor import surroundings_at_start
     from majula.config.load import read_node_config
@@ -57,6 +58,9 @@ _log = logging.getLogger("majula.runner.single_node")
 _THREADS = 64
 """At most. All roles share them, so a stalled disk or resolver must leave some for the others."""
 
+_DESCRIPTORS = 1 << 20
+"""If the system allows it: gateways, links and tunnels share one limit."""
+
 _BARRED_S = BudgetLimits().retry_s / 2
 """Long enough for its supervisor to put a role into quarantine, and over before that one tries it again."""
 
@@ -69,7 +73,6 @@ class Leash:
     """
 
     def __init__(self) -> None:
-        process.end_with_parent()
         self._input, self._output = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
         with open(os.devnull, "rb") as nothing:
             os.dup2(nothing.fileno(), 0)
@@ -79,6 +82,8 @@ class Leash:
             os._exit(CRASHED)
         pid, self.memory, reason = line[:-1].split(b" ", 2)
         self.pid, self.reason = int(pid), reason.decode()
+        with suppress(OSError):  # the end of the input is left, which does for a process that runs
+            process.end_with_parent(self.pid)
 
     def listen(self, on_word: Callable[[bytes], None]) -> None:
         """Call this in a thread with each further line. The process ends with the watchdog, also while its loop hangs."""
@@ -105,12 +110,12 @@ class SingleTree(Tree):
         super().__init__(start, hearers, Asker(self._take))
         self._endpoint = endpoint
         self._outside.attach(endpoint)
-        self._system = SingleSystem(endpoint, on_spoiled=self._on_spoiled, why_barred=why_barred)
+        self.system = SingleSystem(endpoint, on_spoiled=self._on_spoiled, why_barred=why_barred)
         self._is_ending = False
 
     async def serve(self, settings: SupervisorSettings) -> None:
         self._end = self._endpoint.loop.create_future()
-        self._root = self._system.create(SupervisorActor, self._outside.address, self._start.role)
+        self._root = self.system.create(SupervisorActor, self._outside.address, self._start.role)
         await self._run_root(settings)
 
     async def drain(self, deadline_s: float) -> bool:
@@ -139,6 +144,8 @@ class SingleTree(Tree):
 class SingleNode(Node):
     """The runner below the watchdog."""
 
+    _tree: SingleTree | None
+
     def __init__(self, leash: Leash, memory: Memory) -> None:
         loaded = read_node_config(memory.start.text, memory.start.name, surroundings_at_start(memory.start, memory.node_id))
         loaded = dataclasses.replace(loaded, path=Path(memory.path) if memory.path else None, warnings=memory.warnings)
@@ -165,6 +172,7 @@ class SingleNode(Node):
             else:
                 open_at_start(listeners, self._plan.listeners, self._loaded)
                 self._warn()
+            process.raise_descriptor_limit(_DESCRIPTORS)
             self._preload()
             return self._run_trees(listeners)
 
@@ -182,8 +190,27 @@ class SingleNode(Node):
                 super()._run_tree()
         except (NodeExit, TreeEnded):
             raise
-        except Exception as error:  # of a callback on the loop, which belongs to the runner or to any actor
+        except Exception as error:  # of a callback on the loop that names no actor
             raise TreeEnded(describe(error)) from error
+
+    def _unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """A callback of an actor ends that actor, as in the other layouts."""
+        if self._tree is not None and (error := error_of_callback(context)) is not None:
+            frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+            if mailbox := self._tree.system.whose(reversed(frames)):
+                mailbox.crash(error)
+                return
+        super()._unhandled(loop, context)
+
+    def _on_hang(self, tree: SingleTree, reason: str) -> None:
+        """In the thread of the leash: tell the next process which role has blocked the loop, and the log where."""
+        top = sys._current_frames()[threading.main_thread().ident or 0]
+        mailbox = tree.system.whose(frame for frame, _ in traceback.walk_stack(top))
+        role = mailbox.actor.role if mailbox else ""
+        place = f"{top.f_code.co_qualname} ({top.f_globals.get('__name__')}, line {top.f_lineno})"
+        self._memory.note_end(f"{role or 'the process'}: {reason}, in {place}", role)
+        self._keep()
+        os._exit(CRASHED)
 
     def _recover(self) -> None:
         """A role that has spent its budget stays out, and the others start at once."""
@@ -238,8 +265,11 @@ class SingleNode(Node):
         self._leash.say(b"keep", memory.as_word())
 
     def _on_word(self, word: bytes) -> None:
-        on_signal = self._on_signal if word == b"stop" else self._on_hangup
-        self._in_loop(lambda: on_signal(0, None))
+        if word in (b"stop", b"hangup"):
+            on_signal = self._on_signal if word == b"stop" else self._on_hangup
+            self._in_loop(lambda: on_signal(0, None))
+        elif self._tree is not None:
+            self._on_hang(self._tree, word.decode())
 
     def _on_signal(self, number: int, frame: object) -> None:
         self._on_stop_asked(now=False)

@@ -3,7 +3,8 @@ hangs. It holds the node's locks, gets its signals and writes its log. It import
 
 The two talk in lines over the child's standard input and output:
 
-    to the child    first `PID MEMORY REASON`: this pid, the last `keep`, and why the child before it ended; then `stop`, `hangup`
+    to the child    first `PID MEMORY REASON`: this pid, the last `keep`, and why the child before it ended. Then `stop`,
+                    `hangup`, and the reason for which it will be killed at the next tick: it may note where it hangs
     from the child  `alive`, each second; `keep MEMORY`, for the next child; `notify STATE`, for systemd; `print TEXT`;
                     `exit CODE`: whenever this child ends, the node ends with that code
 
@@ -85,12 +86,16 @@ class Watchdog:
         _begin(_read_lines, child.stdout, self._events)
         patience, missed, reason = _STARTING_TICKS, 0, ""
         while (line := self._next_event()) != b"":
+            if os.getpid() == 1:
+                _reap_orphans(child.pid)
             if line == b"alive":
                 patience, missed = self._order["hung_ticks"], 0
             elif line is not None:
                 self._take(line)
             elif (missed := missed + 1) == patience:
                 reason = f"hung: no answer for {missed * TICK_S:g} s"
+                self._to_child.put(reason.encode())
+            elif missed == patience + 1:
                 child.kill()
             elif missed > patience and self._code is not None:
                 return reason  # a thread of it waits for a stalled disk. It runs no more code
@@ -187,6 +192,13 @@ def _write_lines(lines: SimpleQueue[bytes], target: IO[bytes]) -> None:
 def _print(text: str) -> None:
     with suppress(OSError):  # standard output is closed
         os.write(1, f"{text}\n".encode())
+
+
+def _reap_orphans(child: int) -> None:
+    """The first process of a container gets them."""
+    from majula.system.process import reap_others  # noqa: PLC0415 - it stays small elsewhere
+
+    reap_others(child)
 
 
 def _words_for(status: int) -> str:

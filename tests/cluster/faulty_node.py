@@ -19,26 +19,33 @@ REASON = "RuntimeError: told to fail"
 def order_fault(run_dir: Path, role: str, fault: str) -> Path:
     """The role fails at its next ping or timer. Returns the file of the order.
 
-    fault: `raise`, `kill`, `hang`; `callback`: a callback on its loop raises; `always`: it raises until the file is removed.
+    fault: `raise`, `kill`, `hang`; `callback`: a callback on its loop raises. After `always `: until the file is removed.
     """
     (run_dir / "order").write_text(fault)
     return (run_dir / "order").rename(run_dir / f"fault-{role}")
 
 
-def _fail() -> None:
-    raise RuntimeError("told to fail")
+class _Connection:
+    """Like the protocols of actors, which the loop calls past the mailbox."""
+
+    def __init__(self, actor: object) -> None:
+        self._actor = actor
+
+    def fail(self) -> None:
+        raise RuntimeError("told to fail")
 
 
 def _obey(mailbox: ActorMailbox) -> None:
     order, fault = Path(mailbox.endpoint.run_dir, f"fault-{mailbox.actor.role}"), ""
     with suppress(FileNotFoundError):
         fault = order.read_text() if mailbox.has_started else ""
-    if fault not in ("", "always"):
+    if fault and not fault.startswith("always "):
         order.unlink()
-    if fault in ("raise", "always"):
+    fault = fault.removeprefix("always ")
+    if fault == "raise":
         mailbox.crash(RuntimeError("told to fail"))
     elif fault == "callback":
-        mailbox.loop.call_soon(_fail)
+        mailbox.loop.call_soon(_Connection(mailbox.actor).fail)
     elif fault == "kill":
         os.kill(os.getpid(), signal.SIGKILL)
     elif fault == "hang":
@@ -48,9 +55,9 @@ def _obey(mailbox: ActorMailbox) -> None:
 def _then_obey(name: str) -> None:
     method = getattr(ActorMailbox, name)
 
-    def obeying(mailbox: ActorMailbox, *arguments: object) -> None:
-        method(mailbox, *arguments)
-        _obey(mailbox)
+    def obeying(self: ActorMailbox, *arguments: object) -> None:
+        method(self, *arguments)
+        _obey(self)
 
     setattr(ActorMailbox, name, obeying)
 
@@ -62,6 +69,7 @@ if __name__ == "__main__":
         from majula.runner import single
         from majula.runner.__main__ import main
 
+        single.HUNG_S = float(os.environ.get("HUNG_S", single.HUNG_S))
         single.COMMAND = [sys.executable, "-m", MODULE]
     else:
         from majula.runner.single_node import main

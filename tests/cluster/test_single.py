@@ -2,7 +2,9 @@
 
 import asyncio
 import os
+import resource
 import secrets
+import shutil
 import signal
 import sys
 from pathlib import Path
@@ -13,6 +15,7 @@ import pytest_asyncio
 import majula
 from majula.api.cli.control import ask
 from majula.errors import Unauthorized
+from majula.runner import background
 from majula.runner.exits import ALREADY_RUNNING, CANNOT_BIND, CRASHED
 from majula.supervision.budget import BudgetLimits
 from majula.testing import Node
@@ -54,17 +57,22 @@ async def test_node_is_a_watchdog_and_one_process_without_sockets_between_roles(
     assert f"(pid {node.process.pid}," in node.out[0]
 
 
+async def test_roles_share_as_many_descriptors_as_the_system_allows(node):
+    soft, hard = resource.prlimit(await node.pid("router"), resource.RLIMIT_NOFILE)
+    assert soft >= min(hard, 1 << 20)
+
+
 async def test_secret_of_a_variable_is_in_neither_process(node):
     for pid in (node.process.pid, await node.pid("router")):
         for name in ("environ", "cmdline"):
             assert SECRET.encode() not in Path(f"/proc/{pid}/{name}").read_bytes()
 
 
-@pytest.mark.parametrize("role", ["router", "raft_group:g"])
-async def test_role_that_can_restarts_in_place(node, role):
+@pytest.mark.parametrize(("role", "fault"), [("router", "raise"), ("raft_group:g", "raise"), ("rpc_broker", "callback")])
+async def test_role_that_can_restarts_in_place(node, role, fault):
     pid, client = await node.pid(role), await node.connect()
     await when_led(lambda: client.raft("g").put("key", role))
-    died = await fail(node, role, "raise", "child.died")
+    died = await fail(node, role, fault, "child.died")
     assert (died["role"], died["reason"], await node.pid(role)) == (role, REASON, pid)
     assert (await when_led(lambda: client.raft("g").get("key"))).value == role
 
@@ -129,6 +137,39 @@ async def test_killed_watchdog_takes_its_process_along_even_if_that_is_stopped()
                 await asyncio.sleep(0.01)
 
 
+async def test_role_that_blocks_the_loop_is_named_with_the_place():
+    async with Node(extra=SINGLE, module=MODULE, environment={"HUNG_S": "3"}) as node:
+        lines = len(node.events)
+        order_fault(node.run_dir, "router", "hang")
+        died = await node.until_said("tree.died", after=lines)
+        assert died["reason"].startswith("router: hung: no answer for 3 s, in Condition.wait (threading, line ")
+        await node.wait_ready()
+
+
+async def test_owner_raises_the_memory_limit_that_the_process_has_passed():
+    async with Node(extra=f"{SINGLE}\nlimits: {{memory_bytes: 1 MiB}}") as node:
+        await node.until_said("gateway.overloaded")
+        async with background.connect(node.address()) as command:
+            await command.change_config({"limits": {"memory_bytes": "1 GiB"}}, timeout_s=PATIENCE_S)
+        await node.until_said("gateway.relieved")
+
+
+async def test_clone_runs_its_own_package_in_the_process_too(tmp_path):
+    """Another one is installed: that of these tests."""
+    shutil.copytree(Path(majula.__file__).parent, tmp_path / "majula")
+    shutil.copy(Path(__file__).parents[2] / "run_node.py", tmp_path)
+    (tmp_path / "majula/runner/single_node.py").write_text("raise SystemExit('the clone')")
+    (tmp_path / "node.yaml").write_text(f"{SINGLE}\nrun_dir: {tmp_path}/r\n")
+    clone = await asyncio.create_subprocess_exec(
+        sys.executable, "run_node.py", "node.yaml", cwd=tmp_path, stderr=asyncio.subprocess.PIPE
+    )
+    try:
+        assert await clone.stderr.readline() == b"the clone\n"
+    finally:
+        clone.terminate()
+        await clone.wait()
+
+
 async def test_start_that_fails_is_not_repeated_and_has_its_exit_code():
     node = Node(extra=SINGLE)
     async with await asyncio.start_server(lambda *_: None, "127.0.0.1", node.ports[0]):
@@ -148,18 +189,21 @@ async def test_stop_by_the_control_socket_is_no_death():
 
 
 @pytest.mark.long
-async def test_role_that_ends_the_process_again_and_again_goes_into_quarantine_and_the_rest_serves():
+@pytest.mark.parametrize(("fault", "reason"), [("raise", REASON), ("callback", REASON), ("hang", "hung: no answer for 10 s")])
+async def test_role_that_ends_the_process_again_and_again_goes_into_quarantine_and_the_rest_serves(fault, reason):
     provokes("told to fail")
     async with Node(extra=f"{SINGLE}\n{TUNNEL}", module=MODULE) as node:
         async with majula.connect(node.address()) as client:  # each new process hears of this change again
             await client.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=PATIENCE_S)
-        order_fault(node.run_dir, "tunnel", "always")
+        order_fault(node.run_dir, "tunnel", f"always {fault}")
+        for _ in range(BudgetLimits().deaths):
+            await node.until_said("tree.died", after=len(node.events))
         await node.until_said("child.quarantined", "tunnel")
         async with asyncio.timeout(PATIENCE_S):
             while (status := await node.status())["state"] != "degraded":  # the roles behind it start now
                 await asyncio.sleep(0.01)
         assert "tunnel" in status["problem"]
-        assert (await node.roles())["tunnel"]["deaths"][0]["reason"] == REASON
+        assert (await node.roles())["tunnel"]["deaths"][0]["reason"].startswith(reason)
         client = await node.connect()
         await client.register("same", lambda value: value, sync=True)
         assert await client.call("same", 1) == 1

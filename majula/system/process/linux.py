@@ -198,9 +198,16 @@ def wipe_variables(names: Collection[str]) -> None:
         at += len(entry) + 1
 
 
-def end_with_parent() -> None:
-    """Let the kernel kill this process when its parent ends, also while it is stopped or hangs."""
+def end_with_parent(parent: int) -> None:
+    """Let the kernel kill this process when its parent ends, also while it is stopped or hangs. parent: its pid."""
     linux.signal_at_end_of_parent(signal.SIGKILL)
+
+
+def reap_others(kept: int) -> None:
+    """Collect the children that have ended, until `kept` is one of them. Never waits."""
+    with suppress(ChildProcessError):
+        while (ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and ended.si_pid != kept:
+            os.waitpid(ended.si_pid, 0)
 
 
 def become(command: Sequence[str], given: bytes, kept: Collection[int]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import time
 from collections.abc import Collection, Sequence
 
@@ -70,8 +71,21 @@ def wipe_variables(names: Collection[str]) -> None:
     """Nothing: Windows keeps no copy. On macOS the user's own `ps -E` shows them."""
 
 
-def end_with_parent() -> None:
-    """Nothing: the caller also watches a pipe of its parent."""
+def end_with_parent(parent: int) -> None:
+    """The caller also watches a pipe of its parent, which does not help while it is stopped.
+
+    On macOS the kernel continues a stopped group of processes when its parent ends. Windows needs a job object.
+    """
+    if sys.platform == "win32":
+        from majula.system.process.windows import join_job_of_parent  # noqa: PLC0415
+
+        join_job_of_parent(parent)
+    else:
+        os.setpgid(0, 0)
+
+
+def reap_others(kept: int) -> None:
+    """Nothing: only Linux makes a node the first process."""
 
 
 def become(command: Sequence[str], given: bytes, kept: Collection[int]) -> None:

@@ -23,11 +23,11 @@ def log(line): print(line, file=sys.stderr, flush=True)
 """
 
 
-def start(program, *, before="", log_file="", **options):
+def start(program, *, before="", log_file="", hung_ticks=3, **options):
     order = {
         "command": [sys.executable, "-I", "-S", "-c", CHILD + program],
         "memory": "first",
-        "hung_ticks": 3,
+        "hung_ticks": hung_ticks,
         "stop_signals": [signal.SIGTERM],
         "reload_signals": [signal.SIGHUP],
         "log_file": log_file,
@@ -65,6 +65,17 @@ log(reason.partition(") ")[2]); say("exit 7")
 )
 def test_next_child_gets_the_last_whole_memory_and_the_reason(end, reason):
     assert run(second_after(end) + "log(memory)") == (7, "", f"{reason}\nsecond\n")
+
+
+def test_first_process_of_a_container_reaps_orphans():
+    as_first = "import os; from majula.system import linux; linux.adopt_orphans(); os.getpid = lambda: 1; "
+    program = """
+orphan = os.popen("true & echo $!").read().strip()
+while os.path.exists(f"/proc/{orphan}"):
+    say("alive"); time.sleep(0.01)
+say("exit 7")
+"""
+    assert run(program, before=as_first, hung_ticks=2000)[0] == 7
 
 
 def test_exit_code_is_the_childs_word_also_if_sigchld_is_ignored():
