@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -94,6 +95,7 @@ class RaftDisk:
         while (job := self._jobs.get()) is not None:
             job()
         self._close()
+        gc.unfreeze()  # `load_state` has frozen the actor too, which would keep its state as long as the process lives
 
     def _do(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
         found: T | Exception
