@@ -15,7 +15,7 @@ sys.stdin.read()
 PARENT = """
 import os, subprocess, sys
 print(os.getpid(), flush=True)
-child = subprocess.Popen([sys.executable, "-c", sys.argv[1], str(os.getpid())], stdin=subprocess.PIPE)
+child = subprocess.Popen([sys.executable, "-Pc", sys.argv[1], str(os.getpid())], stdin=subprocess.PIPE)
 sys.stdin.read()
 """
 
