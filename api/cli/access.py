@@ -23,6 +23,7 @@ from majula.config.tunnels import exposed_service
 from majula.errors import NotFound, PermissionDenied, Unavailable
 from majula.operations import Operation
 from majula.routing import operations as routing
+from majula.system.terminal import is_terminal
 from majula.tunnel import operations as tunnel
 
 _ALL_NODES = ("*",)
@@ -256,7 +257,7 @@ def _confirm_shutting_out(options: NodeOptions, nodes: Sequence[str], *, asks: b
 
 
 def _confirm_lost_logins(*, asks: bool) -> None:
-    if asks and sys.stdin.isatty() and sys.stderr.isatty():
+    if asks and is_terminal(sys.stdin) and is_terminal(sys.stderr):
         click.confirm("Their open connections end, also a login by `majula ssh`. Go on?", abort=True, err=True)
 
 

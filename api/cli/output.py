@@ -15,6 +15,8 @@ from unicodedata import combining, east_asian_width
 import click
 import msgspec
 
+from majula.system.terminal import is_terminal
+
 CLEAR_SCREEN = "\x1b[2J\x1b[1;1H"
 
 _GAP = 2
@@ -46,7 +48,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]], *, fir
     Args:
         first: columns that a terminal shows before the others. A pipe keeps the order, on which scripts rely.
     """
-    if first and sys.stdout.isatty():
+    if first and is_terminal(sys.stdout):
         order = [columns.index(name) for name in dict.fromkeys((*first, *columns))]
         rows = [[row[at] for at in order] for row in rows]
         columns = [columns[at] for at in order]
@@ -55,7 +57,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]], *, fir
 
 def terminal_columns() -> int:
     """The width of the terminal at standard output; 0: the output goes to a pipe or file."""
-    return get_terminal_size().columns if sys.stdout.isatty() else 0
+    return get_terminal_size().columns if is_terminal(sys.stdout) else 0
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[object]], room: int) -> list[str]:

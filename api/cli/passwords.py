@@ -11,6 +11,7 @@ import click
 from majula.api.cli.values import read_line
 from majula.errors import InvalidRequest
 from majula.proxy.operations import DEFAULT_USER
+from majula.system.terminal import is_terminal
 
 
 def password_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -31,7 +32,7 @@ def password_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def read_password() -> str:
     """Ask twice at a terminal, without echo; otherwise take a line of standard input. Raises InvalidRequest."""
-    if sys.stdin.isatty():
+    if is_terminal(sys.stdin):
         text: str = click.prompt("Password for visitors", hide_input=True, confirmation_prompt=True, err=True)
     else:
         text = read_line().removesuffix("\n").removesuffix("\r")

@@ -23,6 +23,7 @@ from majula.errors import InvalidRequest, NotFound
 from majula.raft import operations as groups
 from majula.raft.operations import BackupAnswer, BackupRequest, GroupsAnswer, StatusAnswer
 from majula.system import files
+from majula.system.terminal import is_terminal
 from majula.wire.backup import START, pack_name, pack_part
 from majula.wire.headers import check_name
 
@@ -106,7 +107,7 @@ def get(options: NodeOptions, group: str, key: str, *, local: bool, raw: bool) -
         print_json(found | ({"ttl_s": answer.ttl_s, "left_s": answer.left_s} if answer.ttl_s else {}))
     elif raw:
         click.echo(answer.value if isinstance(answer.value, bytes) else payload_as_text(answer.value).encode(), nl=False)
-    elif sys.stdout.isatty():
+    elif is_terminal(sys.stdout):
         click.echo(payload_as_text(answer.value), sys.stdout)  # named, or on Windows click writes past `EscapingTerminal`
     else:
         click.echo(payload_as_text(answer.value), color=True)  # or click would cut sequences out of a value in a pipe

@@ -19,6 +19,7 @@ from majula.api.cli.requests import NodeOptions, complete_node, connect, mesh_op
 from majula.errors import InvalidRequest
 from majula.raft.member_operations import ConfigureRequest
 from majula.raft.operations import JOIN, LEAVE, JoinRequest, LeaveRequest
+from majula.system.terminal import is_terminal
 
 if TYPE_CHECKING:
     from majula.api.sdk.raft_destroy import Destruction
@@ -166,7 +167,7 @@ def destroy(options: NodeOptions, group: str, *, yes: bool, dry_run: bool) -> No
     if not yes and not dry_run:
         nodes = ", ".join(one.node for one in asyncio.run(run(is_dry=True)).nodes) or "no node that answers"
         effect = printable(f"this takes the group {group!r} down at {nodes}, with all its keys and locks")
-        if not (sys.stdin.isatty() and sys.stderr.isatty()):
+        if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)):
             raise InvalidRequest(f"{effect}; without a terminal to ask at, only --yes does it")
         click.confirm(f"{effect}. Go on?", abort=True, err=True)
     print_answer(options, asyncio.run(run(is_dry=dry_run)), partial(_print_destruction, is_dry=dry_run))

@@ -247,7 +247,7 @@ async def _watch(options: NodeOptions, operation: Operation, request: msgspec.St
     async with connect(options) as client:
         while True:
             answer = await client.ask(operation, request, node=options.node, timeout_s=options.timeout_s)
-            if not options.as_json and sys.stdout.isatty():
+            if not options.as_json and terminal.is_terminal(sys.stdout):
                 draw(CLEAR_SCREEN)
             print_answer(options, answer, render, is_line=True)
             await asyncio.sleep(1.0)

@@ -77,9 +77,9 @@ def begin() -> None:
             setattr(sys, name, open(descriptor, mode, encoding="utf-8"))  # noqa: SIM115  # until the process ends
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # as standard error: a character that the locale lacks is no crash
-    if sys.stdout.isatty():
+    if terminal.is_terminal(sys.stdout):
         sys.stdout = EscapingTerminal(sys.stdout)
-    if sys.stderr.isatty():
+    if terminal.is_terminal(sys.stderr):
         sys.stderr = EscapingTerminal(sys.stderr)
 
 

@@ -21,7 +21,7 @@ from majula.api.cli.output import CLEAR_SCREEN, draw, paragraph, print_json, pri
 from majula.api.cli.requests import NodeOptions, ask, mesh_options
 from majula.findings import Finding
 from majula.system.files import quoted
-from majula.system.terminal import command_line
+from majula.system.terminal import command_line, is_terminal
 from majula.telemetry import operations as telemetry
 
 _WATCH_S = 1.0
@@ -56,7 +56,7 @@ def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) 
         if options.as_json:
             print_json(found, is_line=bool(watch))
         else:
-            if watch and sys.stdout.isatty():
+            if watch and is_terminal(sys.stdout):
                 draw(CLEAR_SCREEN)
             click.echo(text)
         if not watch:

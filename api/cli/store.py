@@ -25,6 +25,7 @@ from majula.config import operations as config
 from majula.errors import Conflict, DeadlineExceeded, InvalidRequest, MajulaError, NotFound
 from majula.operations import rfc3339
 from majula.store import operations as stores
+from majula.system.terminal import is_terminal
 from majula.wire.values import encode_value, to_json_or_msgpack
 
 if TYPE_CHECKING:
@@ -352,7 +353,7 @@ def purge(options: NodeOptions, name: str, yes: bool) -> None:
     if not yes:
         found: stores.PurgeAnswer = ask(options, stores.PURGE, stores.PurgeRequest(name, dry_run=True))
         has = f"{name} has {_counted(found.messages, 'message')}"
-        if not (sys.stdin.isatty() and sys.stderr.isatty()):
+        if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)):
             raise InvalidRequest(f"{has}; without a terminal to ask at, only --yes deletes them")
         click.confirm(f"{has}. Delete all for good?", abort=True, err=True)
 

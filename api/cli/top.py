@@ -17,6 +17,7 @@ from majula.api.cli.requests import NodeOptions, connect, mesh_options
 from majula.api.cli.values import Duration
 from majula.errors import MajulaError
 from majula.routing import operations as routing
+from majula.system.terminal import is_terminal
 
 
 @click.command()
@@ -38,7 +39,7 @@ def top(options: NodeOptions, once: bool, interval_s: float) -> None:
 
 
 async def _top(options: NodeOptions, *, once: bool, interval_s: float) -> None:
-    is_screen = sys.stdout.isatty() and not options.as_json and not once
+    is_screen = is_terminal(sys.stdout) and not options.as_json and not once
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(connect(options))
         found = await _fetch(client, options)

@@ -18,7 +18,7 @@ from majula.api.cli.requests import Ending, NodeOptions, complete_node, connect,
 from majula.api.cli.values import Duration, naming_line, read_arguments, read_lines, read_pairs, read_value
 from majula.api.streams import LONGEST_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NoRoute, Overloaded, PermissionDenied
-from majula.system.terminal import command_line
+from majula.system.terminal import command_line, is_terminal
 
 HEADER = click.option(
     "--header", "-H", "headers", multiple=True, metavar="NAME=VALUE", help="Header for the application. May be repeated."
@@ -105,7 +105,7 @@ async def _subscribe(
             for topic in topics
         ]
         feeds.append(asyncio.ensure_future(_feed_loss(ending, arrived)))
-        if sys.stderr.isatty():
+        if is_terminal(sys.stderr):
             click.echo(f"subscribed to {' '.join(map(printable, topics))} at {client.node_id}", err=True)
         try:
             with suppress(TimeoutError):
@@ -262,7 +262,7 @@ async def _receive(options: NodeOptions, client_id: str, count: int | None) -> N
     left = count
     ending = Ending()
     async with connect(options, client_id=client_id, on_state=ending.on_state) as client:
-        if sys.stderr.isatty():
+        if is_terminal(sys.stderr):
             click.echo(f"receiving as {printable(client.client_id)} at {client.node_id}", err=True)
         async for message in client.messages():
             if options.as_json:

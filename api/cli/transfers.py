@@ -22,6 +22,7 @@ from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_opt
 from majula.errors import Cancelled, Incomplete, InvalidRequest, MajulaError
 from majula.system.files import quoted
 from majula.system.folders import has_drive, matching_paths, with_home, with_slashes
+from majula.system.terminal import is_terminal
 from majula.transfer import operations as transfer
 from majula.transfer.operations import FileLine, TransferLine
 
@@ -209,7 +210,7 @@ async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], 
 
 
 async def _follow(options: NodeOptions, one: Transfer) -> None:
-    has_bar, reason = sys.stderr.isatty() and not options.as_json, ""
+    has_bar, reason = is_terminal(sys.stderr) and not options.as_json, ""
     line: TransferLine | None = None
     try:
         async for line in one:
@@ -248,7 +249,7 @@ def _print_result(line: TransferLine) -> None:
 
 
 def _note(text: str) -> None:
-    if sys.stderr.isatty():
+    if is_terminal(sys.stderr):
         draw(_ERASE, err=True)
     click.echo(text, err=True)
 

@@ -45,6 +45,7 @@ from majula.runner.stored_files import damaged_files
 from majula.storage import not_stored, sync_directory
 from majula.store.operations import DEAD
 from majula.system import files
+from majula.system.terminal import is_terminal
 
 LEFT_OUT: Final = {
     LOCK: "it belongs to a process",
@@ -310,7 +311,7 @@ def _target(given: str, file: Path, loaded: LoadedConfig) -> Path:
 
 
 def _to_output(write: _Write) -> None:
-    if sys.stdout.isatty():
+    if is_terminal(sys.stdout):
         raise NodeExit(USAGE, "the archive has keys, and is not written to a terminal: give a FILE, or use a pipe")
     is_file = stat.S_ISREG(os.fstat(1).st_mode)
     try:

@@ -131,7 +131,7 @@ def read_invite(source: str | None) -> Invitation:
         NodeExit: the source cannot be read, or has no whole invite.
     """
     try:
-        if source in (None, "-") and sys.stdin is not None and terminal.is_typed(sys.stdin):  # no stdin: it is closed (`<&-`)
+        if source in (None, "-") and sys.stdin is not None and terminal.is_terminal(sys.stdin):  # no stdin: it is closed (`<&-`)
             with _without_echo():
                 return _first_invite(_typed_lines())
         return _first_invite(_lines_of(source))

@@ -38,7 +38,7 @@ from majula.runner.lock import DirectoryLock
 from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
 from majula.storage import UNCHANGED, make_file, sync_directory, write_file
 from majula.system import HAS_ALL_PARTS, files
-from majula.system.terminal import held_interrupts
+from majula.system.terminal import held_interrupts, is_terminal
 from majula.wire.backup import read_backup
 
 _STAGE: Final = ".restore"
@@ -142,7 +142,7 @@ def _unpack(name: str, stage: Path) -> Manifest:
     files.make_private_folder(stage / archive.DATA)
     if reason := open_to_others(stage.parent) or unfit_for_keys(stage):
         raise NodeExit(BAD_CONFIG, reason + UNCHANGED)
-    if name == "-" and sys.stdin.isatty():
+    if name == "-" and is_terminal(sys.stdin):
         raise NodeExit(USAGE, "standard input is a terminal: give a FILE, or use a pipe")
     with open(os.dup(0) if name == "-" else name, "rb") as source:
         return archive.unpack(source, stage)

@@ -80,8 +80,8 @@ def die_of(number: int) -> None:
         signal.raise_signal(number)
 
 
-def is_typed(stream: TextIO) -> bool:
-    """Whether this input is a terminal."""
+def is_terminal(stream: TextIO) -> bool:
+    """Whether this input or output is a terminal. Use it instead of `isatty`."""
     return stream.isatty()
 
 

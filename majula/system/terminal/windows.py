@@ -39,7 +39,7 @@ _kernel32: Final = ctypes.WinDLL("kernel32")
 def take_over() -> None:
     """Pipes and files carry UTF-8 instead of the local code page, and old consoles obey escape sequences too."""
     encoding = None if os.environ.get("PYTHONIOENCODING") else "utf-8"
-    if isinstance(sys.stdin, io.TextIOWrapper) and not sys.stdin.isatty():
+    if isinstance(sys.stdin, io.TextIOWrapper) and not is_terminal(sys.stdin):
         sys.stdin.reconfigure(encoding=encoding)
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
@@ -112,7 +112,8 @@ def die_of(number: int) -> None:
     """It returns: there are only exit codes."""
 
 
-def is_typed(stream: TextIO) -> bool:
+def is_terminal(stream: TextIO) -> bool:
+    """`isatty` is true for each device, also for NUL."""
     return stream.isatty() and _console_mode(stream) is not None
 
 

@@ -32,9 +32,16 @@ def test_command_whose_reader_has_left_ends_without_a_word() -> None:
         assert (process.stderr.read(), process.wait()) == (b"", 141)
 
 
-def test_nobody_types_at_the_null_device() -> None:
-    with open(os.devnull) as nothing:
-        assert not terminal.is_typed(nothing)
+@pytest.mark.parametrize("mode", ["r", "w"])
+def test_null_device_is_no_terminal(mode: str) -> None:
+    with open(os.devnull, mode) as nothing:
+        assert not terminal.is_terminal(nothing)
+
+
+def test_command_asks_the_null_device_for_no_password() -> None:
+    code = f"{BEGUN}from majula.api.cli.passwords import read_password\nread_password()"
+    done = subprocess.run([sys.executable, "-c", code], stdin=DEVNULL, capture_output=True, timeout=120)
+    assert b"standard input is empty" in done.stderr
 
 
 def test_interrupt_waits_for_the_end_of_the_block() -> None:
