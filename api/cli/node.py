@@ -99,11 +99,18 @@ def stop_node(run_dir: Path | None, now: bool) -> None:
         control.ask(socket, {"command": "stop", "now": now})
 
 
+def _config_of_unit(context: click.Context, parameter: click.Parameter, given: Path | None) -> Path:
+    """Without systemd, do not ask for a file first."""
+    if not HAS_ALL_PARTS:
+        raise click.UsageError(f"{needs_linux('a systemd unit')}: `majula up --service` starts a node at each login")
+    return given_or_found(context, parameter, given)
+
+
 @node.command("unit")
 @click.argument(
     "config",
     required=False,
-    callback=given_or_found,
+    callback=_config_of_unit,
     type=click.Path(exists=True, dir_okay=False, readable=False, path_type=Path),
 )
 @click.option("--user", default="majula", show_default=True, metavar="NAME", help="User who runs the node.")
@@ -112,8 +119,6 @@ def print_unit(config: Path, user: str) -> None:
 
     Save it as /etc/systemd/system/majula.service, then run `systemctl enable --now majula`.
     """
-    if not HAS_ALL_PARTS:
-        raise click.UsageError(f"{needs_linux('a systemd unit')}: `majula up --service` starts a node at each login")
     # Links to files stay: that of the interpreter selects its virtual environment.
     click.echo(unit_text(Path(os.path.abspath(sys.executable)), config.parent.resolve() / config.name, user), nl=False)
 

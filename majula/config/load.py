@@ -172,6 +172,8 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     if config is not None:
         references = [config.token, config.signaling_server.key, *(peer.key for peer in config.mesh.peers)]
         if not config.node_id and not problems.found:
+            if keeps_name:
+                read_node_config(data, name, around)  # an invalid file must not leave a stored name behind
             config = replace(config, node_id=around.node_id or _name(config, around.directory, keeps_name, problems))
         token, variables = _resolve_secret(config.token, places.mark("token"), around, problems)
         config = replace(config, token=token)

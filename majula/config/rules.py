@@ -109,7 +109,7 @@ def _check_system(config: NodeConfig, places: Places, problems: Problems) -> Non
     """What runs only on Linux."""
     if config.processes != "single":
         problems.add(places.mark("processes"), f"{needs_linux(f'`processes: {config.processes}`')}: remove this line")
-    for key in config.proxy.addresses if config.proxy.http or config.proxy.https else ():
+    if key := next(iter(config.proxy.addresses), ""):
         problems.add(places.mark("proxy", key), f"{needs_linux('a proxy with nginx')}: use `majula serve --at` a node on Linux")
 
 
@@ -206,7 +206,7 @@ def _check_nginx_paths(config: NodeConfig, places: Places, problems: Problems) -
         ("proxy", "ca_file"): config.proxy.ca_file,
     }
     for key, path in paths.items():
-        if not path.isprintable() or re.search(r"[$\"'\\]", path):
+        if HAS_ALL_PARTS and (not path.isprintable() or re.search(r"[$\"'\\]", path)):
             text = f"nginx cannot use {quote(path)}: set a {key[-1]} without $, quotes, backslashes and control characters"
             problems.add(places.mark(*key), text)
 

@@ -11,7 +11,8 @@ from click.testing import CliRunner
 from majula.api.cli import machine as machine_commands
 from majula.api.cli import node as node_commands
 from majula.api.cli.reference import render
-from majula.errors import InvalidRequest
+from majula.config import load_node_config, rules
+from majula.errors import ConfigError, InvalidRequest
 from majula.runner import machine
 from majula.runner.exits import WRONG_SYSTEM, NodeExit
 from majula.system import HAS_ALL_PARTS
@@ -39,10 +40,22 @@ def test_compact_is_refused_elsewhere_before_anything_is_written(tmp_path: Path,
     assert refused.value.code == WRONG_SYSTEM and not (tmp_path / "home").exists()
 
 
-def test_unit_of_systemd_is_refused_elsewhere(monkeypatch) -> None:
+@pytest.mark.parametrize("words", [[], [__file__]], ids=["no file", "file"])
+def test_unit_of_systemd_is_refused_elsewhere(enter, monkeypatch, words: list[str]) -> None:
+    monkeypatch.chdir(enter("ada"))
     monkeypatch.setattr(node_commands, "HAS_ALL_PARTS", False)
-    done = CliRunner().invoke(node_commands.print_unit, [__file__])
+    done = CliRunner().invoke(node_commands.print_unit, words)
     assert done.exit_code == 2 and "a systemd unit needs Linux" in done.output
+
+
+@pytest.mark.parametrize("text", ["processes: compact", "proxy: {http: '[::]:80', https: '[::]:443'}\nrun_dir: 'a\\b'"])
+def test_part_for_linux_is_refused_in_one_line_before_the_name_is_stored(tmp_path: Path, monkeypatch, text: str) -> None:
+    monkeypatch.setattr(rules, "HAS_ALL_PARTS", False)
+    (file := tmp_path / "node.yaml").write_text(text if "processes" in text else f"{text}\nprocesses: single")
+    with pytest.raises(ConfigError) as refused:
+        load_node_config(file, directory=tmp_path)
+    (problem,) = refused.value.problems
+    assert "needs Linux" in problem and list(tmp_path.iterdir()) == [file]
 
 
 async def test_fault_of_a_role_hits_the_whole_process_or_is_refused() -> None:
