@@ -113,7 +113,7 @@ DISK_STALLED: Final = _declare(
     "disk_stalled",
     "problem",
     "A look at the node's files or at its shared folders has not returned for 10 s.",
-    "Look at the disk or the network mount; `dmesg` may say why.",
+    "Look at the disk or the network mount; the system's log (on Linux `dmesg`) may say why.",
 )
 DATA_DIR_UNUSABLE: Final = _declare(
     "data_dir_unusable",
@@ -137,7 +137,7 @@ KEY_READABLE: Final = _declare(
     "key_readable",
     "problem",
     "Other users of the machine have access to a private key.",
-    "Run `chmod 600` on it, and replace the key if somebody may have read it.",
+    "Run the command that the finding names, and replace the key if somebody may have read it.",
 )
 FILE_DAMAGED: Final = _declare(
     "file_damaged",

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping
-from shlex import quote
 
 import msgspec
 
@@ -16,6 +15,7 @@ from majula.errors import Conflict, MajulaError, NotFound, PermissionDenied, Una
 from majula.raft import operations as raft
 from majula.raft.member_operations import DESTROY, DestroyAnswer, DestroyRequest
 from majula.routing import operations as routing
+from majula.system.terminal import shell_word
 
 
 class Destruction(msgspec.Struct, frozen=True):
@@ -48,7 +48,7 @@ class GroupDestruction(GroupSteps):
         line = await self._line_without([node])
         if node not in line.members or not line.leader:
             return Destruction((answer,))
-        names = f"{quote(self._group)} {quote(node)}"
+        names = f"{shell_word(self._group)} {shell_word(node)}"
         warning = (
             f"the group goes on under {line.leader}, and misses {node}: `majula raft members add {names}` gives it a new copy,"
             f" and `majula raft members remove {names}` takes its vote"

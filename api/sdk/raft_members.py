@@ -7,7 +7,6 @@ the group, and fails unless that is what was wanted.
 from __future__ import annotations
 
 import asyncio
-import shlex
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from time import monotonic
@@ -34,6 +33,7 @@ from majula.raft.member_operations import (
     MembersAnswer,
 )
 from majula.routing import operations as routing
+from majula.system.terminal import command_line
 
 T = TypeVar("T")
 
@@ -116,7 +116,7 @@ class GroupSteps:
             await asyncio.sleep(_PAUSE_S)
 
     def _destroy_command(self, node: str = "") -> str:
-        return shlex.join(["majula", "raft", "destroy", self._group, *(("--node", node) if node else ())])
+        return command_line(["majula", "raft", "destroy", self._group, *(("--node", node) if node else ())])
 
 
 class MemberChange(GroupSteps):
@@ -495,4 +495,4 @@ def _command(request: ConfigureRequest) -> str:
     words += [f"{option}={value}" for option, value in options.items() if value is not None]
     if request.remove:
         words.append("--remove")
-    return shlex.join(words)
+    return command_line(words)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os.path
-import shlex
 from collections.abc import Callable, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
@@ -20,6 +19,7 @@ from majula.config.operations import AllowRequest, ConfigChangeRequest, DenyRequ
 from majula.config.plain import given_values
 from majula.config.schema import NodeConfig
 from majula.errors import Conflict, InvalidRequest, NotFound
+from majula.system.terminal import command_line
 
 _OFFERED: Final = {
     "register": "answer calls of this node's programs",
@@ -181,7 +181,7 @@ def _still_offered(rules: tuple[RemoteRule, ...], node: str) -> str:
             verbs.append(verb)
     if not verbs:
         return ""
-    command = shlex.join(("majula", "deny", node, *(f"{verb}:*" for verb in verbs)))
+    command = command_line(("majula", "deny", node, *(f"{verb}:*" for verb in verbs)))
     return f"{node} can still {' and '.join(_OFFERED[verb] for verb in verbs)}, which only a denial stops: `{command}`"
 
 

@@ -118,12 +118,12 @@ def shown(path: Path) -> str:
     return text if text.isprintable() else ascii(text)
 
 
-def is_private(path: Path) -> bool:
-    """Whether only its owner can read the file. True if that cannot be checked."""
+def exposure_of(path: Path) -> files.Exposure | None:
+    """How other users have access to the file. None also if that cannot be checked."""
     try:
-        return files.exposure(path) is None
+        return files.exposure(path)
     except OSError:
-        return True
+        return None
 
 
 def unusable(path: Path, *, is_secret: bool) -> str:

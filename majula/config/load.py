@@ -141,14 +141,19 @@ def load_node_config(
     loaded = dataclasses.replace(
         loaded, path=around.directory / path, own_paths=(*loaded.own_paths, str(around.directory / path))
     )
-    token = loaded.given.get("token")
-    if not is_reference(token) and token and not rules.token_weakness(token) and not files.is_private(path):
-        line = f"{name}:1:1: other users can read the token in this file: run chmod 600 on it, or use token: file:PATH"
-        loaded = dataclasses.replace(loaded, warnings=(*loaded.warnings, line))
-    nats = loaded.config.nats
-    if nats and nats.password and not is_reference(loaded.given["nats"]["password"]) and not files.is_private(path):
-        line = f"{name}:1:1: other users can read nats.password in this file: run chmod 600 on it, or use password: file:PATH"
-        loaded = dataclasses.replace(loaded, warnings=(*loaded.warnings, line))
+    token, nats = loaded.given.get("token"), loaded.config.nats
+    in_file = {}
+    if not is_reference(token) and token and not rules.token_weakness(token):
+        in_file["token"] = "the token"  # noqa: S105 - words for the warning
+    if nats and nats.password and not is_reference(loaded.given["nats"]["password"]):
+        in_file["password"] = "nats.password"  # noqa: S105 - as above
+    if in_file and (exposure := files.exposure_of(path)):
+        command = exposure.command if exposure.command.isprintable() else ascii(exposure.command)
+        lines = [
+            f"{name}:1:1: other users can read {secret} in this file: run `{command}`, or use {key}: file:PATH"
+            for key, secret in in_file.items()
+        ]
+        loaded = dataclasses.replace(loaded, warnings=(*loaded.warnings, *lines))
     return loaded
 
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from shlex import quote
 from typing import Any
 
 from majula.config.operations import ConfigChangeRequest
 from majula.config.schema import NodeConfig, RaftGroup
 from majula.errors import Conflict, InvalidRequest, NotFound
 from majula.raft.member_operations import ConfigureRequest
+from majula.system.terminal import shell_word
 
 VotersOf = Callable[[RaftGroup], tuple[str, ...] | None]
 """The members that the log in the entry's `dbpath` lists. Empty: it holds no group. None: its file has not been read."""
@@ -30,18 +30,18 @@ def abandoned_groups(before: NodeConfig, after: NodeConfig, voters_of: VotersOf)
     for entry in before.raft:
         voters = () if entry.group in kept else voters_of(entry) or ()
         if before.node_id in voters and len(voters) > 1:
-            command = f"majula raft members remove {quote(entry.group)} {quote(before.node_id)}"
+            command = f"majula raft members remove {shell_word(entry.group)} {shell_word(before.node_id)}"
             yield f"{entry.group} counts this node as a missing member until `{command}` has run at another member"
 
 
 def _refusal(old: RaftGroup, peers: Collection[str], voters: tuple[str, ...] | None) -> str:
     if voters == () or set(peers) == set(old.peers):
         return ""
-    name = quote(old.group)
+    name = shell_word(old.group)
     if voters is None:
         return f"the peers of {name} cannot change before its member has read {old.dbpath}: see `majula raft status {name}`"
-    commands = [f"`majula raft members add {name} {quote(node)}`" for node in peers if node not in voters]
-    commands += [f"`majula raft members remove {name} {quote(node)}`" for node in voters if node not in peers]
+    commands = [f"`majula raft members add {name} {shell_word(node)}`" for node in peers if node not in voters]
+    commands += [f"`majula raft members remove {name} {shell_word(node)}`" for node in voters if node not in peers]
     if not commands:
         return ""
     return f"the members of {name} are {', '.join(voters)}, and a file cannot change them: run {', then '.join(commands)}"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import Final
 
+from majula.system.terminal import command_line
 from majula.wire.reserved import is_reserved
 
 _MOST_NAMED: Final = 8
@@ -32,7 +32,7 @@ class HiddenCandidates:
         nodes = sorted({node for node, _ in self._groups[group]})
         named = ", ".join(nodes[:_MOST_NAMED]) + (" and more" if len(nodes) > _MOST_NAMED else "")
         scopes = [f"{verb}:{group}" for verb in (("elect", "register") if is_reserved(group) else ("elect",))]
-        command = shlex.join(("majula", "allow", ",".join(nodes[:_MOST_NAMED]), *scopes))
+        command = command_line(("majula", "allow", ",".join(nodes[:_MOST_NAMED]), *scopes))
         return (
             f"mesh.remote_policy of node {own_node} hides the candidates of {named} in the group {group!r}."
             f" Without backed_by, two can be on duty: allow {' and '.join(scopes)} there, by `{command}`"

@@ -6,12 +6,11 @@ common PUBLISH is not decoded; the bytes of its allowed headers are remembered (
 
 from __future__ import annotations
 
-from shlex import quote
-
 from majula.auth import Grants, denied
 from majula.errors import PermissionDenied
 from majula.operations import Operation
 from majula.raft.groups import PROVIDER as RAFT
+from majula.system.terminal import shell_word
 from majula.topics.names import SYSTEM_LEVEL, SYSTEM_PREFIX
 from majula.wire.headers import Call, Header, Publish, Register, Send, Subscribe
 from majula.wire.reserved import is_reserved
@@ -88,5 +87,5 @@ def denied_to_node(node: str, scope: str) -> PermissionDenied:
 def how_to_allow(node: str, scope: str, *, where: str = "there") -> str:
     """The next step for the operator of this node. scope: as from `Grants.missing`."""
     if scope.startswith("-") and {"*", ">"} & set(scope):  # to lift it would grant much more than was requested
-        return f"`majula allow {quote(node)}` {where} shows the denial"
-    return f"run `majula allow {quote(node)} {quote(scope.removeprefix('-'))}` {where}"
+        return f"`majula allow {shell_word(node)}` {where} shows the denial"
+    return f"run `majula allow {shell_word(node)} {shell_word(scope.removeprefix('-'))}` {where}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from shlex import join, quote
 from typing import Annotated
 
 import msgspec
@@ -11,6 +10,7 @@ from majula import roles
 from majula.errors import Conflict, DiskFull, LimitReached, NotFound, Unauthorized
 from majula.identity.address_operations import ANNOUNCE
 from majula.operations import END, ListLimit, ListOffset, Operation
+from majula.system.terminal import command_line, shell_word
 
 NodeId = Annotated[str, msgspec.Meta(min_length=1, max_length=128, pattern=rf"^[A-Za-z0-9._-]+{END}")]
 """A node's name."""
@@ -72,7 +72,7 @@ def invite_command(names: str, uses: int = 1) -> str:
         words.append(names)
     if uses > 1:
         words += ["--uses", str(uses)]
-    return join(words)
+    return command_line(words)
 
 
 class ForgetRequest(msgspec.Struct, frozen=True):
@@ -117,7 +117,7 @@ class RemoveNodeAnswer(msgspec.Struct, frozen=True):
             lines.append(f"Raft groups could not be checked: see in `majula raft status` whether {node} is a member")
         return lines + [
             f"{node} still votes in the Raft group {group}:"
-            f" run `majula raft members remove {quote(group)} {node}` at another member"
+            f" run `majula raft members remove {shell_word(group)} {node}` at another member"
             for group in self.raft_groups or ()
         ]
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from shlex import quote
 from typing import Literal
 
 from msgspec import Struct
 
 from majula.raft.member import Member
 from majula.raft.messages import HelloAnswer
+from majula.system.terminal import shell_word
 
 Kind = Literal[
     "founding",
@@ -79,7 +79,7 @@ def _other_group(member: Member, answers: Mapping[str, HelloAnswer], name: str, 
         "mismatch",
         f"{node} is a member of a group that was restored or founded anew ({identity(answer.group)}), and {member.me} of another"
         f" one ({identity(member.group)}). To join that of {node}, {start_empty(path)}. To keep this one, run"
-        f" `majula raft destroy {quote(name)} --node NODE` for the members of the other, and restore the group from {path}",
+        f" `majula raft destroy {shell_word(name)} --node NODE` for the members of the other, and restore the group from {path}",
     )
 
 
@@ -100,7 +100,7 @@ def _other_peers(member: Member, answers: Mapping[str, HelloAnswer], name: str) 
         if not answer.group:
             return Problem("mismatch", f"{sides}: the group begins when `peers` is the same in all their files")
         if member.me not in answer.peers:
-            return Problem("mismatch", f"{sides}: run `majula raft members add {quote(name)} {quote(member.me)}`")
+            return Problem("mismatch", f"{sides}: run `majula raft members add {shell_word(name)} {shell_word(member.me)}`")
     return None
 
 
@@ -133,7 +133,7 @@ def _all_lost(member: Member, answers: Mapping[str, HelloAnswer], name: str, pat
     return Problem(
         "majority_lost",
         f"this machine was restored, and no member has the keys of the group. At one member, stop the node, move its directory"
-        f" of this group away (here {path}), and run `majula raft restore {quote(name)} BACKUP CONFIG`; an archive of"
+        f" of this group away (here {path}), and run `majula raft restore {shell_word(name)} BACKUP CONFIG`; an archive of"
         f" `majula backup` has BACKUP as raft/{name}. To begin without keys, move that directory away at each member",
     )
 
@@ -167,7 +167,7 @@ def _where_to_restore(copies: Mapping[str, tuple[int, int]], unheard: Collection
     best = max(sorted(copies), key=copies.__getitem__)
     steps = (
         "stop the members, move each one's directory of this group to OLD, and run"
-        f" `majula raft restore {quote(name)} OLD CONFIG` at {best}"
+        f" `majula raft restore {shell_word(name)} OLD CONFIG` at {best}"
     )
     if not unheard:
         return f"{best} has the newest copy: {steps}"

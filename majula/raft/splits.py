@@ -16,13 +16,13 @@ lose their rights, or when the operator deletes the file.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from shlex import quote
 from typing import Final
 
 import msgspec
 
 from majula.raft.groups import Member
 from majula.raft.problems import Problem, identity, listed
+from majula.system.terminal import shell_word
 
 SPLIT: Final = "split"
 """The file in the directory of a group that holds a `Claim`."""
@@ -134,7 +134,7 @@ class Splits:
         claim = self.claim
         if claim is None:
             return None
-        group, node, voters = quote(self._group), quote(self._node_id), listed(claim.voters)
+        group, node, voters = shell_word(self._group), shell_word(self._node_id), listed(claim.voters)
         cause = (
             f"two groups have the name {self._group}: that of {voters} ({identity(claim.other)}) lists {self._node_id} as a"
             f" voter, so {self._node_id} serves nothing of its own one ({identity(claim.own)}). To keep the other group, run"
@@ -154,7 +154,7 @@ class Splits:
 
     def describe(self, other: OtherGroup, own: Member) -> str:
         """Names both groups and the way out."""
-        group = quote(self._group)
+        group = shell_word(self._group)
         effect = "serves clients" if other.latest.is_leader else "has no leader"
         text = (
             f"two groups have the name {self._group}: this one of {listed(own.peers)} ({identity(own.identity)}), and another at"

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from shlex import quote
 
 import msgspec
 from msgspec.structs import replace
 
 from majula.raft.operations import MemberLine, StatusAnswer
+from majula.system.terminal import shell_word
 
 
 def peers_warning(group: str, node: str, configured: Collection[str], voters: Collection[str]) -> str:
@@ -17,7 +17,7 @@ def peers_warning(group: str, node: str, configured: Collection[str], voters: Co
         return ""
     return (
         f"the members are {', '.join(voters)}, but the file of {node} lists {', '.join(configured)}:"
-        f" run `majula raft configure {quote(group)}` at {node}"
+        f" run `majula raft configure {shell_word(group)}` at {node}"
     )
 
 

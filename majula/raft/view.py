@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
-from shlex import quote
 
 import msgspec
 
@@ -20,6 +19,7 @@ from majula.raft.groups import NOBODY, TOMBSTONE, Leader, Member, decode_tombsto
 from majula.raft.messages import PREDECESSORS_MAX
 from majula.raft.operations import GroupLine
 from majula.raft.problems import identity
+from majula.system.terminal import shell_word
 from majula.tables.mesh import split_mesh_key
 
 # Groups without reachable members that are remembered. The oldest is forgotten.
@@ -238,7 +238,7 @@ class GroupView:
         if not groups:
             return ""
         others = " and ".join(_named(number, nodes) for number, nodes in groups.items())
-        name = quote(next(iter(self.announced.values())).group)
+        name = shell_word(next(iter(self.announced.values())).group)
         way_out = f"`majula raft destroy {name} --node NODE` for each member of the wrong one"
         if self._known is None:
             return f"several groups have this name, and {self._node_id} does not use {others}: run {way_out}"

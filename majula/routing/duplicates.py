@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from math import inf
-from shlex import quote
 from typing import Final
 
 from majula import findings
 from majula.findings import Finding
 from majula.messages.link import Duplicated
 from majula.routing.settings import RouterSettings
+from majula.system.files import command_for
 
 REMEMBERED_S: Final = 20.0
 """Two of the longest pauses between attempts, so that the findings last while a copy runs."""
@@ -47,7 +47,7 @@ class Duplicates:
     def __init__(self, settings: RouterSettings) -> None:
         self.authority: str | None = None
         self._node_id = settings.node_id
-        self._data_dir = quote(settings.identity.data_dir) if settings.identity is not None else "DATA_DIR"
+        self._data_dir = settings.identity.data_dir if settings.identity is not None else ""
         self._is_mere_server = settings.identity is None
         self._noted_at: dict[Duplicated, float] = {}
         self._own_noted_at = -inf
@@ -80,20 +80,20 @@ class Duplicates:
             yield findings.DUPLICATE_KEY(
                 f"a second {self._node_id} with the same key{_at(one.refused for one in kept)} is refused by "
                 f"{_listed(one.by for one in kept)}; this machine was there first. "
-                f"On whichever is the copy, {self._cure('DATA_DIR')}",
+                f"On whichever is the copy, {self._cure()}",
                 subject="kept",
             )
         if not own and self._own_noted_at < overtaken_at and now < overtaken_at + OVERTAKEN_S:
             yield findings.DUPLICATE_KEY(
                 f"two machines announce themselves as {self._node_id} with the same key, and neither is refused. "
-                f"On the copy, {self._cure('DATA_DIR')}"
+                f"On the copy, {self._cure()}"
             )
         for node in sorted({one.node for one in recent} - {self._node_id}):
             of_node = [one for one in recent if one.node == node]
             yield findings.MEMBER_DUPLICATED(
                 f"two machines run as {node} with the same key: the first{_at(one.kept for one in of_node)} keeps its place, "
                 f"the second{_at(one.refused for one in of_node)} is refused by {_listed(one.by for one in of_node)}. "
-                f"Either may be the original. On the copy, {self._cure('DATA_DIR')}. Removing {node} would shut out both",
+                f"Either may be the original. On the copy, {self._cure()}. Removing {node} would shut out both",
                 subject=node,
             )
 
@@ -101,14 +101,15 @@ class Duplicates:
         stale = (self._node_id, by, is_refused_here)
         self._noted_at = {one: at for one, at in self._noted_at.items() if (one.node, one.by, one.is_refused_here) != stale}
 
-    def _cure(self, data_dir: str) -> str:
-        move = f"mv {data_dir} {data_dir}.copy"
+    def _cure(self, data_dir: str = "") -> str:
+        """data_dir: of this machine; empty: the copy may be another one, of any system."""
+        move = f"run `{command_for('move', data_dir, data_dir + '.copy')}`" if data_dir else "rename its data_dir"
         if self._is_mere_server:
-            return f"stop the node, run `{move}`, and add it to the mesh as a new node with another `node_id`"
+            return f"stop the node, {move}, and add it to the mesh as a new node with another `node_id`"
         if self.authority is not None:
             place = self.authority or "the authority"
-            return f"run `majula down && {move}`, then `majula join` with an invite from `majula invite NEW_NAME` at {place}"
-        return f"stop the node, run `{move}`, set another `node_id` in its file, and start it"
+            return f"run `majula down`, {move}, then `majula join` with an invite from `majula invite NEW_NAME` at {place}"
+        return f"stop the node, {move}, set another `node_id` in its file, and start it"
 
 
 def _at(hosts: Iterable[str]) -> str:

@@ -13,10 +13,10 @@ from collections.abc import Collection, Iterable, Sequence
 from fnmatch import fnmatchcase
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from itertools import chain
-from shlex import quote
 
 from majula.auth.remote_policy import is_shut_out
 from majula.errors import PermissionDenied
+from majula.system.terminal import shell_word
 from majula.tunnel.failures import Failure
 from majula.tunnel.request import split_target
 from majula.tunnel.settings import Exposed, Protocol, TunnelSettings
@@ -127,7 +127,7 @@ def _expose_command(target: str, nodes: Iterable[str]) -> str:
             ip_address(host.strip("[]"))
         except ValueError:
             host = "ADDRESS"  # a name: the operator there decides which of its addresses to expose
-    return f"majula expose {host}:{port} " + " ".join(f"--to {quote(node)}" for node in nodes)
+    return f"majula expose {host}:{port} " + " ".join(f"--to {shell_word(node)}" for node in nodes)
 
 
 def _reached(address: str) -> IPv4Address | IPv6Address:

@@ -150,8 +150,8 @@ def test_copy_of_a_joined_machine_is_told_so_and_joins_by_the_cure_in_its_findin
         assert "home is not linked: another machine with the same key at 127.0.0.1" in twin.run("majula up --port $PORT")
         _await_text(home, "duplicate_key")
         _await_text(vps, "member_duplicated")
-        (cure,) = re.findall("`(majula down.*?)`", _await_text(twin, "duplicate_key"))
-        twin.run(cure)
+        (cure,) = re.findall("`(majula down)`, run `(.*?)`", _await_text(twin, "duplicate_key"))
+        twin.run(" && ".join(cure))
         assert "twin is linked to vps" in twin.run(JOIN, vps.invite("twin"))
         for name in ("home", "twin"):
             vps.run(f"majula ping {name}")

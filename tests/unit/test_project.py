@@ -266,6 +266,14 @@ def test_only_the_package_system_asks_which_system_this_is() -> None:
     assert [f"{path.relative_to(ROOT)}:{line}" for path in files for line in questions_for_the_system(path)] == []
 
 
+def test_commands_and_hints_use_the_terminal_of_the_system() -> None:
+    """On Windows `isatty` is true for NUL, and cmd does not know the quotes of `shlex`."""
+    exempt = {"majula.runner.service", "majula.runner.single", "majula.transfer.settings"}
+    names = {module_name(path): path for path in sources(*FOLDERS.values())}
+    shared = [name for name in names if not (is_linux_only(name) or name.startswith("majula.system") or name in exempt)]
+    assert [name for name in shared if re.search(r"isatty\(|\bshlex\b", names[name].read_text())] == []
+
+
 @pytest.mark.parametrize("text", ["sys.platform", "os.name == 'nt'", "platform.system()", "from sys import platform"])
 def test_question_for_the_system_is_found(tmp_path: Path, text: str) -> None:
     (path := tmp_path / "module.py").write_text(text)

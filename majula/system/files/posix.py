@@ -159,6 +159,6 @@ def quoted(path: Path | str) -> str:
     return quote(str(path))
 
 
-def command_for(action: Literal["copy", "move"], source: Path, target: Path) -> str:
+def command_for(action: Literal["copy", "move"], source: Path | str, target: Path | str) -> str:
     """The command that the user is told to run."""
     return f"{'cp -p' if action == 'copy' else 'mv'} {quoted(source)} {quoted(target)}"

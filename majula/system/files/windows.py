@@ -311,6 +311,6 @@ def quoted(path: Path | str) -> str:
     return f'"{path}"'
 
 
-def command_for(action: Literal["copy", "move"], source: Path, target: Path) -> str:
+def command_for(action: Literal["copy", "move"], source: Path | str, target: Path | str) -> str:
     """cmd and PowerShell both know these names."""
     return f"{action} {quoted(source)} {quoted(target)}"

@@ -57,6 +57,12 @@ __all__ = [
     "make_output_blocking",
     "may_be_full",
     "on_stop_signals",
+    "shell_word",
     "take_over",
     "without_echo",
 ]
+
+
+def shell_word(text: str) -> str:
+    """One word of a command, as the user would type it."""
+    return command_line([text])

@@ -209,7 +209,8 @@ def test_texts_tell_the_machines_apart_and_have_the_cure() -> None:
     assert kept.text.startswith("a second home with the same key at 192.0.2.2 is refused by vps; this machine was there first")
     assert copy.text.startswith("this machine is refused as a copy of home: another one with the same key at 192.0.2.1")
     assert "the first at 192.0.2.1 keeps its place, the second at 192.0.2.2 is refused" in witness.text
-    assert "`majula down && mv '/my data' '/my data'.copy`" in copy.text
+    assert "run `majula down`, run `mv '/my data' '/my data.copy'`" in copy.text
+    assert all("rename its data_dir" in one.text for one in (kept, witness))  # that machine may have another system
     assert all("`majula join`" in one.text for one in (kept, copy, witness))
     assert len(f"router: {kept.text}") <= 256
 

@@ -13,11 +13,13 @@ from majula.api.cli import node as node_commands
 from majula.api.cli.reference import render
 from majula.config import load_node_config, rules
 from majula.errors import ConfigError, InvalidRequest
+from majula.identity.operations import invite_command
 from majula.runner import machine
 from majula.runner.exits import WRONG_SYSTEM, NodeExit
-from majula.system import HAS_ALL_PARTS
+from majula.system import HAS_ALL_PARTS, files, terminal
 from majula.testing import Mesh, Node, SyncNode
 from majula.testing.processes import descendants, is_alive
+from tests.unit.system.access import open_to_all
 
 
 def test_every_command_can_be_loaded() -> None:
@@ -88,3 +90,10 @@ async def test_mesh_of_single_nodes_carries_a_call(monkeypatch) -> None:
 def test_blocking_node_serves_a_client() -> None:
     with SyncNode(extra="processes: single") as node:
         assert node.connect().call("echo", {"a": 1}, provider="init") == {"echo": {"a": 1}}
+
+
+def test_hints_are_for_the_shell_of_the_system(tmp_path: Path) -> None:
+    assert invite_command("pi-*") == f"majula invite {terminal.QUOTE}pi-*{terminal.QUOTE}"
+    (file := tmp_path / "node.yaml").write_text("node_id: n\ntoken: hG7wKq2ZpL9xVbN4mT1cRd")
+    (warning,) = load_node_config(open_to_all(file), directory=tmp_path).warnings
+    assert f"run `{files.exposure(file).command}`" in warning
