@@ -31,6 +31,9 @@ MAX_PROBLEMS = 100
 SECRET_KEYS = ("token", "password")
 """Keys whose values never appear in a message."""
 
+ESCAPE_ADVICE = "in double quotes, \\ begins an escape: write a path with \\ in single quotes"
+"""For a value with a control character, as `"D:\\new\\table"` has."""
+
 
 @dataclass(frozen=True, slots=True)
 class Mark:
@@ -227,7 +230,10 @@ def _build(node: yaml.Node, problems: Problems, *, is_secret: bool = False) -> L
             found.value = _plain(node.value) if node.style is None else _quoted(node.value)
             found.as_text = node.value if node.value in _CAPITAL_BOOLEANS else ""
         except ValueError as error:
-            problems.add(found.mark, "this value must be text in quotes" if is_secret else str(error))
+            if node.style == '"':
+                problems.add(found.mark, f"{'control characters are not allowed' if is_secret else error}; {ESCAPE_ADVICE}")
+            else:
+                problems.add(found.mark, "this value must be text in quotes" if is_secret else str(error))
             found.is_broken = True
     return found
 

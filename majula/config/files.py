@@ -11,22 +11,24 @@ import re
 import socket
 import stat
 from collections.abc import Mapping
-from pathlib import Path
+from pathlib import Path, PureWindowsPath
 
 import msgspec
 
-from majula.config.document import MAX_BYTES, quote
+from majula.config.document import ESCAPE_ADVICE, MAX_BYTES, quote
 from majula.datadir import load_file, store_new_file
 from majula.errors import ConfigError, Conflict, DiskFull
 from majula.identity.settings import AUTHORITY_REGISTER, NODE_CERTIFICATE
 from majula.storage import DISK_FAULTS, sync_directory
-from majula.system import files
+from majula.system import HAS_WINDOWS_PATHS, files
 from majula.wire.saved_text import decode_saved, is_utf16
 
 MAX_SECRET_BYTES = 4_096
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,128}")
 _HOME = re.compile(rf"~([^/{re.escape(os.sep)}]*)")
 _VARIABLE = re.compile(r"\$(?:([A-Za-z_][A-Za-z0-9_]*)|\{([^}]+)\})")
+_PERCENT_VARIABLE = re.compile(r"%([A-Za-z_][\w()]*)%")
+_CONTROL = re.compile(r"[\x00-\x1f]")
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
@@ -77,11 +79,11 @@ def expanded(text: str, base: Path, environment: Mapping[str, str], uid: int) ->
     Earlier versions took all characters literally: what exists under the literal name stays in use.
 
     Raises:
-        ValueError: a variable is not set, there is no such user, or a drive has no root.
+        ValueError: a variable is not set, there is no such user, or as `_check_for_windows`.
     """
-    if Path(text).drive and not Path(text).root:  # Windows keeps a working directory for each drive
-        raise ValueError(f"{quote(text)} has no backslash after its drive: write the whole path")
     literal = base / text
+    if HAS_WINDOWS_PATHS:
+        _check_for_windows(text, literal, environment)
     if not (text.startswith("~") or "$" in text) or os.path.lexists(literal):
         return literal
     home = ""
@@ -101,6 +103,20 @@ def expanded(text: str, base: Path, environment: Mapping[str, str], uid: int) ->
         return environment[name]
 
     return base / (home + _VARIABLE.sub(value, text))
+
+
+def _check_for_windows(text: str, literal: Path, environment: Mapping[str, str]) -> None:
+    """Raises ValueError for a path that would lead elsewhere than its author means."""
+    written = PureWindowsPath(text)
+    has_no_root = bool(written.drive) and not written.root  # Windows keeps a working directory for each drive
+    if _CONTROL.search(text) or (has_no_root and not text.isprintable()):
+        raise ValueError(f"expected a path, got {quote(text)}; {ESCAPE_ADVICE}")
+    if has_no_root:
+        raise ValueError(f"{quote(text)} has no backslash after its drive: write the whole path")
+    for found in _PERCENT_VARIABLE.finditer(text):
+        is_variable = found.start() == 0 or found[1].upper() in environment  # else it may be a name, as in `caf%C3%A9`
+        if is_variable and not os.path.lexists(literal):
+            raise ValueError(f"{quote(found[0])} is not replaced in this file: write {quote('${' + found[1] + '}')}")
 
 
 def file_signature(path: Path | None) -> tuple[int, int, int] | None:

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 from msgspec import Meta
 
 from majula.auth.scopes import parse_scope
-from majula.config.document import quote
+from majula.config.document import ESCAPE_ADVICE, quote
 from majula.errors import InvalidRequest
 from majula.store.operations import name_problem
 from majula.topics.names import check_pattern
@@ -115,7 +115,7 @@ def path(value: object) -> str:
     """A path of the file system; relative ones start at the working directory of the node."""
     text = _text(value, "a path")
     if not text or "\n" in text:
-        raise ValueError(f"expected a path, got {quote(text)}")
+        raise ValueError(f"expected a path, got {quote(text)}" + (f"; {ESCAPE_ADVICE}" if text else ""))
     return text
 
 

@@ -26,6 +26,9 @@ NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.get(sys.
 HAS_ALL_PARTS: Final = sys.platform == "linux"
 """Whether a node can have a process for each role, nginx and mapped paths."""
 
+HAS_WINDOWS_PATHS: Final = sys.platform == "win32"
+"""Whether paths have backslashes and no control characters, and users write variables in them as `%NAME%`."""
+
 RUNS_NODES: Final = sys.platform in ("linux", "darwin", "win32")
 """On other systems only clients run."""
 
