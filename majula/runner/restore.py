@@ -89,8 +89,9 @@ def place_files(options: RestoreOptions) -> tuple[Manifest, NodeConfig, dict[str
     file, data_dir = folders.node_file(), folders.data_dir()
     _refuse_a_node(file, data_dir)
     try:
-        with ExitStack() as held, ExitStack() as undo:
-            _make_folder(data_dir, undo)
+        # Windows removes no folder with an open file, so the folders go after the lock.
+        with ExitStack() as made, ExitStack() as held, ExitStack() as undo:
+            _make_folder(data_dir, made)
             held.callback(DirectoryLock(data_dir).release)
             _refuse_a_node(file, data_dir)  # another command may have had the lock first
             undo.callback(_empty, data_dir)
@@ -107,6 +108,7 @@ def place_files(options: RestoreOptions) -> tuple[Manifest, NodeConfig, dict[str
                 sync_directory(data_dir)
                 _put(file, text, undo)
                 undo.pop_all()
+                made.pop_all()
     except KeyboardInterrupt:
         outcome = f"; the files are restored, and `{_up_command(options)}` starts the node" if file.exists() else UNCHANGED
         print(f"\nmajula: interrupted{outcome}", file=sys.stderr)

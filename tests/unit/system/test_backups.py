@@ -14,6 +14,7 @@ from majula.config.files import replace_file
 from majula.raft.store import Store, read_state
 from majula.runner import archive
 from majula.runner.backup import BackupOptions, backup
+from majula.runner.exits import NodeExit
 from majula.runner.restore import RestoreOptions, place_files
 from majula.storage import write_file
 from majula.system import files
@@ -83,3 +84,15 @@ def test_no_entry_of_an_archive_leaves_its_folder(tmp_path, name):
         else:
             archive.unpack(source, stage)
     assert sorted(tmp_path.iterdir()) == [path, stage]
+
+
+@pytest.mark.parametrize("text", [b"node_id: n\nno_such_key: 1\n", None], ids=["invalid configuration", "no archive"])
+def test_a_refused_restore_leaves_nothing(enter, tmp_path, text):
+    home, path = enter("bob"), tmp_path / "a.tar"
+    if text is None:
+        path.write_bytes(b"no archive")
+    else:
+        written(path, {archive.NODE_FILE: text}, directory="/")
+    with pytest.raises(NodeExit, match="nothing was changed"):
+        place_files(RestoreOptions(str(path)))
+    assert list(home.rglob("*")) == []

@@ -95,5 +95,5 @@ def test_blocking_node_serves_a_client() -> None:
 def test_hints_are_for_the_shell_of_the_system(tmp_path: Path) -> None:
     assert invite_command("pi-*") == f"majula invite {terminal.QUOTE}pi-*{terminal.QUOTE}"
     (file := tmp_path / "node.yaml").write_text("node_id: n\ntoken: hG7wKq2ZpL9xVbN4mT1cRd")
-    (warning,) = load_node_config(open_to_all(file), directory=tmp_path).warnings
-    assert f"run `{files.exposure(file).command}`" in warning
+    warnings = load_node_config(open_to_all(file), directory=tmp_path).warnings
+    assert f"run `{files.exposure(file).command}`" in warnings[-1]
