@@ -8,6 +8,7 @@ from majula.config.moving import former_listeners
 from majula.config.schema import Channel, Gateway, NodeConfig
 from majula.config.signaling_server import ServerNode, server_of
 from majula.config.values import is_loopback, split_address
+from majula.system import HAS_WINDOWS_PATHS
 
 
 def reachable(config: NodeConfig) -> tuple[str, ...]:
@@ -68,7 +69,7 @@ def _gateway(entry: Gateway, run_dir: str) -> list[str]:
     if address is not None:
         found.append(f"native port {shown_address(*address)}: {_tcp(entry, address[0])}")
     path = entry.native.unix_path
-    if path is not None and path.startswith(f"{run_dir}/"):
+    if path is not None and (HAS_WINDOWS_PATHS or path.startswith(f"{run_dir}/")):  # Windows has no chmod
         found.append(f"native port {path}: the node's own user only, with all permissions")
     elif path is not None:
         other = "every user" if entry.auth == "none" else "users with a token"

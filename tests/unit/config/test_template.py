@@ -11,6 +11,7 @@ from msgspec import Struct, inspect
 
 from majula.config.check import check_file
 from majula.config.plain import with_defaults
+from majula.config.reach import reachable
 from majula.config.reference import unwrapped
 from majula.config.schema import NodeConfig
 from majula.config.signaling_server import SignalingServerConfig
@@ -176,3 +177,9 @@ def test_file_that_cannot_be_read_is_a_problem(files: Files) -> None:
 
 def test_complete_configuration_of_a_server_has_the_names_of_its_file() -> None:
     assert with_defaults(SignalingServerConfig())["websocket"]["max_message_size"] == 4096
+
+
+def test_user_of_windows_is_not_told_of_chmod(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("majula.config.reach.HAS_WINDOWS_PATHS", True)
+    config = files.load("node_id: n\nmajula_servers: [{port: 1, native: {unix: /srv/m.sock}}]").config
+    assert "native port /srv/m.sock: the node's own user only, with all permissions" in reachable(config)
