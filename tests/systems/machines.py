@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -18,6 +19,7 @@ HERE = Path(__file__).parent
 REPOSITORY = HERE.parents[1]
 WINE_FOLDER = Path(os.environ.get("WINE_FOLDER", REPOSITORY / "build/wine")).absolute()
 PATIENCE_S = 300
+MAJULA = "from majula.api.cli.start import main; main()"
 
 SYSTEMS = ("macos", "windows") if sys.platform == "linux" else ("native",)
 """On a real Mac or Windows machine, both ends of a test are of that system."""
@@ -40,12 +42,12 @@ class Machine:
         folders = {"HOME": "", "LOCALAPPDATA": "local", "MAJULA_RUN_ROOT": "r", "TMPDIR": "t"}
         self._variables = {name: f"{drive}{folder / below}" for name, below in folders.items()}
 
-    def start(self, code: str, *arguments: str, folder: Path | None = None) -> subprocess.Popen[str]:
-        """Run Python code. It sets the variables itself, because Wine would replace some."""
+    def start(self, code: str, *arguments: str, folder: Path | None = None, **streams: Any) -> subprocess.Popen:
+        """Run Python code. It sets the variables itself, because Wine would replace some. streams: arguments of `Popen`."""
         program = f"import os; os.environ.update({self._variables!r}); {code}"
         command = [*_PYTHONS[self.system], "-P", "-c", program, *arguments]
         with self._errors.open("ab") as errors:  # no pipe: under Wine, a node in the background would keep it open
-            streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": errors, "errors": "replace"}
+            streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": errors, "errors": "replace"} | streams
             return subprocess.Popen(command, cwd=folder or self.folder, env=self._environment, **streams)
 
     def python(self, code: str, *arguments: str, given: str = "", folder: Path | None = None) -> str:
@@ -60,10 +62,13 @@ class Machine:
 
     def majula(self, line: str, given: str = "") -> str:
         self.last_line = line
-        return self.python("from majula.api.cli.start import main; main()", *line.split(), given=given)
+        return self.python(MAJULA, *line.split(), given=given)
 
     def status(self) -> dict:
         return json.loads(self.majula("status --json"))
+
+    def address(self) -> str:
+        return next(line["address"] for line in self.status()["addresses"] if line["address"].startswith("unix:"))
 
     def logs(self) -> list[Path]:
         return list(self.folder.rglob("node.log"))

@@ -6,6 +6,7 @@ import sys
 import majula
 
 HOUR_MS = 3_600_000  # no duty ends because the machine is busy
+PATIENCE_S = 300
 
 
 async def main() -> None:
@@ -21,9 +22,15 @@ async def main() -> None:
             async with client.election(group, base_overtime_ms=HOUR_MS) as duty:
                 return duty.token
 
+        async def link_to(node: str) -> str:
+            return (await client.connect_to_node(node, timeout_s=PATIENCE_S)).protocol
+
+        async def reverse(content: bytes) -> bytes:
+            return content[::-1]
+
         await client.subscribe("questions", echo, sync=True)
-        await client.register("ask", ask, sync=True)
-        await client.register("take_over", take_over, sync=True)
+        for function in (ask, take_over, link_to, reverse):
+            await client.register(function.__name__, function, sync=True)
         print("ready", flush=True)
         await asyncio.to_thread(sys.stdin.read)
 

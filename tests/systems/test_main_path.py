@@ -8,17 +8,24 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+import re
+import socket
 import sys
 import tarfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
+from urllib.parse import urljoin
 
+import aiohttp
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 import majula
+from majula.proxy.installation import find_nginx
 from majula.testing import free_ports
 from tests.crashes import unwatch_log, watch_log
-from tests.systems.machines import HERE, PATIENCE_S, REPOSITORY, SYSTEMS, Machine, running
+from tests.systems.machines import HERE, MAJULA, PATIENCE_S, REPOSITORY, SYSTEMS, Machine, running
 from tests.systems.program import HOUR_MS
 
 CONTENT = b"\r\n\n\x1a" + random.randbytes(300_000)  # text mode would change these, or end at them
@@ -41,6 +48,13 @@ def server(system: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ma
 def laptop(system: str, server: Machine, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     invite = json.loads(server.majula("invite laptop --json"))["invitation"]
     yield from serving(Machine(system, tmp_path_factory.mktemp("l")), "join --token -", invite)
+
+
+@pytest.fixture
+def desktop(server: Machine, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
+    """Another member. Like the laptop, it has no channel that others could dial."""
+    invite = json.loads(server.majula("invite desktop --json"))["invitation"]
+    yield from serving(Machine("native", tmp_path_factory.mktemp("o")), "join --single --token -", invite)
 
 
 def serving(machine: Machine, line: str, given: str = "") -> Iterator[Machine]:
@@ -66,7 +80,7 @@ def program(laptop: Machine) -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def address(server: Machine) -> str:
-    return next(line["address"] for line in server.status()["addresses"] if line["address"].startswith("unix:"))
+    return server.address()
 
 
 @pytest.fixture
@@ -77,12 +91,26 @@ async def client(address: str, program: None) -> AsyncIterator[majula.Client]:
         yield connected
 
 
+def is_windows(system: str) -> bool:
+    return system == "windows" or sys.platform == "win32"
+
+
 async def until_program_answers(client: majula.Client) -> None:
     """It connects again by itself."""
     async with asyncio.timeout(PATIENCE_S):
         while True:
             with suppress(majula.MajulaError):
                 assert await client.call("ask", "double") == 42
+                return
+            await asyncio.sleep(0.1)
+
+
+async def until_linked(client: majula.Client, way: str) -> None:
+    """Until the only link of this client's node to the laptop is one of KCP."""
+    async with asyncio.timeout(PATIENCE_S):
+        while True:
+            links = await client.links()
+            if [(one.protocol, one.way) for one in links if (one.peer, one.state) == ("laptop", "up")] == [("kcp", way)]:
                 return
             await asyncio.sleep(0.1)
 
@@ -114,9 +142,8 @@ def test_laptop_joins_as_one_process_with_its_files_in_the_usual_folder(system: 
     status = laptop.status()
     assert status["state"] == "serving"
     assert len({role["pid"] for role in status["roles"]}) == 1
-    is_windows = system == "windows" or sys.platform == "win32"
     (file,) = laptop.folder.rglob("majula.yaml")
-    assert file.is_relative_to(laptop.folder / ("local" if is_windows else "Library"))
+    assert file.is_relative_to(laptop.folder / ("local" if is_windows(system) else "Library"))
 
 
 async def test_publications_pass_in_each_direction(client: majula.Client) -> None:
@@ -147,6 +174,76 @@ async def test_tunnels_carry_bytes_in_each_direction(client: majula.Client, lapt
             writer.write_eof()
             assert await reader.read() == CONTENT[::-1]
             writer.close()
+
+
+async def test_link_to_another_member_becomes_direct_and_carries_a_call(client: majula.Client, desktop: Machine) -> None:
+    assert await client.call("link_to", "desktop") == "kcp"
+    async with majula.connect(await asyncio.to_thread(desktop.address), timeout_s=PATIENCE_S) as other:
+        await until_linked(other, "direct")
+        carried_bytes = 0
+        async with asyncio.timeout(PATIENCE_S):
+            while carried_bytes < len(CONTENT):  # the path and the link's figures follow a moment later
+                assert await other.call("reverse", CONTENT) == CONTENT[::-1]
+                await asyncio.sleep(0.2)
+                (link,) = (one for one in await other.links() if one.peer == "laptop")
+                carried_bytes = min(link.sent_bytes, link.received_bytes)
+
+
+async def test_proxy_command_connects_ssh_to_a_port_of_the_server(system: str, client: majula.Client, laptop: Machine) -> None:
+    async def greet_and_reverse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"SSH-2.0-test\r\n")
+        writer.write((await reader.read())[::-1])
+        writer.close()
+
+    def talk_by_pipes(*words: str) -> bytes:
+        with laptop.start(MAJULA, *words, errors=None) as proxy:
+            answer, _ = proxy.communicate(CONTENT, timeout=PATIENCE_S)
+        assert proxy.returncode == 0, laptop.last_words()
+        return answer
+
+    def talk_by_passed_socket(*words: str) -> bytes:
+        ssh, output = socket.socketpair()
+        with ssh, output, laptop.start(MAJULA, *words, stdout=output) as proxy:
+            assert proxy.wait(PATIENCE_S) == 0, laptop.last_words()
+            _, (descriptor,), _, _ = socket.recv_fds(ssh, 1, 1)
+        with socket.socket(fileno=descriptor) as connection, connection.makefile("rb") as answer:
+            connection.settimeout(PATIENCE_S)
+            connection.sendall(CONTENT)
+            connection.shutdown(socket.SHUT_WR)
+            return answer.read()
+
+    async with await asyncio.start_server(greet_and_reverse, "127.0.0.1", 0) as listening:
+        port = listening.sockets[0].getsockname()[1]
+        await client.expose(str(port))
+        talk = talk_by_pipes if is_windows(system) else talk_by_passed_socket
+        assert await asyncio.to_thread(talk, "ssh", "--proxy", f"server:{port}") == b"SSH-2.0-test\r\n" + CONTENT[::-1]
+
+
+@pytest.mark.skipif(sys.platform != "linux" or not find_nginx(), reason="needs nginx, at a server on Linux")
+async def test_visitor_of_the_server_reaches_a_web_service_of_the_laptop(server: Machine, laptop: Machine) -> None:
+    async def page(_: web.Request) -> web.Response:
+        return web.Response(body=CONTENT)
+
+    http, https = free_ports(2)
+    await asyncio.to_thread(server.majula, f"proxies enable --http 127.0.0.1:{http} --https 127.0.0.1:{https}")
+    await asyncio.to_thread(server.majula, "allow laptop serve:photos.test")
+    async with RawTestServer(page, host="127.0.0.1") as service, aiohttp.ClientSession() as visitor:
+        url = await asyncio.to_thread(laptop.majula, f"serve {service.port} --at server --host photos.test")
+        assert url == f"http://photos.test:{http}/\n"
+        async with visitor.get(f"http://127.0.0.1:{http}/", headers={"Host": "photos.test"}) as answer:
+            assert await answer.read() == CONTENT
+
+
+async def test_console_has_its_page_and_scripts_and_its_address_signs_in(laptop: Machine) -> None:
+    url, _, secret = (await asyncio.to_thread(laptop.majula, "console --no-browser")).strip().partition("#sign-in=")
+    async with aiohttp.ClientSession(raise_for_status=True) as browser:
+        async with browser.get(url) as page:
+            assert page.content_type == "text/html"
+            (source,) = re.findall(r'src="(\S*app\.js)"', await page.text())
+        async with browser.get(urljoin(str(page.url), source)) as script:  # a browser runs no module of another type
+            assert script.content_type == "text/javascript"
+    async with majula.connect(f"ws://127.0.0.1:{laptop.port}", token=secret, timeout_s=PATIENCE_S) as signed_in:
+        assert (await signed_in.info()).node == "laptop"
 
 
 async def test_store_of_the_laptop_takes_a_job_of_the_server(client: majula.Client, laptop: Machine) -> None:
@@ -205,6 +302,14 @@ async def test_restarted_node_has_its_job_and_its_key(client: majula.Client, lap
     assert (await jobs.get()).payload == {"photo": 7}
     await worker.drain()
     assert (await client.raft("orders").get("nuts")).value == 7
+
+
+async def test_relay_carries_a_call_when_the_channel_fails(client: majula.Client, laptop: Machine) -> None:
+    (closed,) = free_ports(1)
+    await asyncio.to_thread(laptop.majula, f"config apply --set channels.public.remote_addr=127.0.0.1:{closed}")
+    await until_linked(client, "relayed")
+    await until_program_answers(client)
+    assert await client.call("reverse", CONTENT) == CONTENT[::-1]
 
 
 def test_down_leaves_no_process(laptop: Machine) -> None:
