@@ -16,7 +16,6 @@ import time
 from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
 from math import inf
-from random import Random
 from typing import Any, assert_never
 
 from majula import roles
@@ -97,7 +96,7 @@ class GatewayActor(MajulaActor):
             directory=self,
             wake=self.wake,
             wall_clock=time.time,
-            random=Random(secrets.randbits(64)),  # noqa: S311 - for the public function `randint`, not for a secret
+            random=secrets.SystemRandom(),  # else the answers of `randint` would give away the ids of other clients' writes
             now=now,
         )
         self._exchange = TableExchange(role=self.role, incarnation=self.incarnation, random32=secrets.randbits(32), now=now)
