@@ -38,8 +38,9 @@ from majula.raft.splits import SPLIT, Claim
 from majula.raft.sqlite import FULL_SYNCS, SPARE_BYTES, LogTable, free_bytes, placed_crc, shrink
 from majula.raft.state import IDS_KEPT, Remembered, State, StateWrite, Summary, Sweep, decode_part
 from majula.raft.wal import has_lost_commits
-from majula.storage import OpenDatabase, close_file, not_stored, read_file, sync_directory, write_file
+from majula.storage import not_stored, read_file, sync_directory, write_file
 from majula.system import files
+from majula.system.databases import OpenDatabase, close_file
 
 FORMAT: Final = 2
 FILE: Final = "raft.sqlite3"

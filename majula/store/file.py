@@ -25,11 +25,12 @@ import msgspec
 from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.raft.sqlite import FULL_SYNCS, placed_crc
 from majula.raft.wal import has_lost_commits
-from majula.storage import OpenDatabase, close_file, not_stored, other_case_of, sync_directory
+from majula.storage import not_stored, other_case_of, sync_directory
 from majula.store.lineage import Counter, is_foreign
 from majula.store.operations import Kind, accept_command
 from majula.store.progress import Progress
 from majula.system import files
+from majula.system.databases import OpenDatabase, close_file
 
 FORMAT: Final = 2
 TOTALS: Final = ""

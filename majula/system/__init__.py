@@ -9,6 +9,7 @@ or `windows`. `posix` has what the first two share.
 - `folders`: access to the files below a folder, which no name can leave.
 - `sockets`: local sockets that know their peer's user, and options of TCP and UDP.
 - `holders`: which process holds a lock file.
+- `databases`: the SQLite files that this process has open, whose POSIX locks any `close` would end.
 - `programs`: other processes: start, watch and end them. `services`: start a node with the user's session.
 - `terminal`: a command's standard streams, Ctrl-C, and the user's shell.
 - `clock`: a clock that goes on while the machine sleeps.

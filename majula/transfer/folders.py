@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from majula.errors import Conflict, DiskFull, InternalError, InvalidRequest, MajulaError, NotFound, Overloaded, PermissionDenied
-from majula.storage import close_file, is_open_database
+from majula.system.databases import close_file, is_open_database
 from majula.system.folders import (
     ROOT_ALIASES,
     free_bytes,

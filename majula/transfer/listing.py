@@ -9,7 +9,7 @@ import stat
 from blake3 import blake3
 
 from majula.errors import InvalidRequest, LimitReached
-from majula.storage import close_file
+from majula.system.databases import close_file
 from majula.system.folders import read_link, stored_bytes
 from majula.transfer.exclusions import Exclusions
 from majula.transfer.folders import (
