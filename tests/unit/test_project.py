@@ -246,7 +246,12 @@ def test_layer_contracts_hold() -> None:
 
 # --- systems
 
-_ASKS_FOR_THE_SYSTEM = {"sys": ("platform",), "os": ("name", "uname"), "platform": ("system", "uname", "platform")}
+_ASKS_FOR_THE_SYSTEM = {
+    "sys": ("platform", "getwindowsversion"),
+    "os": ("name", "uname"),
+    "platform": ("system", "uname", "platform", "mac_ver", "win32_ver"),
+    "psutil": ("LINUX", "MACOS", "POSIX", "WINDOWS"),
+}
 
 
 def questions_for_the_system(path: Path) -> Iterator[int]:
@@ -254,6 +259,10 @@ def questions_for_the_system(path: Path) -> Iterator[int]:
     for node in syntax(path):
         match node:
             case ast.Attribute(ast.Name(module), name) if name in _ASKS_FOR_THE_SYSTEM.get(module, ()):
+                yield node.lineno
+            case ast.alias(module, str()) if module in _ASKS_FOR_THE_SYSTEM:  # another name would hide the question
+                yield node.lineno
+            case ast.Call(ast.Name("hasattr" | "getattr"), [ast.Name("os" | "signal" | "socket" | "sys"), ast.Constant(), *_]):
                 yield node.lineno
             case ast.ImportFrom(module, names) if any(one.name in _ASKS_FOR_THE_SYSTEM.get(module, ()) for one in names):
                 yield node.lineno
@@ -274,7 +283,9 @@ def test_commands_and_hints_use_the_terminal_of_the_system() -> None:
     assert [name for name in shared if re.search(r"isatty\(|\bshlex\b", names[name].read_text())] == []
 
 
-@pytest.mark.parametrize("text", ["sys.platform", "os.name == 'nt'", "platform.system()", "from sys import platform"])
+@pytest.mark.parametrize(
+    "text", ["sys.platform", "os.name", "platform.system()", "from sys import platform", "import sys as s", "hasattr(os, 'fork')"]
+)
 def test_question_for_the_system_is_found(tmp_path: Path, text: str) -> None:
     (path := tmp_path / "module.py").write_text(text)
     assert list(questions_for_the_system(path)) == [1]

@@ -383,3 +383,16 @@ def test_command_expands_what_the_shell_does_not(cp, source):
     expected = ["a.log", "b.log", "[a].txt"] if IS_WINDOWS else ["*.log", "[a].txt"]
     assert [os.path.basename(start[2]) for start in cp("*.log", "[a].txt", "home:")] == expected
     assert cp("home:*", "~/a") == [("down", "home", "*", os.path.abspath(os.path.expanduser("~/a") if IS_WINDOWS else "~/a"))]
+
+
+# --- the kernel of Windows
+
+if IS_WINDOWS:
+
+    @pytest.mark.parametrize("name", [b"..", b"..\\secret", b"a\\b", b"a/b", b"C:secret", b"a:stream"])
+    def test_name_that_passed_no_check_is_still_no_path_or_stream_on_windows(source, name):
+        (source / "a").mkdir()
+        for path in (source / "a" / "b", source.with_name("secret")):
+            path.touch()
+        with closing_tree(Tree(str(source))) as tree, pytest.raises(OSError, match="Windows does not allow this name"):
+            tree.status((name,))

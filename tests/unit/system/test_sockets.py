@@ -129,11 +129,11 @@ if sys.platform == "win32":
 
     async def heard(reader: asyncio.StreamReader) -> bytes:
         try:
-            return await reader.read()
+            return await reader.read(1)  # a connection that is let in never ends
         except ConnectionError:
             return b""
 
-    @pytest.mark.parametrize("sent", [b"", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", bytes(31)])
+    @pytest.mark.parametrize("sent", [b"", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", bytes(31), bytes(32)])
     async def test_a_connection_without_the_secret_gets_nothing(path: Path, sent: bytes, monkeypatch) -> None:
         monkeypatch.setattr(windows_local, "PROOF_S", 0.05)
         with closing(await sockets.serve_local(asyncio.get_running_loop(), Echo, sockets.bind_local(path, 8), 8)):
