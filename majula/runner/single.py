@@ -23,7 +23,7 @@ from majula.runner.process import LOG_FILE
 from majula.runner.watchdog import TICK_S, Watchdog
 from majula.supervision import RestartBudget
 from majula.supervision.budget import BudgetLimits
-from majula.system import process
+from majula.system import process, terminal
 
 COMMAND = [sys.executable, "-P", "-m", "majula.runner.single_node"]
 
@@ -113,7 +113,7 @@ def run_watched(loaded: LoadedConfig, plan: Plan) -> int:
         plan=plan,
         drain_s=config.drain_s,
         started_at=time.monotonic() - process.age_s(),
-        is_terminal=os.isatty(2),
+        is_terminal=sys.stderr is not None and terminal.is_terminal(sys.stderr),
     )
     order = {
         "command": COMMAND,

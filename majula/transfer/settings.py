@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import posixpath
-import shlex
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -13,6 +12,7 @@ from majula.auth.remote_policy import RemoteRule, is_shut_out
 from majula.errors import InvalidRequest, PermissionDenied
 from majula.system import NAME
 from majula.system.folders import HAS_SHARES, spelling
+from majula.system.terminal import command_line
 from majula.transfer.own_files import OwnFiles
 
 PARTIAL, JOURNAL = b".majula-part", b".majula-journal"
@@ -126,7 +126,7 @@ class TransferSettings(Struct, frozen=True, kw_only=True):
         )
 
     def _how_to_share(self, folder: str, node: str, *, is_target: bool) -> str:
-        command = shlex.join(("majula", "share", folder, "--to", node or self.node_id)) + (" --write" if is_target else "")
+        command = command_line(("majula", "share", folder, "--to", node or self.node_id)) + (" --write" if is_target else "")
         return f"run `{command}` there" + (", in the folder to share" if folder == "." else "")
 
 
