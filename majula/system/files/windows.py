@@ -96,7 +96,9 @@ def open_private(path: Path | str, flags: int) -> int:
     """The file can be renamed or deleted while it is open, but not replaced."""
     access = _READ | _WRITE if flags & os.O_RDWR else _WRITE | _READ_ATTRIBUTES if flags & os.O_WRONLY else _READ
     creation = _OPEN_EXISTING if not flags & os.O_CREAT else _CREATE_NEW if flags & os.O_EXCL else _OPEN_ALWAYS
-    descriptor = _descriptor(patiently(lambda: _handle(path, access, creation, _NO_FOLLOW), _SHARING_VIOLATION), flags)
+    descriptor = descriptor_of(
+        patiently(lambda: open_handle(path, access, creation=creation, flags=_NO_FOLLOW), _SHARING_VIOLATION), flags
+    )
     try:
         if os.fstat(descriptor).st_file_attributes & stat.FILE_ATTRIBUTE_REPARSE_POINT and _is_link(path):
             raise OSError(errno.ELOOP, "It is a link", str(path))
@@ -115,7 +117,7 @@ def _is_link(path: Path | str) -> bool:
 
 def open_to_read(path: Path | str) -> int:
     """Unlike `open`, it does not fail while another process renames the file."""
-    return _descriptor(patiently(lambda: _handle(path, _READ, _OPEN_EXISTING, 0), _SHARING_VIOLATION), os.O_RDONLY)
+    return descriptor_of(patiently(lambda: open_handle(path, _READ), _SHARING_VIOLATION))
 
 
 def read_bytes(path: Path) -> bytes:
@@ -124,14 +126,18 @@ def read_bytes(path: Path) -> bytes:
         return file.read()
 
 
-def _handle(path: Path | str, access: int, creation: int, flags: int) -> int:
-    handle: int = _create_file(_name(path), access, _SHARE_ALL, byref(private_attributes(is_folder=False)), creation, flags, None)
+def open_handle(
+    path: Path | str, access: int, *, shared: int = _SHARE_ALL, creation: int = _OPEN_EXISTING, flags: int = 0
+) -> int:
+    """`CreateFileW`; a new file is private. `_winapi.CreateFile` of an early Python 3.11 finds only paths in ASCII."""
+    handle: int = _create_file(_name(path), access, shared, byref(private_attributes(is_folder=False)), creation, flags, None)
     if handle == HANDLE(-1).value:
         raise last_error(path)
     return handle
 
 
-def _descriptor(handle: int, flags: int) -> int:
+def descriptor_of(handle: int, flags: int = 0) -> int:
+    """A descriptor in binary mode that owns the handle. flags: may have `O_APPEND`."""
     try:
         return msvcrt.open_osfhandle(handle, os.O_NOINHERIT | flags & os.O_APPEND)
     except OSError:
@@ -184,7 +190,7 @@ def _exposure(path: Path | str, access: windows_acl.Access) -> Exposure | None:
 def _access(file: Path | str | int, *, allows_reading: bool = False) -> windows_acl.Access:
     if isinstance(file, int):
         return windows_acl.access_of(msvcrt.get_osfhandle(file), allows_reading=allows_reading)
-    handle = _handle(file, _READ_CONTROL, _OPEN_EXISTING, _ALSO_FOLDERS)
+    handle = open_handle(file, _READ_CONTROL, flags=_ALSO_FOLDERS)
     try:
         return windows_acl.access_of(handle, allows_reading=allows_reading)
     finally:

@@ -10,7 +10,6 @@ import sys
 
 assert sys.platform == "win32"
 
-import _winapi
 import contextlib
 import errno
 import glob
@@ -20,7 +19,7 @@ import stat
 from collections.abc import Iterator
 from typing import Final
 
-from majula.system.files.windows import patiently
+from majula.system.files.windows import descriptor_of, open_handle, patiently
 from majula.system.folders import windows_nt as nt
 from majula.system.folders.names import problem_on_windows
 
@@ -31,7 +30,7 @@ HAS_LINKS: Final = False
 ROOT_ALIASES: Final[tuple[str, ...]] = ()
 
 _NAME_SURROGATE: Final = 0x20000000  # in the tag of a reparse point: it leads to another name
-_SHARE_ALL, _ALSO_FOLDERS = 0x7, 0x02000000
+_ALSO_FOLDERS: Final = 0x02000000
 _ACCESS_DENIED, _SHARING_VIOLATION = 5, 32
 _NO_LINKS: Final = "links and junctions are not copied on Windows"
 _READ_ONLY: Final = stat.FILE_ATTRIBUTE_READONLY
@@ -96,12 +95,7 @@ def _is_mount(path: str) -> bool:
 
 
 def open_root(path: str) -> int:
-    try:
-        handle = _winapi.CreateFile(path, nt.TRAVERSE | nt.ALWAYS, _SHARE_ALL, 0, _winapi.OPEN_EXISTING, _ALSO_FOLDERS, 0)
-    except OSError as error:
-        error.filename = path
-        raise
-    return nt.descriptor_of(handle)
+    return descriptor_of(open_handle(path, nt.TRAVERSE | nt.ALWAYS, flags=_ALSO_FOLDERS))
 
 
 def open_folder(parent: int, name: bytes) -> int:

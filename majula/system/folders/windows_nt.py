@@ -21,7 +21,8 @@ from ctypes import byref, c_void_p
 from ctypes.wintypes import BOOLEAN, HANDLE, LONG, ULONG, USHORT
 from typing import Final
 
-from majula.system.files.windows_acl import close_handle, declared, last_error, private_attributes
+from majula.system.files.windows import descriptor_of
+from majula.system.files.windows_acl import declared, last_error, private_attributes
 
 # Rights.
 READ, WRITE, DELETE, READ_ACL = 0x120089, 0x120116, 0x10000, 0x20000
@@ -100,15 +101,6 @@ def _open(folder: int, name: bytes, rights: int, options: int, *, flags: int, ac
     rights, options = rights | ALWAYS, options | _BLOCKING
     _check(_create(byref(handle), rights, byref(target), _result(), None, 0, _SHARE_ALL, action, options, None, 0), name)
     return descriptor_of(handle.value or 0, flags)
-
-
-def descriptor_of(handle: int, flags: int = 0) -> int:
-    """A descriptor in binary mode that owns the handle."""
-    try:
-        return msvcrt.open_osfhandle(handle, os.O_NOINHERIT | flags & os.O_APPEND)
-    except OSError:
-        close_handle(handle)
-        raise
 
 
 def _utf16(name: bytes) -> bytes:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from majula.system import files
+from majula.system.files.windows import open_handle
 
 HAS_SIGNALS: Final[bool] = False
 KILL: Final[int] = signal.SIGTERM
@@ -82,7 +83,7 @@ def hand_over(module: str, arguments: Sequence[str]) -> NoReturn:
 def alone(folder: Path) -> Iterator[None]:
     """By an empty file that only one can open for writing. Unlike a lock, that passes to a child with the handle."""
     try:
-        handle = _winapi.CreateFile(str(folder / "turn"), _winapi.GENERIC_WRITE, _SHARE_READING, 0, _OPEN_ALWAYS, 0, 0)
+        handle = open_handle(folder / "turn", _winapi.GENERIC_WRITE, shared=_SHARE_READING, creation=_OPEN_ALWAYS)
     except OSError as error:
         if error.winerror == _SHARING_VIOLATION:
             raise BlockingIOError(errno.EAGAIN, "Another process has the turn") from error

@@ -48,7 +48,7 @@ def test_program_that_takes_over_gets_the_arguments_and_a_free_turn_and_gives_th
         "import pathlib, sys\nfrom majula.system.programs import alone\nwith alone(pathlib.Path(sys.argv[1])): sys.exit(7)"
     )
     (tmp_path / "successor.py").write_text(successor)
-    (folder := tmp_path / "a b").mkdir()
+    (folder := tmp_path / "Zoë Müller").mkdir()
     with python(
         f"with programs.alone(Path({str(folder)!r})): programs.hand_over('successor', [{str(folder)!r}])", tmp_path
     ) as one:
