@@ -85,7 +85,7 @@ def _is_mount(path: str) -> bool:
     """`realpath` has resolved all junctions, apart from those that are the only path of a disk."""
     folder, name = os.path.split(path)
     try:
-        with _closing(open_root(folder)) as parent, _closing(nt.open_at(parent, os.fsencode(name), 0, nt.NO_FOLLOW)) as itself:
+        with _closing(open_root(folder)) as parent, _closing(nt.open_for_status(parent, os.fsencode(name))) as itself:
             return nt.reparse_tag(itself) == stat.IO_REPARSE_TAG_MOUNT_POINT
     except OSError:
         return False
@@ -158,7 +158,7 @@ def can_read(folder: int) -> bool:
 
 
 def status_at(folder: int, name: bytes) -> os.stat_result:
-    with _closing(nt.open_at(folder, name, 0, nt.NO_FOLLOW)) as itself:
+    with _closing(nt.open_for_status(folder, name)) as itself:
         return status_of_open(itself)
 
 

@@ -27,7 +27,8 @@ from majula.system.files.windows_acl import declared, last_error, private_attrib
 # Rights.
 READ, WRITE, DELETE, READ_ACL = 0x120089, 0x120116, 0x10000, 0x20000
 LIST, ADD_FILE, TRAVERSE, WRITE_ATTRIBUTES = 0x1, 0x2, 0x20, 0x100
-ALWAYS: Final = 0x100080  # wait for the handle, read attributes
+_READ_ATTRIBUTES, _WAIT = 0x80, 0x100000
+ALWAYS: Final = _READ_ATTRIBUTES | _WAIT
 # Options.
 FOLDER, NO_FOLDER, NO_FOLLOW = 0x1, 0x40, 0x200000
 _BLOCKING: Final = 0x20
@@ -86,19 +87,28 @@ class _Object(ctypes.Structure):
 
 def open_at(folder: int, name: bytes, rights: int, options: int, flags: int = 0) -> int:
     """Open what exists. name: empty: the folder itself, with other rights. flags: may have `O_APPEND`."""
-    return _open(folder, name, rights, options, flags=flags, action=_OPEN, security=None)
+    return _open(folder, name, rights | ALWAYS, options | _BLOCKING, flags=flags, action=_OPEN, security=None)
+
+
+def open_for_status(folder: int, name: bytes) -> int:
+    """Open a file or a link itself, also one whose ACL allows nothing: the right to list its folder is enough.
+
+    So it does not ask for the right to wait for the handle. Queries block without it, but reads and writes would not.
+    """
+    return _open(folder, name, _READ_ATTRIBUTES, NO_FOLLOW, flags=0, action=_OPEN, security=None)
 
 
 def create_at(folder: int, name: bytes, rights: int, options: int, *, security: bytes | None) -> int:
     """Make a file to append to, or a folder. security: None: it inherits the ACL of the folder."""
-    return _open(folder, name, rights, options | NO_FOLLOW, flags=os.O_APPEND, action=_CREATE, security=security)
+    return _open(
+        folder, name, rights | ALWAYS, options | NO_FOLLOW | _BLOCKING, flags=os.O_APPEND, action=_CREATE, security=security
+    )
 
 
 def _open(folder: int, name: bytes, rights: int, options: int, *, flags: int, action: int, security: bytes | None) -> int:
     utf16, handle = _utf16(name), HANDLE()
     text = ctypes.pointer(_Text(len(utf16), len(utf16), utf16))
     target = _Object(ctypes.sizeof(_Object), msvcrt.get_osfhandle(folder), text, _IGNORE_CASE, security, None)
-    rights, options = rights | ALWAYS, options | _BLOCKING
     _check(_create(byref(handle), rights, byref(target), _result(), None, 0, _SHARE_ALL, action, options, None, 0), name)
     return descriptor_of(handle.value or 0, flags)
 

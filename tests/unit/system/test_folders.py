@@ -388,6 +388,7 @@ def test_command_expands_what_the_shell_does_not(cp, source):
 # --- the kernel of Windows
 
 if IS_WINDOWS:
+    from majula.system.folders import windows_nt
 
     @pytest.mark.parametrize("name", [b"..", b"..\\secret", b"a\\b", b"a/b", b"C:secret", b"a:stream"])
     def test_name_that_passed_no_check_is_still_no_path_or_stream_on_windows(source, name):
@@ -396,3 +397,17 @@ if IS_WINDOWS:
             path.touch()
         with closing_tree(Tree(str(source))) as tree, pytest.raises(OSError, match="Windows does not allow this name"):
             tree.status((name,))
+
+    def test_entry_whose_acl_allows_nothing_is_named_and_the_rest_arrives(source, target, monkeypatch):
+        """Each disk has such a folder at its root. Wine checks no ACLs, so this refuses as Windows does."""
+        create, read_attributes, access_denied = windows_nt._create, 0x80, 0xC0000022
+
+        def checked_create(handle, rights, wanted, *rest):
+            is_closed = wanted._obj.name.contents.size == 2 * len("System Volume Information")
+            return access_denied if is_closed and rights != read_attributes else create(handle, rights, wanted, *rest)
+
+        (source / "System Volume Information").mkdir()
+        (source / "photo").write_bytes(b"photo")
+        monkeypatch.setattr(windows_nt, "_create", checked_create)
+        assert list(errors(copy(source, target))) == ["source/System Volume Information"]
+        assert contents(target) == {"photo": b"photo"}
