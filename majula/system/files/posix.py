@@ -77,9 +77,9 @@ def set_mode(descriptor: int, mode: int) -> None:
 
 def copy_access(source: Path, target: Path, descriptor: int) -> None:
     """Let the same users use `target`, which is open as `descriptor`, as `source`."""
-    old = source.stat()
+    old, new = source.stat(), os.fstat(descriptor)  # on macOS a new file has the group of its folder, not that of the user
     os.fchmod(descriptor, stat.S_IMODE(old.st_mode))
-    if (old.st_uid, old.st_gid) != (os.geteuid(), os.getegid()):
+    if (old.st_uid, old.st_gid) != (new.st_uid, new.st_gid):
         os.fchown(descriptor, old.st_uid, old.st_gid)
 
 

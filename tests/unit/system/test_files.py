@@ -112,6 +112,18 @@ def test_a_new_file_can_get_the_access_of_an_old_one(tmp_path):
     assert files.exposure(tmp_path / "new").detail == files.exposure(old).detail
 
 
+def test_a_new_file_gets_the_group_of_the_old_one_and_not_that_of_its_folder(tmp_path):
+    old = private(tmp_path / "old")
+    if sys.platform != "win32":
+        groups = [os.getegid() + 1] if os.geteuid() == 0 else os.getgroups()
+        os.chown(tmp_path, -1, next((group for group in groups if group != os.getegid()), -1))
+        os.chown(old, -1, os.getegid())
+        tmp_path.chmod(0o2700)  # Linux then does what macOS always does
+    with open(tmp_path / "new", "xb", opener=files.open_private) as new:
+        files.copy_access(old, tmp_path / "new", new.fileno())
+    assert (tmp_path / "new").stat().st_gid == old.stat().st_gid
+
+
 def test_a_private_mode_makes_a_file_private_or_fails(tmp_path):
     path = open_to_all(private(tmp_path / "archive"))
     with path.open("wb") as file:
