@@ -33,6 +33,16 @@ def to_loop_time(deadline: float, loop_time: Callable[[], float]) -> float:
     return deadline if deadline == inf else loop_time() + (deadline - now()) + _EARLY_S
 
 
+def lasts(condition: Callable[[], bool], seconds: float, *, pause_s: float = 0.1) -> bool:
+    """Block while the condition holds. Returns whether it has for all that time."""
+    deadline = time.monotonic() + seconds
+    while condition():
+        if time.monotonic() > deadline:
+            return True
+        time.sleep(pause_s)
+    return False
+
+
 class PreciseLoopClock:
     """The time of an event loop, with the fractions of a millisecond that the loop leaves out."""
 

@@ -14,6 +14,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from majula.system.clock import lasts
 from majula.system.programs import posix
 
 _POLL_S: Final = 0.02
@@ -44,20 +45,11 @@ def stop_program(
     pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, patience_s: float
 ) -> bool:
     """No handle keeps a pid from being used again, so `is_meant` tells the end."""
-
-    def ends_within(seconds: float) -> bool:
-        deadline = time.monotonic() + seconds
-        while is_meant():
-            if time.monotonic() > deadline:
-                return False
-            time.sleep(_POLL_S)
-        return True
-
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
-        if kill_after_s is not None and not ends_within(kill_after_s):
+        if kill_after_s is not None and lasts(is_meant, kill_after_s, pause_s=_POLL_S):
             os.kill(pid, signal.SIGKILL)
-    return ends_within(patience_s)
+    return not lasts(is_meant, patience_s, pause_s=_POLL_S)
 
 
 def is_of_process_one(pid: int) -> bool:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from majula.system import files
+from majula.system.clock import lasts
 from majula.system.files.windows import open_handle
 
 HAS_SIGNALS: Final[bool] = False
@@ -26,7 +27,7 @@ KILL: Final[int] = signal.SIGTERM
 _SYNCHRONIZE, _TERMINATE = 0x100000, 0x1
 _APPEND, _READ_ATTRIBUTES = 0x4, 0x80
 _SHARE_READING, _OPEN_ALWAYS = 0x1, 4
-_SHARING_VIOLATION, _NO_SUCH_PROCESS = 32, 87
+_ACCESS_DENIED, _SHARING_VIOLATION, _NO_SUCH_PROCESS = 5, 32, 87
 _ENDED_BY_CONSOLE: Final = 0xC000013A  # STATUS_CONTROL_C_EXIT
 _SLICE_MS: Final = 100  # a wait for a handle does not hear Ctrl-C
 
@@ -124,6 +125,8 @@ def stop_program(
     except OSError as error:
         if error.winerror == _NO_SUCH_PROCESS:
             return True
+        if error.winerror == _ACCESS_DENIED and ask():  # it runs elevated in another session, as after a login by SSH
+            return not lasts(is_meant, (kill_after_s or 0) + patience_s)
         raise
     try:
         if not is_meant():  # from here on the handle keeps the pid from being used again

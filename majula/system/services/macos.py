@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Any, Final
 from xml.parsers.expat import ExpatError
 
-from majula.system.services.shared import Launch, Refused, lasts, output_of, succeeds
+from majula.system.clock import lasts
+from majula.system.services.shared import Launch, Refused, output_of, succeeds
 
 _LABEL: Final = "majula.node"
 _EXIT_S: Final = 30  # as TimeoutStopSec of the unit

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import subprocess
-import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from majula.system.terminal import command_line
-
-_POLL_S: Final = 0.1
 
 
 class Launch(NamedTuple):
@@ -47,13 +44,3 @@ def succeeds(*command: str) -> bool:
     except Refused:
         return False
     return True
-
-
-def lasts(condition: Callable[[], bool], seconds: float) -> bool:
-    """Wait while the condition holds. Returns whether it has for all that time."""
-    deadline = time.monotonic() + seconds
-    while condition():
-        if time.monotonic() > deadline:
-            return True
-        time.sleep(_POLL_S)
-    return False

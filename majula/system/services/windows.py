@@ -20,8 +20,9 @@ from pathlib import Path
 from typing import Final
 
 from majula.system import holders
+from majula.system.clock import lasts
 from majula.system.files.windows_acl import kernel32, own_sid
-from majula.system.services.shared import Launch, Refused, lasts, output_of, succeeds
+from majula.system.services.shared import Launch, Refused, output_of, succeeds
 
 _ENDED_S: Final = 10.0
 _COMMAND: Final = re.compile(r'(?<=<Command>")[^"]+(?="</Command>)')

@@ -126,3 +126,17 @@ async def test_cancelled_command_of_reply_ends_with_its_children() -> None:
         await asyncio.gather(running, reader.read(), return_exceptions=True)  # a reset is an end too
         writer.close()
     assert running.cancelled()
+
+
+if sys.platform == "win32":
+
+    def test_program_that_this_process_may_not_kill_is_asked_to_stop(monkeypatch: pytest.MonkeyPatch) -> None:
+        def refuse(*_: object) -> None:
+            raise OSError(0, "Access is denied", None, 5)
+
+        monkeypatch.setattr("_winapi.OpenProcess", refuse)
+        stop = partial(programs.stop_program, os.getpid(), kill_after_s=None, patience_s=0)
+        assert stop(is_meant=lambda: False, ask=lambda: True)
+        assert not stop(is_meant=lambda: True, ask=lambda: True)
+        with pytest.raises(PermissionError):
+            stop(is_meant=lambda: True, ask=lambda: False)

@@ -16,8 +16,8 @@ from majula.runner import background, login_service, machine
 from majula.runner.exits import NodeExit
 from majula.runner.login_service import LoginService
 from majula.system import NAME
+from majula.system.clock import lasts
 from majula.system.services import Launch, LoginJob
-from majula.system.services.shared import lasts
 from majula.testing import free_ports
 from tests.unit.system import managers
 
