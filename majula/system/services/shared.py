@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 from collections.abc import Mapping
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from majula.system.terminal import command_line
+
+_ENCODING: Final = "oem" if sys.platform == "win32" else None  # `schtasks` writes in the code page of consoles
 
 
 class Launch(NamedTuple):
@@ -28,7 +31,7 @@ def output_of(*command: str) -> str:
     """What a command of the manager prints. Raises Refused."""
     try:
         done = subprocess.run(  # noqa: S603 - the system's own program, without a shell
-            command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
+            command, stdin=subprocess.DEVNULL, capture_output=True, encoding=_ENCODING, errors="replace", check=False
         )
     except OSError as error:
         raise Refused(f"{command[0]}: {error.strerror}") from error

@@ -76,7 +76,8 @@ def schtasks(verb, *options):
 
     if verb == "/Create":
         if os.path.exists("refuses"):
-            sys.exit("FEHLER: Zugriff verweigert")
+            os.write(2, "FEHLER: Ungültiger Wert".encode("oem"))
+            sys.exit(1)
         write("job", read(options[-1]).decode("utf-16").partition("\n")[2].encode())
     elif not os.path.exists("job"):
         sys.exit("FEHLER: Das System kann die angegebene Datei nicht finden.")

@@ -108,7 +108,7 @@ def test_job_follows_a_moved_interpreter(tmp_path: Path, monkeypatch: pytest.Mon
 def test_refusal_of_the_manager_is_told(manager: Path) -> None:
     (manager / "refuses").touch()
     service = LoginService(folders.node_file())
-    with pytest.raises(NodeExit, match=r"has failed \((FEHLER|Bootstrap failed)"):
+    with pytest.raises(NodeExit, match=r"has failed \((FEHLER: Ungültiger|Bootstrap failed)"):
         service.install()
         service.start(None)
 
