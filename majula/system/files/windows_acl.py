@@ -28,6 +28,8 @@ _OWNER, _DACL = 0x1, 0x4
 _SE_FILE_OBJECT: Final = 1
 _TOKEN_QUERY: Final = 0x8
 _TOKEN_USER: Final = 1
+_DISK_FULL: Final = 112
+_NO_ROOM: Final = (39, 1295, 1816)  # a full disk or quota, which Python takes for EINVAL
 
 kernel32: Final = ctypes.WinDLL("kernel32", use_last_error=True)
 _advapi32: Final = ctypes.WinDLL("advapi32", use_last_error=True)
@@ -42,6 +44,7 @@ def declared(function: Any, result: Any, *arguments: Any) -> Any:
 def last_error(path: object = None, code: int | None = None) -> OSError:
     """The error of the call that has just failed, as `os` would raise it."""
     code = ctypes.get_last_error() if code is None else code
+    code = _DISK_FULL if code in _NO_ROOM else code
     return OSError(0, ctypes.FormatError(code).rstrip(". "), None if path is None else str(path), code)
 
 

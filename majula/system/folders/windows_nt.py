@@ -48,8 +48,7 @@ _NOT_OFFERED: Final = (
     0xC0000010,
     0xC00000BB,
 )  # not implemented, invalid parameter or request, not supported
-_FILE_NOT_FOUND, _DISK_FULL = 2, 112
-_NO_ROOM: Final = (39, 1295, 1816)  # Python takes these errors of Windows for EINVAL
+_FILE_NOT_FOUND: Final = 2
 _SECONDS_1601_TO_1970: Final = 11_644_473_600
 _BUFFER_BYTES: Final = 1 << 16
 _NAME_CHARACTERS: Final = 255
@@ -225,4 +224,4 @@ def _result() -> ctypes.Array[c_void_p]:
 def _check(status: int, name: bytes = b"") -> None:
     if status >> 31:
         code = _FILE_NOT_FOUND if status == _DELETE_PENDING else _error_of_status(status)
-        raise last_error(name.decode(errors="replace") or None, _DISK_FULL if code in _NO_ROOM else code)
+        raise last_error(name.decode(errors="replace") or None, code)

@@ -216,3 +216,10 @@ user:33333333-0000-0000-0000-000000000000:eve:503:allow:execute,readattr
 group:ABCDEFAB-CDEF-ABCD-EFAB-CDEF000001F5:team:501:allow,file_inherit:write
 """
     assert macos_acl.others_in(text, 501) == ["bob", "team"]
+
+
+if sys.platform == "win32":
+    from majula.system.files import windows_acl
+
+    def test_a_full_quota_of_windows_is_a_full_disk():
+        assert windows_acl.last_error(code=1295).errno == errno.ENOSPC
