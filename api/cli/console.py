@@ -172,9 +172,9 @@ def _leading_file(url: str) -> Iterator[Path]:
     """
     name, flags = f"majula-console-{secrets.token_hex(8)}.html", os.O_WRONLY | os.O_CREAT | os.O_EXCL
     try:
-        descriptor = files.open_private(path := Path(os.path.expanduser("~"), name).absolute(), flags)
+        descriptor = files.create_secret(path := Path(os.path.expanduser("~"), name).absolute(), flags)
     except OSError:  # the user of a service has no home
-        descriptor = files.open_private(path := Path(tempfile.gettempdir(), name), flags)
+        descriptor = files.create_secret(path := Path(tempfile.gettempdir(), name), flags)
     try:
         with open(descriptor, "w", encoding="utf-8") as page:
             page.write(f'<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0;url={html.escape(url)}">\n')

@@ -250,7 +250,7 @@ def backup(options: NodeOptions, group: str, file: Path) -> None:
     try:
         if str(file) == "-" or (file.exists() and not file.is_file()):  # renaming would replace a device or a pipe
             raise InvalidRequest(f"{file} is not a regular file; give the name of one")
-        with open(unfinished, "wb", opener=files.open_private) as out:
+        with open(unfinished, "wb", opener=files.create_secret) as out:
             at = run_stoppable(_write_backup(options, group, out))
             out.flush()
             files.sync(out.fileno())

@@ -110,7 +110,7 @@ def _new_file(path: Path) -> int:
         InvalidRequest: the file cannot be created.
     """
     try:
-        return files.open_private(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+        return files.create_secret(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
     except FileExistsError:
         raise Conflict(f"{path} exists; name another file, or remove it") from None
     except OSError as error:

@@ -119,7 +119,7 @@ class _NewFile:
         if Path(f"{str(target).removesuffix('-wal')}-wal").exists():
             raise InvalidRequest(f"{name} belongs to a database that is in use, such as the store itself; give another file")
         self._unfinished = target.with_name(f"{target.name[:50]}.{os.urandom(4).hex()}.part")
-        descriptor = files.open_private(self._unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+        descriptor = files.create_secret(self._unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         self._cleanup.callback(files.remove, self._unfinished)
         self._out = self._cleanup.enter_context(os.fdopen(descriptor, "wb"))
 

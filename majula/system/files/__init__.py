@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+import errno
 import sys
 from pathlib import Path
 
@@ -117,6 +118,7 @@ __all__ = [
     "command_for",
     "comparable",
     "copy_access",
+    "create_secret",
     "disk_of",
     "exposure",
     "exposure_by_folder",
@@ -144,6 +146,17 @@ __all__ = [
     "why_not_private",
     "write_at",
 ]
+
+
+def create_secret(path: Path | str, flags: int) -> int:
+    """`open_private` for a new file in a folder that the user has chosen.
+
+    Raises:
+        PermissionError: also if the file would not be private. On macOS it inherits the ACL of its folder, whatever its mode.
+    """
+    if sys.platform == "darwin" and (found := exposure_by_folder(Path(path).parent)):
+        raise PermissionError(errno.EACCES, f"other users have access to new files in its folder {found}", str(path))
+    return open_private(path, flags)
 
 
 def why_not_private(path: Path | str, descriptor: int | None = None) -> str:

@@ -207,6 +207,14 @@ def test_no_file_is_private_on_a_disk_of_macos_that_ignores_owners(tmp_path, mon
     assert "enableOwnership" in macos.exposure(private(stick / "key")).command
 
 
+def test_no_secret_is_written_where_it_would_inherit_an_acl_of_macos(tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "sys", SimpleNamespace(platform="darwin"))
+    monkeypatch.setattr(files, "exposure_by_folder", {tmp_path: files.Exposure("its ACL allows bob", "chmod -N")}.get)
+    with pytest.raises(PermissionError, match="its ACL allows bob"):
+        files.create_secret(tmp_path / "token", os.O_WRONLY | os.O_CREAT)
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_an_acl_of_macos_counts_where_it_lets_others_read_or_write():
     text = """!#acl 1
 group:ABCDEFAB-CDEF-ABCD-EFAB-CDEF0000000C:everyone:12:deny:delete
