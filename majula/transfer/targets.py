@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from majula.errors import Conflict, DiskFull, MajulaError, Overloaded
 from majula.storage import read_file, write_file
+from majula.system import files
 from majula.system.folders import name_problem, spelling
 from majula.transfer.folders import Tree
 from majula.transfer.partial import hidden_names, remove
@@ -147,7 +148,7 @@ class Targets:
         except BaseException:
             note.touch()
             raise
-        note.unlink()
+        files.remove(note)
 
     def tidy(self, owner: str, target: Target) -> None:
         """Within `noted`, after the last file: remove what earlier attempts have begun of files that the source no longer has."""
@@ -161,7 +162,7 @@ class Targets:
         if target := self._noted_target(owner):
             with self.claim(owner, target, Progress()):
                 target.remove_partial_files()
-        (self._notes / owner).unlink(missing_ok=True)
+        files.remove(self._notes / owner)
 
     def _noted_target(self, owner: str) -> Target | None:
         try:

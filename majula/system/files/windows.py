@@ -37,9 +37,9 @@ _SHARE_ALL: Final = 0x7
 _CREATE_NEW, _OPEN_EXISTING, _OPEN_ALWAYS = 1, 3, 4
 _NO_FOLLOW, _ALSO_FOLDERS = 0x00200000, 0x02000000
 _NAME_SURROGATE: Final = 0x20000000  # in the tag of a reparse point: it is a link or a junction
-_LOCK_AT_ONCE, _LOCK_EXCLUSIVE = 0x1, 0x2
+LOCK_AT_ONCE, LOCK_EXCLUSIVE = 0x1, 0x2
 _MOVE_REPLACING, _MOVE_SYNCED = 0x1, 0x8
-_ACCESS_DENIED, _SHARING_VIOLATION, _LOCK_VIOLATION, _END_OF_FILE = 5, 32, 33, 38
+_ACCESS_DENIED, _SHARING_VIOLATION, LOCK_VIOLATION, _END_OF_FILE = 5, 32, 33, 38
 
 # A lock keeps others from reading its bytes, so it is on one that no file has.
 _LOCKED_BYTE: Final = 1 << 62
@@ -60,14 +60,14 @@ _DOMAIN_USERS: Final = "-513"
 _create_file = declared(kernel32.CreateFileW, HANDLE, LPCWSTR, DWORD, DWORD, c_void_p, DWORD, DWORD, HANDLE)
 _create_folder = declared(kernel32.CreateDirectoryW, BOOL, LPCWSTR, c_void_p)
 _move_file = declared(kernel32.MoveFileExW, BOOL, LPCWSTR, LPCWSTR, DWORD)
-_lock_file = declared(kernel32.LockFileEx, BOOL, HANDLE, DWORD, DWORD, DWORD, DWORD, c_void_p)
+lock_file = declared(kernel32.LockFileEx, BOOL, HANDLE, DWORD, DWORD, DWORD, DWORD, c_void_p)
 _read_file = declared(kernel32.ReadFile, BOOL, HANDLE, c_void_p, DWORD, c_void_p, c_void_p)
 _write_file = declared(kernel32.WriteFile, BOOL, HANDLE, c_void_p, DWORD, c_void_p, c_void_p)
 
 T = TypeVar("T")
 
 
-class _Overlapped(ctypes.Structure):
+class Overlapped(ctypes.Structure):
     _fields_ = (("status", c_void_p), ("count", c_void_p), ("position", ctypes.c_uint64), ("event", HANDLE))
 
 
@@ -216,16 +216,16 @@ def mark_of(path: Path) -> int:
 
 def lock(descriptor: int, *, waits: bool = False) -> None:
     """The lock belongs to this process: a child that inherits the descriptor does not keep it."""
-    flags = _LOCK_EXCLUSIVE if waits else _LOCK_EXCLUSIVE | _LOCK_AT_ONCE
-    if not _lock_file(msvcrt.get_osfhandle(descriptor), flags, 0, 1, 0, byref(_Overlapped(position=_LOCKED_BYTE))):
+    flags = LOCK_EXCLUSIVE if waits else LOCK_EXCLUSIVE | LOCK_AT_ONCE
+    if not lock_file(msvcrt.get_osfhandle(descriptor), flags, 0, 1, 0, byref(Overlapped(position=_LOCKED_BYTE))):
         error = last_error()
-        raise BlockingIOError(errno.EAGAIN, "The file is locked") if error.winerror == _LOCK_VIOLATION else error
+        raise BlockingIOError(errno.EAGAIN, "The file is locked") if error.winerror == LOCK_VIOLATION else error
 
 
 def read_at(descriptor: int, size: int, position: int) -> bytes:
     """In one call, so that threads may share the descriptor."""
     buffer, count = ctypes.create_string_buffer(size), DWORD()
-    is_read = _read_file(msvcrt.get_osfhandle(descriptor), buffer, size, byref(count), byref(_Overlapped(position=position)))
+    is_read = _read_file(msvcrt.get_osfhandle(descriptor), buffer, size, byref(count), byref(Overlapped(position=position)))
     if not is_read and ctypes.get_last_error() != _END_OF_FILE:
         raise last_error()
     return ctypes.string_at(buffer, count.value)
@@ -234,7 +234,7 @@ def read_at(descriptor: int, size: int, position: int) -> bytes:
 def write_at(descriptor: int, data: bytes, position: int) -> int:
     """In one call, so that threads may share the descriptor."""
     count = DWORD()
-    if not _write_file(msvcrt.get_osfhandle(descriptor), data, len(data), byref(count), byref(_Overlapped(position=position))):
+    if not _write_file(msvcrt.get_osfhandle(descriptor), data, len(data), byref(count), byref(Overlapped(position=position))):
         raise last_error()
     return count.value
 

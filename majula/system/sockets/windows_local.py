@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from majula.system import files
+from majula.system.files.windows import open_handle
 
 PROOF_S = 5.0
 """For a connection to send its secret."""
@@ -40,7 +41,7 @@ _SECRET_BYTES = 32
 _MARK = b"majula local socket 1\n"
 _CONTENT = struct.Struct(f"!{len(_MARK)}sH{_SECRET_BYTES}s{_SECRET_BYTES}s")
 
-_SHARE_READ, _SHARE_WRITE, _SHARE_DELETE = 1, 2, 4
+_SHARE_READ, _SHARE_DELETE = 1, 4
 _SHARING_VIOLATION = 32
 
 
@@ -58,7 +59,8 @@ class _HeldFile:
 
     def __init__(self, path: Path, content: _Content) -> None:
         self.content = content
-        self.close = weakref.finalize(self, _winapi.CloseHandle, _open(path, _winapi.GENERIC_READ, _SHARE_READ | _SHARE_DELETE))
+        handle = open_handle(path, _winapi.GENERIC_READ, shared=_SHARE_READ | _SHARE_DELETE)
+        self.close = weakref.finalize(self, _winapi.CloseHandle, handle)
 
 
 class _Listening(socket.socket):
@@ -99,13 +101,13 @@ def _publish(path: Path, content: _Content) -> _HeldFile:
             file.write(_CONTENT.pack(_MARK, *content))
         held = _HeldFile(draft, content)
         try:
-            draft.rename(path)  # on Windows this replaces nothing
+            files.rename_new(draft, path)
         except FileExistsError:
             held.close()
             raise OSError(errno.EADDRINUSE, "Address already in use") from None
         return held
     finally:
-        draft.unlink(missing_ok=True)
+        files.remove(draft)
 
 
 class _Gate:
@@ -270,13 +272,9 @@ def _read(path: Path) -> tuple[_Content, int] | None:
 
 def _is_held(path: Path) -> bool:
     try:
-        _winapi.CloseHandle(_open(path, _winapi.GENERIC_WRITE, _SHARE_READ | _SHARE_WRITE | _SHARE_DELETE))
+        _winapi.CloseHandle(open_handle(path, _winapi.GENERIC_WRITE))
     except PermissionError as error:
         if error.winerror == _SHARING_VIOLATION:
             return True
         raise
     return False
-
-
-def _open(path: Path, access: int, shared: int) -> int:
-    return _winapi.CreateFile(str(path), access, shared, _winapi.NULL, _winapi.OPEN_EXISTING, 0, _winapi.NULL)

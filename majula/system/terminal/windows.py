@@ -140,7 +140,12 @@ def without_echo(stream: TextIO) -> Iterator[None]:
 
 def command_line(words: Iterable[str]) -> str:
     """Only double quotes mean the same to cmd and PowerShell. Within them either still expands its variables."""
-    return " ".join(word if _PLAIN_WORD.fullmatch(word) else '"' + word.replace('"', '""') + '"' for word in words)
+    return " ".join(word if _PLAIN_WORD.fullmatch(word) else _in_quotes(word) for word in words)
+
+
+def _in_quotes(word: str) -> str:
+    """Backslashes before a quote would escape it."""
+    return '"' + re.sub(r'(\\+)("|$)', r"\1\1\2", word).replace('"', '""') + '"'
 
 
 def _console_mode(stream: TextIO) -> int | None:

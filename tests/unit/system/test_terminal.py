@@ -74,3 +74,7 @@ def test_loop_hears_a_signal_to_stop(number: int) -> None:
 def test_hint_is_quoted_for_the_shell_of_the_system() -> None:
     line = terminal.command_line(["majula", "me@home", "a b", "x&y"])
     assert line == ('majula me@home "a b" "x&y"' if NAME == "Windows" else "majula me@home 'a b' 'x&y'")
+
+
+def test_folder_with_a_space_does_not_escape_its_closing_quote():
+    assert terminal.shell_word("D:\\my files\\") == ('"D:\\my files\\\\"' if NAME == "Windows" else "'D:\\my files\\'")
