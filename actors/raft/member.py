@@ -101,7 +101,8 @@ class RaftMember:
         self._save_at = transport.now + _SAVE_S if state.revision else inf  # the file may have room to give back
         self._expiry = Expiry()  # like `freshness`, it runs on `clock.now`
         self._stale_until = -inf  # messages may be from before a sleep
-        self._has_slept = False  # as the leader, and no majority has answered since
+        self._has_slept = False  # and no majority has confirmed it as the leader since
+        self._question: object | None = None  # the read that asks for that; answers to earlier ones may have waited in sockets
         self._lanes = Lanes()
         self._snapshots = SnapshotSender(self._make_snapshot)
         self._comparison = Comparison()
@@ -145,12 +146,15 @@ class RaftMember:
     def woke(self) -> None:
         """The machine has slept: keys may have expired, and another member may lead."""
         self._stale_until = self._transport.wake() + _BUFFERED_S
-        if self.core.is_leader:
-            self._has_slept = True
-            self.read(self._end_doubt)
+        self._has_slept, self._question = True, None
 
-    def _end_doubt(self, _: object) -> None:
-        self._has_slept = False  # after an error it does not lead any more
+    def _ask_who_leads(self) -> None:
+        def answered(error: object) -> None:
+            if self._question is answered:
+                self._has_slept, self._question = error is not None, None
+
+        self._question = answered
+        self.core.read(answered, self._transport.now)
 
     def change_members(self, node: str, on_commit: Callable[[object], None], *, is_voter: bool) -> None:
         """Add or remove a voter. `on_commit` gets an error if the leadership ends first. Raises as `RaftCore.change_members`."""
@@ -354,6 +358,8 @@ class RaftMember:
         """Do what the core asks for."""
         self._actor.notice_wake()
         core, transport, state = self.core, self._transport, self.state
+        if self._has_slept and core.is_leader and self._question is None:
+            self._ask_who_leads()
         revision, has_sent = state.revision, False
         while state.revision < revision + _TURN_ENTRIES and (ready := core.take()) is not None:
             encoded: dict[int, bytes] = {}
