@@ -177,8 +177,9 @@ async def test_tunnels_carry_bytes_in_each_direction(client: majula.Client, lapt
 
 
 async def test_link_to_another_member_becomes_direct_and_carries_a_call(client: majula.Client, desktop: Machine) -> None:
-    assert await client.call("link_to", "desktop") == "kcp"
     async with majula.connect(await asyncio.to_thread(desktop.address), timeout_s=PATIENCE_S) as other:
+        await until_program_answers(other)  # by the server; a new member learns of functions a moment after its link
+        assert await client.call("link_to", "desktop") == "kcp"
         await until_linked(other, "direct")
         carried_bytes = 0
         async with asyncio.timeout(PATIENCE_S):
