@@ -3,7 +3,7 @@
 setup: ; python3 -m venv .venv && .venv/bin/pip install -q -e '.[dev,bench]'
 demo: ; .venv/bin/majula demo
 test: ; .venv/bin/python -m pytest
-test-all: ; .venv/bin/python -m pytest tests --ignore=tests/unit --ignore=tests/cluster/test_main_path.py --ignore=tests/systems --ignore=tests/installed/test_systemd.py
+test-all: ; .venv/bin/python -m pytest tests --ignore=tests/unit --ignore=tests/cluster/test_main_path.py --ignore=tests/systems --ignore=tests/installed/test_systemd.py $(addprefix --ignore=,$(WITHOUT))
 test-systemd: ; .venv/bin/python -m pytest tests/installed/test_systemd.py
 test-macos: ; .venv/bin/python -m pytest tests/systems/test_main_path.py -k macos
 wine: ; .ci/wine
