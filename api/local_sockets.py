@@ -83,6 +83,14 @@ def preferred(run_dirs: list[Path]) -> list[Path]:
     return own or without_servers(run_dirs)
 
 
+def run_dir_of_up(roots: Iterable[Path]) -> Path | None:
+    """That of the node of `majula up`, if it runs in these roots. It keeps its locks while a restart has closed its sockets."""
+    if (pid := _locked_by(folders.data_dir())) is None:
+        return None
+    run_dirs = (directory for root in roots for directory in root.glob("*"))
+    return next((run_dir for run_dir in run_dirs if _locked_by(run_dir) == pid and holder_of(run_dir) == pid), None)
+
+
 def without_servers(run_dirs: list[Path]) -> list[Path]:
     """All but mere signaling servers, unless there is nothing else."""
     return [run_dir for run_dir in run_dirs if not is_server(run_dir)] or run_dirs

@@ -17,6 +17,7 @@ from majula.api.local_sockets import (
     is_server,
     lock_holders,
     preferred,
+    run_dir_of_up,
     run_roots,
     without_servers,
 )
@@ -96,6 +97,8 @@ def find_control_socket(
     if address:
         statuses = {path: _status(path) for path in found}
         return next((path for key in ("addresses", "closed") for path in found if _line_of(statuses[path], key, address)), None)
+    if prefers_up and (own := run_dir_of_up(searched)) is not None:
+        found = [path for path in found if path.parent == own]
     if not found:
         real_roots = [root.resolve() for root in searched]
         _check_locks(lambda folder: folder.parent in real_roots, or_of_up=True)

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from majula.api.local_sockets import find_sockets, preferred, run_roots
+from majula.api.local_sockets import find_sockets, preferred, run_dir_of_up, run_roots
 from majula.errors import Conflict, InvalidRequest, NoSuchNode
 from majula.system.files import quoted, user_id
 from majula.system.sockets import is_listening
@@ -88,6 +88,8 @@ def find_address(environment: Mapping[str, str], *, uid: int, temporary: Path = 
     nodes: dict[Path, list[Path]] = {}
     for path in find_sockets(roots, uid, "native-*.sock"):
         nodes.setdefault(path.parent, []).append(path)
+    if (own := run_dir_of_up(roots)) is not None:
+        nodes = {own: nodes[own]} if own in nodes else {}
     if len(nodes) > 1:
         alive = [directory for directory, sockets in nodes.items() if any(map(is_listening, sockets))]
         nodes = {directory: nodes[directory] for directory in preferred(alive)} or nodes

@@ -20,9 +20,11 @@ from majula.api.cli.control import find_control_socket
 from majula.api.cli.main import main
 from majula.api.cli.unit import unit_text
 from majula.api.local_sockets import SERVICE_ROOT, run_roots
+from majula.api.sdk.address import find_address
 from majula.config.rundir import run_root
-from majula.errors import Conflict, NotFound
+from majula.errors import Conflict, NotFound, Unavailable
 from majula.runner.exits import CANNOT_BIND
+from majula.runner.lock import DirectoryLock
 from majula.storage import write_file
 
 
@@ -85,6 +87,29 @@ def test_node_is_preferred_to_a_signaling_server_and_that_of_up_to_all(nodes: No
     assert find_control_socket(None, roots=[nodes.root], environment={}) == own
     stopped = CliRunner().invoke(main, ["node", "stop"], env={"MAJULA_RUN_ROOT": str(nodes.root)})
     assert "several nodes run" in stopped.stderr
+
+
+@pytest.mark.parametrize("leaves_sockets", [True, False])
+def test_other_node_does_not_stand_in_while_the_process_of_that_of_up_restarts(nodes: Nodes, *, leaves_sockets: bool) -> None:
+    other, own = nodes.alive("other").parent, nodes.root / "own"
+    environment = {"MAJULA_RUN_ROOT": str(nodes.root)}
+    with socket.socket(socket.AF_UNIX) as native, ExitStack() as watchdog:
+        native.bind(str(other / "native-1.sock"))
+        native.listen()
+        for directory in (folders.data_dir(), own):
+            watchdog.callback(DirectoryLock(directory).release)
+        with pytest.raises(Unavailable, match="it starts or stops"):
+            find_control_socket(None, roots=[nodes.root], environment={})
+        if leaves_sockets:
+            with socket.socket(socket.AF_UNIX) as left:
+                left.bind(str(own / "native-2.sock"))
+            assert find_address(environment, uid=os.getuid()).path == str(own / "native-2.sock")
+        else:
+            with pytest.raises(NotFound):
+                find_address(environment, uid=os.getuid())
+        watchdog.close()
+        assert find_control_socket(None, roots=[nodes.root], environment={}).parent == other
+        assert find_address(environment, uid=os.getuid()).path == str(other / "native-1.sock")
 
 
 @pytest.mark.parametrize(
