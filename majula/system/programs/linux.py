@@ -69,7 +69,9 @@ def stop_program(
         process = linux.pidfd_open(pid)
         try:
             linux.pidfd_send_signal(process, signal.SIGTERM)
-            if kill_after_s is not None and not select.select([process], [], [], kill_after_s)[0]:
+            if kill_after_s is None:
+                linux.pidfd_send_signal(process, signal.SIGCONT)  # after Ctrl-Z, nothing else would end it
+            elif not select.select([process], [], [], kill_after_s)[0]:
                 linux.pidfd_send_signal(process, signal.SIGKILL)
             return bool(select.select([process], [], [], patience_s)[0])
         finally:

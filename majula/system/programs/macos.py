@@ -47,7 +47,9 @@ def stop_program(
     """No handle keeps a pid from being used again, so `is_meant` tells the end."""
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
-        if kill_after_s is not None and lasts(is_meant, kill_after_s, pause_s=_POLL_S):
+        if kill_after_s is None:
+            os.kill(pid, signal.SIGCONT)  # after Ctrl-Z, nothing else would end it
+        elif lasts(is_meant, kill_after_s, pause_s=_POLL_S):
             os.kill(pid, signal.SIGKILL)
     return not lasts(is_meant, patience_s, pause_s=_POLL_S)
 

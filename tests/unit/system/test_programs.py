@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -87,6 +88,20 @@ def test_program_that_does_not_stop_is_killed(tmp_path: Path, answers: bool) -> 
         if answers:
             assert not stop(kill_after_s=None, patience_s=0)
         assert stop(kill_after_s=0, patience_s=60)
+
+
+@pytest.mark.skipif(not programs.HAS_SIGNALS, reason="needs SIGSTOP")
+def test_program_that_was_suspended_tidies_up_and_ends(tmp_path: Path) -> None:
+    with python(TIDY, tmp_path) as job:
+        try:
+            pid = int(job.stdout.readline())
+            os.kill(pid, signal.SIGSTOP)
+            os.waitpid(pid, os.WUNTRACED)
+            is_meant = lambda: job.poll() is None  # noqa: E731
+            assert programs.stop_program(pid, is_meant=is_meant, ask=lambda: False, kill_after_s=None, patience_s=20)
+            assert job.stdout.read() == "tidy\n"
+        finally:
+            job.kill()
 
 
 def test_program_that_is_killed_at_once_takes_its_hung_child_along(tmp_path: Path) -> None:
