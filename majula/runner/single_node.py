@@ -51,7 +51,7 @@ with paused_collector():
     from majula.runner.watchdog import TICK_S
     from majula.supervision import SupervisorSettings
     from majula.supervision.budget import BudgetLimits
-    from majula.system import process
+    from majula.system import process, terminal
 
 _log = logging.getLogger("majula.runner.single_node")
 
@@ -308,6 +308,7 @@ def main() -> NoReturn:
     """Run the node, and tell the watchdog its exit code."""
     for number in (*process.STOP_SIGNALS, *process.RELOAD_SIGNALS):
         signal.signal(number, lambda *_: None)  # a terminal or systemd sends them to both, and the watchdog passes them on
+    terminal.take_over()
     leash = Leash()
     try:
         code = _run(leash)

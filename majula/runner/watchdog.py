@@ -23,7 +23,7 @@ from threading import Thread
 from typing import IO, Any
 
 from majula.runner import log_writer
-from majula.system import systemd
+from majula.system import systemd, terminal
 
 TICK_S = 1.0
 
@@ -75,9 +75,10 @@ class Watchdog:
     def _watch_child(self, former_reason: str) -> str:
         """Run one child. Returns why it has ended."""
         try:
-            child = subprocess.Popen(  # noqa: S603 - our own interpreter
-                self._order["command"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log.entrance
-            )
+            with terminal.held_interrupts():  # else Ctrl-C during its imports prints a traceback
+                child = subprocess.Popen(  # noqa: S603 - our own interpreter
+                    self._order["command"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log.entrance
+                )
         except OSError as error:
             return str(error)
         self._to_child = SimpleQueue()

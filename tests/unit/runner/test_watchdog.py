@@ -67,6 +67,10 @@ def test_next_child_gets_the_last_whole_memory_and_the_reason(end, reason):
     assert run(second_after(end) + "log(memory)") == (7, "", f"{reason}\nsecond\n")
 
 
+def test_ctrl_c_does_not_interrupt_a_child_that_starts():
+    assert run("os.kill(os.getpid(), 2); say('exit 7')") == (7, "", "")
+
+
 def test_first_process_of_a_container_reaps_orphans():
     as_first = "import os; from majula.system import linux; linux.adopt_orphans(); os.getpid = lambda: 1; "
     program = """
