@@ -251,6 +251,8 @@ def _disable(service: AnyService, *, is_running: bool) -> None:
         service.write("")
         print(f"{files.quoted(service.path)} is removed: the node does not start at {service.OCCASION} any more", flush=True)
     elif service.is_name_taken:
+        if not os.path.lexists(service.path):  # Windows keeps a task whose folder was deleted
+            raise NodeExit(USAGE, f"the {service.KIND} is that of a node with other files: remove it in the Task Scheduler")
         raise NodeExit(USAGE, f"{service.path} starts another file than {folders.node_file()}: set XDG_CONFIG_HOME as for `up`")
     else:
         print(f"the node has no {service.KIND}, so it does not start at {service.OCCASION}")

@@ -90,6 +90,9 @@ def test_job_of_another_node_is_not_overwritten(tmp_path: Path) -> None:
     with pytest.raises(NodeExit, match="of another node"):
         machine.up(machine.Options(service=True))
     assert not folders.node_file().exists()
+    is_task = LoginService.KIND == "scheduled task"
+    with pytest.raises(NodeExit, match="in the Task Scheduler" if is_task else "starts another file"):
+        machine.down(machine.Options(disable=True))
 
 
 def test_job_follows_a_moved_interpreter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
