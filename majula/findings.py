@@ -160,6 +160,12 @@ LISTENER_CLOSED: Final = _declare(
     "The node runs without a listener: its port is taken or forbidden, or its address, its certificate or nginx is missing.",
     "Remove the cause that the text names, and the node opens the listener within seconds. Or give it another address.",
 )
+GATEWAY_OVERLOADED: Final = _declare(
+    "gateway_overloaded",
+    "problem",
+    "A gateway refuses new clients and requests, because its process is above `limits.memory_bytes` or `limits.loop_lag_ms`.",
+    "Lower the load, or raise that limit. `majula clients` lists the clients with their rates and queues.",
+)
 VERSION_OUTDATED: Final = _declare(
     "version_outdated",
     "warning",

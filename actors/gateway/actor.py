@@ -13,7 +13,7 @@ import importlib
 import logging
 import secrets
 import time
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Coroutine, Iterable, Iterator, Sequence
 from functools import partial
 from math import inf
 from typing import Any, assert_never
@@ -32,6 +32,7 @@ from majula.errors import (
     MajulaError,
     from_code,
 )
+from majula.findings import Finding
 from majula.gateway.client_reports import ClientReports
 from majula.gateway.exchange import ActorRequests
 from majula.gateway.load import SAMPLE_S
@@ -346,6 +347,9 @@ class GatewayActor(MajulaActor):
         found["bad_batches_total"] = self._bad_batches
         found["stray_batches_total"] = self._stray_batches
         return found
+
+    def findings(self) -> Iterator[Finding]:
+        return self.switch.load.findings(self.role)
 
     # --- GatewayContext
 

@@ -7,8 +7,10 @@ Otherwise an overloaded gateway would serve everybody late instead of most in ti
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator
 
 from majula.errors import Overloaded
+from majula.findings import GATEWAY_OVERLOADED, Finding
 from majula.gateway.settings import GatewayLimits
 
 SAMPLE_S = 0.25
@@ -64,6 +66,11 @@ class Load:
     def reason(self) -> str:
         """`loop_lag` or `memory`; empty: no overload."""
         return self._reason
+
+    def findings(self, role: str) -> Iterator[Finding]:
+        if self._reason:
+            limit = "memory_bytes" if self._reason == "memory" else "loop_lag_ms"
+            yield GATEWAY_OVERLOADED(f"{role} refuses new clients: its process has exceeded limits.{limit}")
 
     def check(self) -> None:
         """Raises Overloaded if no new clients are accepted."""

@@ -102,6 +102,23 @@ async def stop_waits_for_a_call(stage):
     await start_again(node)
 
 
+@scene(
+    Expected(findings.GATEWAY_OVERLOADED, "gateway", "refuses new clients: its process has exceeded limits.memory_bytes"),
+    without=dict.fromkeys((ADDRESS, METRICS, STARTED), "the gateway refuses these requests"),
+)
+async def memory_is_above_its_limit(stage):
+    async def is_logged():
+        assert any(one["code"] == "gateway_overloaded" for one in node.said(STARTED))
+
+    node = await stage.start(stage.node(processes="single"))
+    client = await node.connect()
+    yield
+    await client.change_config({"limits": {"memory_bytes": "1 MiB"}})
+    yield
+    await eventually(is_logged)
+    await client.change_config({"limits": {"memory_bytes": "2 GiB"}})
+
+
 @scene(Expected(findings.ROLE_SILENT, "topic_manager", "topic_manager does not answer"))
 async def role_is_frozen(stage):
     node = await stage.start(stage.node(processes="separate"))

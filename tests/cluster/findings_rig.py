@@ -52,7 +52,7 @@ class Expected(NamedTuple):
         return self.role, self.code.name, self.code.level
 
     def matches(self, found: Finding) -> bool:
-        return (found.role, found.code, found.level) == self.labels and self.words in found.text
+        return _labels(found) == self.labels and self.words in found.text
 
 
 class Scene(NamedTuple):
@@ -204,7 +204,7 @@ class Channels:
         found = await self.reported(name, after)
         for one in expected:
             # An event has only the beginning of a text, and the text may have changed since.
-            subjects = {other.subject for other in found if (other.role, other.code, other.level) == one.labels}
+            subjects = {other.subject for other in found if _labels(other) == one.labels}
             assert len(subjects) >= sum(other.labels == one.labels for other in expected), f"no {name} of {one}: {found}"
 
     def _check_status(self, found, printed, expected) -> None:
@@ -224,6 +224,11 @@ class Channels:
     async def _get(self, path: str) -> str:
         async with aiohttp.request("GET", self._node.url() + path, raise_for_status=True) as answer:
             return await answer.text()
+
+
+def _labels(found: Finding) -> tuple[str, str, str]:
+    """A scene does not know the port in the role of a gateway."""
+    return re.sub(r"^gateway:\d+$", "gateway", found.role), found.code, found.level
 
 
 def _condition(printed: str) -> str:
