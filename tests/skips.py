@@ -24,6 +24,7 @@ ALLOWED = (
     "the git history does not have the released commits",
     "needs 20 GB of free disk",
     "Windows cannot import the modules of macOS",
+    "Windows has no SIGSTOP",
     "this system makes no symbolic link for this user",
 )
 """How the allowed reasons begin."""

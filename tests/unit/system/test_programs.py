@@ -90,7 +90,7 @@ def test_program_that_does_not_stop_is_killed(tmp_path: Path, answers: bool) -> 
         assert stop(kill_after_s=0, patience_s=60)
 
 
-@pytest.mark.skipif(not programs.HAS_SIGNALS, reason="needs SIGSTOP")
+@pytest.mark.skipif(not programs.HAS_SIGNALS, reason="Windows has no SIGSTOP")
 def test_program_that_was_suspended_tidies_up_and_ends(tmp_path: Path) -> None:
     with python(TIDY, tmp_path) as job:
         try:
