@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from majula.system.terminal import command_line
 
+_PATIENCE_S: Final = 120.0
 _ENCODING: Final = "oem" if sys.platform == "win32" else None  # `schtasks` writes in the code page of consoles
 
 
@@ -31,8 +32,16 @@ def output_of(*command: str) -> str:
     """What a command of the manager prints. Raises Refused."""
     try:
         done = subprocess.run(  # noqa: S603 - the system's own program, without a shell
-            command, stdin=subprocess.DEVNULL, capture_output=True, encoding=_ENCODING, errors="replace", check=False
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding=_ENCODING,
+            errors="replace",
+            check=False,
+            timeout=_PATIENCE_S,
         )
+    except subprocess.TimeoutExpired:
+        raise Refused(f"{command[0]} has not answered within {_PATIENCE_S:g} s") from None
     except OSError as error:
         raise Refused(f"{command[0]}: {error.strerror}") from error
     if done.returncode:
