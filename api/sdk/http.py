@@ -334,6 +334,8 @@ async def open_http(address: Address, receiver: Receiver, trust: Trust, *, token
             refusal = refusal_of(response.status, body, "")
             if isinstance(refusal, Unauthorized):
                 raise refusal
+            if refusal.code == "overloaded":
+                raise ConnectionLost(refusal.message)
             if refusal.code not in {"permission_denied", "limit_reached", "unavailable"}:
                 kind = Unreachable if refused_for_good(response.status) else ConnectionLost
                 raise kind(f"{url} is not a gateway: it answered {response.status}: {refusal}")

@@ -89,3 +89,10 @@ def test_a_refusal_says_when_to_come_again() -> None:
 @pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b"\xff"])
 def test_an_answer_of_somebody_else_is_a_lost_connection(body: bytes) -> None:
     assert isinstance(refusal_of(502, body, ""), ConnectionLost)
+
+
+@pytest.mark.usefixtures("steady_clock")
+async def test_overloaded_gateway_is_not_taken_for_another_server(served: Served) -> None:
+    served.gateway.switch.load.measured(lag_s=0.0, memory_bytes=1 << 40)
+    with pytest.raises(ConnectionLost, match=r" s: this gateway is overloaded"):
+        await connect(f"http://127.0.0.1:{served.port}", timeout_s=0.3)
