@@ -176,6 +176,9 @@ class TelemetryActor(MajulaActor):
                     self._send_levels([roles.RUNNER])
         self._arm()
 
+    def on_wake(self, slept_s: float) -> None:
+        self._role_states.woke(self.loop.time())
+
     def on_deadline(self, deadline: float) -> None:
         now = max(deadline, self.loop.time())
         if now >= self._tick_at:
@@ -384,6 +387,7 @@ class TelemetryActor(MajulaActor):
         )
 
     def _lines(self) -> tuple[RoleLine, ...]:
+        self.notice_wake()
         return self._role_states.lines(self._names, self.loop.time(), trees=max(self._facts.trees, 1))
 
     @serves(operations.EVENTS)

@@ -106,8 +106,7 @@ class SupervisorCore:
 
     def handle(self, event: Event, now: float) -> list[Effect]:
         """The effects of an event. Events of earlier incarnations and of unknown roles have none."""
-        if now > self.next_deadline() + _STOOD_STILL_S:
-            self._renew_time_limits(now)
+        self._excuse_standstill(now)
         match event:
             case SupervisorStarted():
                 self._mode = "running"
@@ -158,6 +157,7 @@ class SupervisorCore:
 
     def status(self, number: int, pid: int, now: float) -> Status:
         """The children in start order, for `majula status`. pid: of the supervisor."""
+        self._excuse_standstill(now)
         return Status(
             number=number,
             supervisor=self._role,
@@ -367,9 +367,12 @@ class SupervisorCore:
 
     # --- decisions
 
-    def _renew_time_limits(self, now: float) -> None:
-        """The children have probably not run either, so the time that has passed does not count against them."""
+    def _excuse_standstill(self, now: float) -> None:
+        """If this supervisor has not run, its children have probably not either, so that time does not count against them."""
+        if now <= self.next_deadline() + _STOOD_STILL_S:
+            return
         for child in self._children.values():
+            child.heard_at = now
             if child.state in ("starting", "stopping") and child.timer_at < inf:
                 child.timer_at = now + (child.spec.start_s if child.state == "starting" else child.spec.shutdown_s)
 

@@ -76,6 +76,10 @@ class RoleStates:
         """A supervisor has reported."""
         self._reports[status.supervisor] = (status, now)
 
+    def woke(self, now: float) -> None:
+        """The machine has slept, and no supervisor could report meanwhile."""
+        self._reports = {role: (status, now) for role, (status, _) in self._reports.items()}
+
     def keep(self, supervisors: set[Role]) -> None:
         """Forget all other supervisors: the whole tree has restarted without them."""
         for role in self._reports.keys() - supervisors:

@@ -67,6 +67,7 @@ async def test_link_returns_and_no_role_or_client_ends(scene, system):
     await laptop.until_said("link.up", after=seen)
     await eventually(client.raft("shared").put, "key", 1)
     assert laptop.said("child.hung") == laptop.said("child.died") == []
+    assert [one for one in laptop.said("finding.started", after=seen) if one["code"] == "role_silent"] == []
     assert client.statistics().connections == 1
 
 

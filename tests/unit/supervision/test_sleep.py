@@ -28,3 +28,9 @@ def test_child_that_stops_gets_its_time_again_and_no_more():
     assert "a kill" not in world.log
     world.run_for(0.2)
     assert "a kill" in world.log
+
+
+def test_child_is_not_silent_for_the_time_of_the_sleep():
+    world = World([spec("a")]).begin()
+    (child,) = world.core.status(1, 1, world.now + 3_600).children
+    assert (child.state, child.silent_s) == ("running", 0)
