@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import time
 
 import psutil
 
@@ -26,6 +27,6 @@ def test_stopped_child_ends_with_its_killed_parent():
         parent, child = (psutil.Process(int(started.stdout.readline())) for _ in range(2))
         child.suspend()
         while sys.platform != "win32" and child.status() != psutil.STATUS_STOPPED:
-            continue
+            time.sleep(0.01)  # only its parent can wait for that
         parent.kill()
         assert started.stdout.read() == b""
