@@ -102,7 +102,7 @@ class RaftMember:
         self._expiry = Expiry()  # like `freshness`, it runs on `clock.now`
         self._stale_until = -inf  # messages may be from before a sleep
         self._has_slept = False  # and no majority has confirmed it as the leader since
-        self._question: object | None = None  # the read that asks for that; answers to earlier ones may have waited in sockets
+        self._confirmation: object | None = None  # the pending read for that; answers to earlier ones may be stale
         self._lanes = Lanes()
         self._snapshots = SnapshotSender(self._make_snapshot)
         self._comparison = Comparison()
@@ -146,14 +146,14 @@ class RaftMember:
     def woke(self) -> None:
         """The machine has slept: keys may have expired, and another member may lead."""
         self._stale_until = self._transport.wake() + _BUFFERED_S
-        self._has_slept, self._question = True, None
+        self._has_slept, self._confirmation = True, None
 
-    def _ask_who_leads(self) -> None:
+    def _confirm_leadership(self) -> None:
         def answered(error: object) -> None:
-            if self._question is answered:
-                self._has_slept, self._question = error is not None, None
+            if self._confirmation is answered:
+                self._has_slept, self._confirmation = error is not None, None
 
-        self._question = answered
+        self._confirmation = answered
         self.core.read(answered, self._transport.now)
 
     def change_members(self, node: str, on_commit: Callable[[object], None], *, is_voter: bool) -> None:
@@ -358,8 +358,8 @@ class RaftMember:
         """Do what the core asks for."""
         self._actor.notice_wake()
         core, transport, state = self.core, self._transport, self.state
-        if self._has_slept and core.is_leader and self._question is None:
-            self._ask_who_leads()
+        if self._has_slept and core.is_leader and self._confirmation is None:
+            self._confirm_leadership()
         revision, has_sent = state.revision, False
         while state.revision < revision + _TURN_ENTRIES and (ready := core.take()) is not None:
             encoded: dict[int, bytes] = {}

@@ -82,7 +82,7 @@ class Leash:
             os._exit(CRASHED)
         pid, self.memory, reason = line[:-1].split(b" ", 2)
         self.pid, self.reason = int(pid), reason.decode()
-        with suppress(OSError):  # the end of the input is left, which does for a process that runs
+        with suppress(OSError):  # `listen` still ends this process, unless it is stopped
             process.end_with_parent(self.pid)
 
     def listen(self, on_word: Callable[[bytes], None]) -> None:
