@@ -29,7 +29,6 @@ from majula.api.sdk.subscription import RunCallback
 from majula.api.sync import greenlets
 from majula.api.sync.streams import as_exception, generator_in_thread, items_from_thread
 from majula.errors import ConnectionLost, InvalidRequest
-from majula.system.process import WAITS_ARE_INTERRUPTIBLE
 
 R = TypeVar("R")
 P = ParamSpec("P")
@@ -39,7 +38,8 @@ _log = logging.getLogger("majula.sdk")
 _PLAIN = "the synchronous client takes plain functions; use majula.connect for `async def`"
 _STOP_S = 5.0
 _WAIT_S = 0.2
-"""On Windows, Ctrl-C does not interrupt a thread that waits for a lock. There it waits repeatedly, for this long."""
+"""Python runs signal handlers only while the main thread is awake. A signal does not wake it on Windows, nor if the signal comes
+just before the wait or goes to another thread. So a thread waits repeatedly, for this long."""
 
 _LOOP_THREADS = 8
 """For the loop's own calls that block: names of hosts, certificates, imports."""
@@ -233,12 +233,12 @@ class LoopThread:
 
     def _result(self, future: concurrent.futures.Future[R]) -> R:
         try:
-            if WAITS_ARE_INTERRUPTIBLE:
-                return future.result()
-            while True:
-                done, _ = concurrent.futures.wait((future,), _WAIT_S)
-                if done:
-                    return future.result()
+            pending = threading.Lock()  # not `future.result(timeout)`: its TimeoutError could also be that of a signal handler
+            pending.acquire()
+            future.add_done_callback(lambda _: pending.release())
+            while not pending.acquire(timeout=_WAIT_S):
+                continue
+            return future.result()
         except concurrent.futures.CancelledError:
             raise ConnectionLost("the client was closed in the meantime") from None
         except BaseException:

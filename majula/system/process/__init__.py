@@ -67,7 +67,6 @@ __all__ = [
     "O_NONBLOCK",
     "RELOAD_SIGNALS",
     "STOP_SIGNALS",
-    "WAITS_ARE_INTERRUPTIBLE",
     "LogDescriptor",
     "age_s",
     "become",
@@ -89,9 +88,6 @@ __all__ = [
 
 KILL_COMMAND: Final = "taskkill /F /PID" if sys.platform == "win32" else "kill"
 """With a pid after it, for hints."""
-
-WAITS_ARE_INTERRUPTIBLE: Final = sys.platform != "win32"
-"""Whether Ctrl-C ends a wait for a lock that has no timeout."""
 
 
 def on_fork(**hooks: Callable[[], object]) -> None:

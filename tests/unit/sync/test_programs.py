@@ -135,6 +135,20 @@ async def test_a_second_signal_ends_a_worker_whose_function_never_returns(gatewa
         call.cancel()
 
 
+async def test_signal_that_does_not_wake_the_main_thread_stops_the_worker(gateway: FakeGateway) -> None:
+    program = """
+client = majula.sync.connect(address)
+def stop():
+    while signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+        client.flush()
+    client.flush()
+    signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+threading.Thread(target=stop).start()
+client.run_until_stopped()
+"""
+    await run(IMPORT + program, gateway.address)
+
+
 async def test_sigterm_ends_a_child_that_a_worker_has_forked(gateway: FakeGateway) -> None:
     program = """
 client = majula.sync.connect(address)
