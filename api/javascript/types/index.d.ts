@@ -1,0 +1,291 @@
+// The public interface of the package. The modules in ../src are checked against it.
+/// <reference lib="es2022" />
+import type { MajulaError } from "./errors.js";
+import type { Answer, OperationName, Request } from "./operations.js";
+import type { RaftGroup } from "./raft.js";
+import type { Store } from "./store.js";
+
+export * from "./errors.js";
+export type * from "./operations.js";
+export type * from "./raft.js";
+export type * from "./store.js";
+
+/**
+ * Connects to a gateway. From then on the client reconnects by itself until it is closed.
+ *
+ * @param address `ws://HOST:PORT` or `wss://…`; `http:` and `https:` mean the same. The addresses of a list are tried in turn.
+ * @throws Unauthorized, PermissionDenied, WrongHost, Conflict: the gateway refuses this client.
+ * @throws ConnectionLost: no gateway answered within `timeoutMs`, or the browser hides why it refused.
+ */
+export function connect(address: string | URL | readonly (string | URL)[], options?: ConnectOptions): Promise<Client>;
+
+export interface ConnectOptions {
+  /** The token, or a function that is asked for one before each attempt to connect. */
+  token?: string | (() => string | PromiseLike<string>) | undefined;
+  /** The name of this client at its node. Default: the gateway assigns one. It stays through reconnections. */
+  clientId?: string | undefined;
+  /** Called at each change of the connection, and when messages were dropped. */
+  onState?: ((state: State) => unknown) | undefined;
+  /** Called with each error that no promise can report, such as that of a callback. Default: `console.error`. */
+  onError?: ((error: any) => unknown) | undefined;
+  /** Limit for the first connection. Default: 5,000. `Infinity` waits until a gateway answers. */
+  timeoutMs?: number | undefined;
+  /** Ends the wait for the first connection. */
+  signal?: AbortSignal | undefined;
+  /** A gateway that is silent for so long gets a ping, and as long again to answer. Default: 15,000. */
+  pingMs?: number | undefined;
+  /** Limit for what this client has sent and the gateway has not read yet. Default: 8 MiB. */
+  bufferBytes?: number | undefined;
+  /** Limit for the calls and streams that this client answers at one time. Default: 1,024. */
+  concurrency?: number | undefined;
+  /** Allows a token to go to another machine without TLS. */
+  plaintext?: boolean | undefined;
+  /** For Node.js 18 and 20, which have none: `import WebSocket from "ws"`. */
+  WebSocket?: (new (address: string, protocols: string[]) => object) | undefined;
+}
+
+export interface State {
+  /**
+   * - `connecting`: an attempt begins.
+   * - `connected`: every subscription and function is active again.
+   * - `disconnected`: the client tries again by itself.
+   * - `slow`: received messages were dropped; the connection goes on.
+   * - `closed`: final.
+   */
+  readonly name: "connecting" | "connected" | "disconnected" | "slow" | "closed";
+  /** One sentence; empty for `connecting` and `connected`. */
+  readonly reason: string;
+  /** The code of the error, for `disconnected` and `closed`. */
+  readonly code: string;
+  /** Time until the next attempt, for `disconnected`. */
+  readonly retryInMs: number;
+  /** For `slow`: dropped messages. For `disconnected` and `closed`: own publications that the gateway may not have read. */
+  readonly dropped: number;
+  /** For `slow`: the subscription whose queue was full. Empty: the gateway dropped the messages. */
+  readonly topic: string;
+}
+
+export type MessageHeaders = Readonly<Record<string, string>>;
+
+export interface WaitOptions {
+  /** At most 3,600,000. It includes the wait for a connection. */
+  timeoutMs?: number | undefined;
+  /** Cancels the operation, which then fails with the signal's reason. */
+  signal?: AbortSignal | undefined;
+}
+
+export interface Client {
+  /** The last state other than `slow`. */
+  readonly state: State;
+  readonly clientId: string;
+  readonly nodeId: string;
+  /** Resolves when the client is closed: to the gateway's final refusal, or to undefined after `close` and `drain`. */
+  readonly closed: Promise<MajulaError | undefined>;
+
+  /**
+   * Publishes a message to all subscribers of a topic, at most once each, in order. Without a connection it is buffered.
+   * The promise waits while much is under way, so a loop that awaits it goes at the speed of the gateway.
+   *
+   * @throws Overloaded: `bufferBytes` are used; the message was not sent.
+   * @throws TooLarge: the payload is over the gateway's `message_bytes`.
+   */
+  publish(topic: string, payload?: unknown, options?: PublishOptions): Promise<void>;
+
+  /**
+   * Receives the messages of a topic or pattern. Resolves when the subscription is active at the gateway.
+   * An async callback is awaited for one message after the other. Without a callback, iterate over the subscription.
+   */
+  subscribe<T = any>(topic: string, callback?: Callback<Message<T>>, options?: SubscribeOptions): Promise<Subscription<T>>;
+  subscribe<T = any>(topic: string, options: SubscribeOptions): Promise<Subscription<T>>;
+
+  /** Subscribes to `$SYS.client.connected` and `$SYS.client.disconnected`. `clients` lists those that are connected now. */
+  presence(callback?: Callback<Message<PresenceEvent>>): Promise<Subscription<PresenceEvent>>;
+
+  /** Lists the clients of the node: all, or the one with this id. */
+  clients(client?: string, options?: AskOptions): Promise<Answer<"clients.list">>;
+
+  /**
+   * Calls a function. The deadline travels with the call; the default is 10 s. `signal` cancels the handler too.
+   *
+   * @throws NoProvider: no client offers the function.
+   * @throws RemoteError: the handler has thrown; `type` and `message` describe its error.
+   * @throws InvalidRequest: the provider has refused the arguments; see `data`.
+   * @throws DeadlineExceeded, ProviderLost, ConnectionLost: whether the handler ran is unknown.
+   */
+  call<T = any>(name: string, args?: unknown, options?: CallOptions): Promise<T>;
+
+  /**
+   * Calls a generator function, and yields its items. Leaving the loop closes the generator. The loop ends without an error only
+   * if the generator has ended. `timeoutMs` is for the whole stream; the default is one hour.
+   */
+  stream<T = any>(name: string, args?: unknown, options?: StreamOptions): AsyncGenerator<T, void, undefined>;
+
+  /** Offers a function, in place of an earlier one with this name. Resolves when it can be called at the gateway. */
+  register<A = any>(name: string, handler: Handler<A>, options?: RegisterOptions): Promise<void>;
+
+  /** Stops offering a function. Running calls and streams go on. */
+  unregister(name: string): Promise<void>;
+
+  /**
+   * Sends a private message, and waits until it is delivered. Messages to one client arrive once and in order while both clients
+   * live, even if gateways die.
+   *
+   * @returns `delivered`: the receiver's library has it. `written`: it was written to a receiver that does not acknowledge.
+   * @throws NoRoute: no client had this id for 5 s.
+   * @throws Expired: it was not acknowledged within `ttlMs`; whether it was received is unknown.
+   * @throws Overloaded: too many messages wait for their receipts; it was not sent.
+   */
+  send(client: string, payload?: unknown, options?: SendOptions): Promise<"delivered" | "written">;
+
+  /** Sets the callback for private messages, which gets the waiting ones first. Null removes it. */
+  onMessage<T = any>(callback: Callback<PrivateMessage<T>> | null): void;
+
+  /** Iterates over private messages, the waiting ones first, until the client is closed. */
+  messages<T = any>(): AsyncIterableIterator<PrivateMessage<T>>;
+
+  /** A job queue or log on a node's disk. */
+  store<T = any>(name: string): Store<T>;
+
+  /** The keys of a Raft group. */
+  raft<T = any>(group: string): RaftGroup<T>;
+
+  /** Performs any operation of the REST API, by its `operationId`. The default limit is 10 s. */
+  ask<N extends OperationName>(
+    operation: N,
+    ...rest: {} extends Request<N> ? [request?: Request<N>, options?: AskOptions] : [request: Request<N>, options?: AskOptions]
+  ): Promise<Answer<N>>;
+
+  /** Resolves when the gateway has read everything that this client has sent so far. */
+  flush(options?: WaitOptions): Promise<void>;
+
+  /**
+   * Takes no new work, finishes the received messages and the running calls, and closes the client.
+   *
+   * @throws DeadlineExceeded: something was cut off after `timeoutMs`; the default is 30 s.
+   */
+  drain(options?: WaitOptions): Promise<void>;
+
+  /** Ends the client. It writes what was published, for 2 s at most. Open calls fail with ConnectionLost; handlers are cancelled. */
+  close(): Promise<void>;
+}
+
+export type Callback<M> = (message: M) => unknown;
+
+export interface PublishOptions {
+  /** Keep the message as the topic's last value. A message without a payload removes that value. */
+  retain?: boolean | undefined;
+  /** Resolve only when the gateway has accepted the message, and fail if it refuses. */
+  ack?: boolean | undefined;
+  headers?: MessageHeaders | undefined;
+}
+
+export interface SubscribeOptions extends WaitOptions {
+  /** The name of a queue group: each message goes to one of its members. */
+  queue?: string | undefined;
+  /** Receive the matching retained values first, also after each reconnection. */
+  retained?: boolean | undefined;
+  /** Resolve only when the subscription is active at every reachable node. */
+  sync?: boolean | undefined;
+  /** Whether `*` and `>` are wildcards. Default: they are. */
+  pattern?: boolean | undefined;
+  /** Limit for the messages that wait for a loop or an async callback. Default: 65,536. */
+  maxQueued?: number | undefined;
+  /** Ends the subscription, at any time. */
+  signal?: AbortSignal | undefined;
+}
+
+export interface Message<T = any> {
+  /** The topic of the message, also if the subscription has a pattern. */
+  readonly topic: string;
+  readonly payload: T;
+  readonly headers: MessageHeaders;
+  /** This is the topic's retained value, and no new publication. */
+  readonly retained: boolean;
+}
+
+/** Leaving a `for await` loop over it unsubscribes. The loop throws if the gateway withdraws the subscription. */
+export interface Subscription<T = any> extends AsyncIterable<Message<T>> {
+  readonly topic: string;
+  readonly queue: string;
+  /** Number of messages that were dropped because the queue was full. */
+  readonly dropped: number;
+  /** The next message, without a loop. There is no default limit. */
+  receive(options?: WaitOptions): Promise<Message<T>>;
+  /** Ends the subscription, and drops the messages that wait. */
+  unsubscribe(): Promise<void>;
+}
+
+export interface PresenceEvent {
+  readonly name: "client.connected" | "client.disconnected";
+  /** ISO 8601. */
+  readonly at: string;
+  readonly fields: {
+    readonly client_id: string;
+    readonly gateway: string;
+    readonly agent: string;
+    /** How it is connected, for `client.connected`. */
+    readonly surface?: string;
+    /** For `client.disconnected`. */
+    readonly reason?: string;
+  };
+}
+
+export interface CallOptions extends WaitOptions {
+  /** The client id of the provider; `init` is the node itself. Default: the gateway chooses. */
+  provider?: string | undefined;
+  node?: string | undefined;
+  /** Running the function twice does no harm, so another provider is tried when one is lost. */
+  idempotent?: boolean | undefined;
+  headers?: MessageHeaders | undefined;
+}
+
+export interface StreamOptions extends CallOptions {
+  /** Limit for the first item. Default: `timeoutMs`. */
+  firstTimeoutMs?: number | undefined;
+}
+
+/** Returns the result or a promise of it. A generator or another async iterable streams its items. */
+export type Handler<A = any> = (args: A, call: IncomingCall) => unknown;
+
+export interface IncomingCall {
+  /** The client id of the caller, as its gateway confirms it. */
+  readonly source: string;
+  readonly sourceNode: string;
+  readonly headers: MessageHeaders;
+  /** Time until the deadline; pass it on to further calls. */
+  readonly remainingMs: number;
+  /** Aborts when nobody waits for the result any more. */
+  readonly signal: AbortSignal;
+}
+
+export interface RegisterOptions extends WaitOptions {
+  /** A description for people, which `majula services` shows. */
+  note?: string | undefined;
+  /** Running it twice does no harm. */
+  idempotent?: boolean | undefined;
+  /** Resolve only when it can be called at every reachable node. */
+  sync?: boolean | undefined;
+}
+
+export interface SendOptions {
+  /** The receiver's node. Default: this client's if the receiver is there, otherwise the one that has it. */
+  node?: string | undefined;
+  /** Time in which the message may be delivered. Default: 60,000. */
+  ttlMs?: number | undefined;
+  headers?: MessageHeaders | undefined;
+}
+
+export interface PrivateMessage<T = any> {
+  /** The client id of the sender, as its gateway confirms it. */
+  readonly source: string;
+  readonly sourceNode: string;
+  readonly payload: T;
+  readonly headers: MessageHeaders;
+  /** The same at the sender. */
+  readonly messageId: string;
+}
+
+export interface AskOptions extends WaitOptions {
+  /** The node of the mesh that answers. Default: this client's. */
+  node?: string | undefined;
+}
