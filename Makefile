@@ -1,5 +1,5 @@
 # Each target is one line that can be pasted.
-.PHONY: setup test test-all test-systemd test-macos wine test-wine test-long test-oldest test-newest lint types layers sim fault fault-layouts bench docs demo
+.PHONY: setup test test-all test-systemd test-macos wine test-wine node javascript test-long test-oldest test-newest lint types layers sim fault fault-layouts bench docs demo
 setup: ; python3 -m venv .venv && .venv/bin/pip install -q -e '.[dev,bench]'
 demo: ; .venv/bin/majula demo
 test: ; .venv/bin/python -m pytest
@@ -8,6 +8,8 @@ test-systemd: ; .venv/bin/python -m pytest tests/installed/test_systemd.py
 test-macos: ; .venv/bin/python -m pytest tests/systems/test_main_path.py -k macos
 wine: ; .ci/wine
 test-wine: wine ; .venv/bin/python -m pytest tests/systems/test_main_path.py -k windows
+node: ; .ci/node
+javascript: ; export PATH="$$PWD/build/node/bin:$$PATH" && cd api/javascript && npm run lint && npm run types && npm test
 test-long: ; .venv/bin/python -m pytest tests -m long --hypothesis-profile=long
 # With the lowest versions that pyproject.toml allows, and with a newer Python. `uv` finds both.
 test-oldest: ; PYTHON=3.11 RESOLUTION=lowest-direct tests/versions.sh
