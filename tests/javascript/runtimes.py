@@ -1,0 +1,204 @@
+"""Where the scripts of the tests run: a page in Chromium, or a process of Node.js. `driver.mjs` is the other end."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import subprocess
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import cache
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from majula.testing.node import PATIENCE_S
+
+HERE = Path(__file__).parent
+ROOT = HERE.parents[1]
+PACKAGE = ROOT / "api/javascript"
+
+_LINE_BYTES = 64 << 20
+_START_IN_PAGE = """async (client) => {
+    const { Driver } = await import("/driver.mjs");
+    const driver = (globalThis.driver = new Driver(await import(client)));
+    addEventListener("unhandledrejection", (event) => driver.reporter("unhandled rejection")(event.reason));
+    addEventListener("error", (event) => driver.reporter("uncaught error")(event.error ?? event.message));
+}"""
+
+
+def runs_in(*runtimes: str) -> pytest.MarkDecorator:
+    """Choose the runtimes of a test, among `chromium`, `node` and `old_node`. The default is the first two."""
+    return pytest.mark.parametrize("runtime", runtimes, indirect=True)
+
+
+everywhere = runs_in("chromium", "node", "old_node")
+
+
+class ScriptError(Exception):
+    """A script has thrown. The message is the stack of its error."""
+
+    def __init__(self, stack: str, code: object) -> None:
+        super().__init__(stack)
+        self.code = code
+
+
+class Runtime(ABC):
+    """A runtime with the driver in it. Tests use it through `Scripts`."""
+
+    def __init__(self) -> None:
+        self._numbers = count()
+
+    async def ask(self, body: str | None, values: dict[str, Any]) -> Any:
+        """Run a script. None ends the test: it closes the clients, and returns the errors that nobody has handled."""
+        number = next(self._numbers)
+        async with asyncio.timeout(PATIENCE_S):
+            answer = await self._exchange(number, json.dumps({"number": number, "body": body, "values": values}))
+        if "error" in answer:
+            raise ScriptError(answer["error"], answer.get("code"))
+        return answer.get("result")
+
+    @abstractmethod
+    async def _exchange(self, number: int, request: str) -> dict[str, Any]: ...
+
+    @abstractmethod
+    async def set_frozen(self, is_frozen: bool) -> None:
+        """A frozen runtime runs no timer and no callback."""
+
+
+class Page(Runtime):
+    """A page of Playwright."""
+
+    def __init__(self, page: Any, devtools: Any) -> None:
+        super().__init__()
+        self.page, self._devtools = page, devtools
+
+    async def _exchange(self, number: int, request: str) -> dict[str, Any]:
+        return json.loads(await self.page.evaluate("(request) => driver.answer(request)", request))
+
+    async def set_frozen(self, is_frozen: bool) -> None:
+        await self._devtools.send("Page.setWebLifecycleState", {"state": "frozen" if is_frozen else "active"})
+
+
+@asynccontextmanager
+async def open_page(browser: Any, origin: str, client_url: str) -> AsyncIterator[Page]:
+    """A page of `origin` that has imported the client."""
+    async with await browser.new_page() as page:
+        await page.goto(origin)
+        await page.evaluate(_START_IN_PAGE, client_url)
+        yield Page(page, await page.context.new_cdp_session(page))
+
+
+class NodeJs(Runtime):
+    """A process of Node.js."""
+
+    def __init__(self, process: asyncio.subprocess.Process) -> None:
+        super().__init__()
+        self._process = process
+        self._answers: dict[int, dict[str, Any]] = {}
+        self._arrived = asyncio.Condition()
+
+    async def read_answers(self) -> None:
+        async for line in self._process.stdout:
+            answer = json.loads(line)
+            async with self._arrived:
+                self._answers[answer["number"]] = answer
+                self._arrived.notify_all()
+
+    async def _exchange(self, number: int, request: str) -> dict[str, Any]:
+        self._process.stdin.write(f"{request}\n".encode())
+        async with self._arrived:
+            await self._arrived.wait_for(lambda: number in self._answers)
+        return self._answers.pop(number)
+
+    async def set_frozen(self, is_frozen: bool) -> None:
+        self._process.send_signal(signal.SIGSTOP if is_frozen else signal.SIGCONT)
+
+
+@asynccontextmanager
+async def start_node_js(program: str) -> AsyncIterator[NodeJs]:
+    """A process that has imported the client from its sources. Scripts may write to `console.error`, not to `console.log`."""
+    process = await asyncio.create_subprocess_exec(
+        program, HERE / "in_node.mjs", stdin=subprocess.PIPE, stdout=subprocess.PIPE, limit=_LINE_BYTES
+    )
+    runtime = NodeJs(process)
+    reading = asyncio.create_task(runtime.read_answers())
+    try:
+        yield runtime
+    finally:
+        if process.returncode is None:
+            process.kill()
+        await process.wait()
+        await reading
+
+
+@cache
+def _major_version(program: str) -> int:
+    return int(subprocess.check_output([program, "--version"], text=True).removeprefix("v").partition(".")[0])
+
+
+def _find_node_js(versions: range) -> str | None:
+    programs = (shutil.which("node", path=folder) for folder in (ROOT / "build/node/bin", *os.get_exec_path()))
+    return next((program for program in programs if program and _major_version(program) in versions), None)
+
+
+def new_node_js() -> str:
+    """The path of a Node.js that has a WebSocket. Skips the test if there is none."""
+    return _find_node_js(range(22, 1_000)) or pytest.skip("needs Node.js 22 or newer, in build/node or on PATH")
+
+
+def old_node_js() -> str:
+    """The path of a Node.js that needs the package `ws`. Skips the test if either is missing."""
+    if not (PACKAGE / "node_modules/ws").is_dir():
+        pytest.skip("needs the package ws: run `npm ci` in api/javascript")
+    return _find_node_js(range(18, 22)) or pytest.skip("needs Node.js 18 or 20 on PATH")
+
+
+class Scripts:
+    """The JavaScript end of one test.
+
+    A script is the body of an async function. It returns JSON, and sees these names:
+
+    - all exports of the client, also as `majula`. A client of `connect` is closed after the test.
+    - `address` and `token` of the shared gateway, and the test's own `name`.
+    - what earlier scripts of the test have passed to `keep({ … })`.
+    - `Mailbox`, `gate`, `collect`, `failure` and `nextTask` of `driver.mjs`.
+
+    An unhandled rejection, an uncaught error or a call of the default `onError` fails the test.
+    """
+
+    def __init__(self, runtime: Runtime, **names: Any) -> None:
+        self.runtime, self._names = runtime, names
+
+    async def run(self, body: str, /, **values: Any) -> Any:
+        """Run a script, which sees `values` too. Several may run at once."""
+        return await self.runtime.ask(body, self._names | values)
+
+    async def connect(self, address: str | list[str] | None = None, /, **options: Any) -> str:
+        """Keep a `client`, and the mailbox `states` of its `onState`. Returns its client id."""
+        script = """
+            const states = new Mailbox();
+            const client = await connect(target ?? address, { token, onState: states.put, ...options });
+            keep({ client, states });
+            return client.clientId;
+        """
+        return await self.run(script, target=address, options=options)
+
+    async def until_state(self, name: str) -> dict[str, Any]:
+        """The next state of `client` with this name. The first `connected` counts too."""
+        return await self.run("return states.next((state) => state.name === wanted)", wanted=name)
+
+    @asynccontextmanager
+    async def frozen(self) -> AsyncIterator[None]:
+        """As a tab in the background, or a laptop with its lid closed."""
+        await self.runtime.set_frozen(True)
+        try:
+            yield
+        finally:
+            await self.runtime.set_frozen(False)
