@@ -1,5 +1,5 @@
 # Each target is one line that can be pasted.
-.PHONY: setup test test-all test-systemd test-macos wine test-wine node javascript test-long test-oldest test-newest lint types layers sim fault fault-layouts bench docs demo
+.PHONY: setup test test-all test-systemd test-macos wine test-wine node javascript javascript-types test-long test-oldest test-newest lint types layers sim fault fault-layouts bench docs demo
 setup: ; python3 -m venv .venv && .venv/bin/pip install -q -e '.[dev,bench]'
 demo: ; .venv/bin/majula demo
 test: ; .venv/bin/python -m pytest
@@ -10,6 +10,7 @@ wine: ; .ci/wine
 test-wine: wine ; .venv/bin/python -m pytest tests/systems/test_main_path.py -k windows
 node: ; .ci/node
 javascript: ; export PATH="$$PWD/build/node/bin:$$PATH" && cd api/javascript && npm run lint && npm run types && npm test
+javascript-types: ; PATH="$$PWD/build/node/bin:$$PATH" .venv/bin/python -m tests.javascript.operation_types
 test-long: ; .venv/bin/python -m pytest tests -m long --hypothesis-profile=long
 # With the lowest versions that pyproject.toml allows, and with a newer Python. `uv` finds both.
 test-oldest: ; PYTHON=3.11 RESOLUTION=lowest-direct tests/versions.sh
