@@ -156,7 +156,7 @@ async def test_owner_raises_the_memory_limit_that_the_process_has_passed():
 
 async def test_clone_runs_its_own_package_in_the_process_too(tmp_path):
     """Another one is installed: that of these tests."""
-    shutil.copytree(Path(majula.__file__).parent, tmp_path / "majula")
+    shutil.copytree(Path(majula.__file__).parent, tmp_path / "majula", ignore=shutil.ignore_patterns("node_modules"))
     shutil.copy(Path(__file__).parents[2] / "run_node.py", tmp_path)
     (tmp_path / "majula/runner/single_node.py").write_text("raise SystemExit('the clone')")
     (tmp_path / "node.yaml").write_text(f"{SINGLE}\nrun_dir: {tmp_path}/r\n")

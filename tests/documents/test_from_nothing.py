@@ -86,7 +86,7 @@ async def test_the_tutorial_is_true(tmp_path: Path, here: Path, ports: dict[str,
 
 @pytest.mark.long  # it asks a package registry
 async def test_the_tutorial_is_true_with_the_packages_that_it_installs(tmp_path: Path, here: Path, ports: dict[str, str]) -> None:
-    ignore = shutil.ignore_patterns(".*", "build", "*.egg-info", "__pycache__", "tests")
+    ignore = shutil.ignore_patterns(".*", "build", "*.egg-info", "__pycache__", "node_modules", "tests")
     clone = shutil.copytree(REPOSITORY, tmp_path / "majula", symlinks=True, ignore=ignore)  # to install leaves a folder there
     # pip warns of the machine's own settings, too; only errors matter.
     replace = {"~/majula": str(clone), "pip install -q": "pip install -qqq"} | on_another_port(ports)

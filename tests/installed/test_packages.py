@@ -71,15 +71,18 @@ def build(kind, source):
 @pytest.fixture(scope="module")
 def sdist(tmp_path_factory):
     source = tmp_path_factory.mktemp("source")
+    ignore = shutil.ignore_patterns("__pycache__", "node_modules")
     for names, target in re.findall(r"^COPY (?!--)(.*) (\S+)$", DOCKERFILE, re.MULTILINE):
         for path in (REPOSITORY / name for name in names.split()):
             if path.is_dir():
-                shutil.copytree(path, source / target, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
+                shutil.copytree(path, source / target, symlinks=True, ignore=ignore)
             else:
                 (source / target).mkdir(exist_ok=True)
                 shutil.copy(path, source / target)
     shutil.copytree(REPOSITORY / "packaging", source / "packaging", dirs_exist_ok=True)
     (source / "packaging/.env").write_text("MESH_TOKEN=secret\n")
+    (source / "api/javascript/node_modules/tool").mkdir(parents=True)
+    (source / "api/javascript/node_modules/tool/tool.py").touch()
     return build("sdist", source)
 
 
@@ -121,6 +124,11 @@ def test_wheel_and_sdist_hold_every_file_of_the_pages(sdist, wheel):
     with tarfile.open(sdist) as tar, zipfile.ZipFile(wheel) as archive:
         for names in (tar.getnames(), archive.namelist()):
             assert wanted - {name.partition("/")[2] for name in names} == set()
+
+
+def test_wheel_and_sdist_hold_no_package_of_npm(sdist, wheel):
+    with tarfile.open(sdist) as tar, zipfile.ZipFile(wheel) as archive:
+        assert [name for name in (*tar.getnames(), *archive.namelist()) if "node_modules" in name] == []
 
 
 def test_sdist_holds_the_container_files_without_their_secret(sdist):

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import compileall
 import os
+import re
 import stat
 import subprocess
 import sys
@@ -127,7 +128,7 @@ def open_machines(
 ) -> Iterator[dict[str, Machine]]:
     """These of `NETS`. `vps` is vps.example.org and photos.example.org to all."""
     for folder in ("majula", "actors", "api"):
-        compileall.compile_dir(REPOSITORY / folder, quiet=1)  # the user cannot store bytecode
+        compileall.compile_dir(REPOSITORY / folder, quiet=1, rx=re.compile("node_modules"))  # the user cannot store bytecode
     with ExitStack() as stack:
         internet = stack.enter_context(Space())
         spaces = {name: stack.enter_context(Space()) for name in (*servers, *behind_routers)}

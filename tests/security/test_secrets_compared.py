@@ -58,7 +58,8 @@ def compared(text: str) -> Iterator[str]:
 def files() -> list[Path]:
     found = []
     for folder in FOLDERS:
-        for directory, _, names in os.walk(folder):  # links are not followed: each file once
+        for directory, folders, names in os.walk(folder):  # links are not followed: each file once
+            folders[:] = [name for name in folders if name != "node_modules"]
             found += [Path(directory, name) for name in names if name.endswith(".py")]
     return sorted(found)
 

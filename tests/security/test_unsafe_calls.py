@@ -180,8 +180,8 @@ def test_what_is_safe_is_passed(text: str) -> None:
 def test_a65_bandit_finds_only_what_is_argued() -> None:
     pytest.importorskip("bandit", reason="bandit is of the extra `test`")
     folders = [str(ROOT / name) for name in ("majula", "actors", "api")]
-    links = f"{ROOT}/majula/actors,{ROOT}/majula/api"
-    command = [sys.executable, "-m", "bandit", "-q", "-r", *folders, "-x", links, "-f", "json", "-s", ",".join(SKIPPED)]
+    others = f"{ROOT}/majula/actors,{ROOT}/majula/api,{ROOT}/api/javascript/node_modules"
+    command = [sys.executable, "-m", "bandit", "-q", "-r", *folders, "-x", others, "-f", "json", "-s", ",".join(SKIPPED)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     report = json.loads(done.stdout)
     assert report["errors"] == [] and report["metrics"]["_totals"]["loc"] > 20_000

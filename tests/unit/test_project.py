@@ -28,6 +28,7 @@ from tests.systems.linux_only import LINUX_ONLY, is_linux_only
 ROOT = Path(__file__).parents[2]
 FOLDERS = {"majula": ROOT / "majula", "majula.actors": ROOT / "actors", "majula.api": ROOT / "api"}
 CODE = (*FOLDERS.values(), ROOT / "tests", ROOT / "benchmarks")
+NOT_SOURCES = ("__pycache__", "node_modules")
 
 # Packages that may touch the world: the system base, the main process, parts of the client, and what tests run nodes with.
 EXEMPT = {f"majula.{room}" for room in ("actorsystem", "inbound", "otel", "runner", "sync", "system", "testing")}
@@ -38,7 +39,7 @@ def sources(*folders: Path) -> Iterator[Path]:
     """The Python files below the folders. The links `majula/actors` and `majula/api` are not followed: each file comes once."""
     for folder in folders:
         for directory, names, files in os.walk(folder):
-            names[:] = sorted(name for name in names if name != "__pycache__")
+            names[:] = sorted(name for name in names if name not in NOT_SOURCES)
             yield from (Path(directory, name) for name in sorted(files) if name.endswith(".py"))
 
 
@@ -121,7 +122,7 @@ def test_listed_packages_are_those_of_the_tree() -> None:
 
 @pytest.mark.parametrize("has_links", [True, False], ids=["with links", "links lost, as in a zip"])
 def test_built_package_holds_every_module_of_the_tree_and_needs_no_warning(tmp_path: Path, has_links: bool) -> None:
-    ignore = shutil.ignore_patterns("__pycache__")
+    ignore = shutil.ignore_patterns(*NOT_SOURCES)
     for folder in FOLDERS.values():
         shutil.copytree(folder, tmp_path / folder.name, symlinks=True, ignore=ignore, dirs_exist_ok=True)
     if not has_links:

@@ -41,4 +41,4 @@ def test_file_in_memory_is_read_by_its_path_and_not_inherited():
 def test_no_other_module_needs_these_calls_of_python():
     direct = re.compile(rf"\b(os|signal)\.({'|'.join(LACKING)})")
     files = (file for folder in ("majula", "actors", "api") for file in (Path(__file__).parents[3] / folder).rglob("*.py"))
-    assert {file.name for file in files if direct.search(file.read_text())} == {"linux.py"}
+    assert {file.name for file in files if "node_modules" not in file.parts and direct.search(file.read_text())} == {"linux.py"}
