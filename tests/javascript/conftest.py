@@ -20,7 +20,7 @@ import majula
 from majula.testing import Node, free_ports
 from majula.testing.node import PATIENCE_S
 from tests.browser.conftest import browser  # noqa: F401  # a fixture
-from tests.javascript.runtimes import HERE, PACKAGE, Scripts, new_node_js, old_node_js, open_page, start_node_js
+from tests.javascript.runtimes import HERE, PACKAGE, Scripts, new_node_js, old_node_js, open_tab, start_node_js
 
 shared = pytest_asyncio.fixture(scope="package", loop_scope="package")
 per_test = pytest_asyncio.fixture(loop_scope="package")
@@ -88,8 +88,8 @@ async def until_linked(*nodes):
 
 @shared
 async def in_chromium(browser, origin, nodes):  # noqa: F811
-    async with open_page(browser, origin, f"{origin}/src/index.js") as page:
-        yield page
+    async with open_tab(browser, origin, f"{origin}/src/index.js") as tab:
+        yield tab
 
 
 @shared

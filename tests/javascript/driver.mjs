@@ -85,11 +85,11 @@ export class Driver {
 
   /** Performs a request of `runtimes.py`. It and the answer are JSON, so that all runtimes convert alike. */
   async answer(request) {
-    const { number, body, values } = JSON.parse(request);
+    const { id, body, values } = JSON.parse(request);
     try {
-      return JSON.stringify({ number, result: await (body === null ? this.#finish() : this.#run(body, values)) });
+      return JSON.stringify({ id, result: await (body === null ? this.#finish() : this.#run(body, values)) });
     } catch (error) {
-      return JSON.stringify({ number, error: String(error?.stack ?? error), code: error?.code });
+      return JSON.stringify({ id, error: String(error?.stack ?? error), code: error?.code });
     }
   }
 

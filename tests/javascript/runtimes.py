@@ -49,73 +49,103 @@ class ScriptError(Exception):
         self.code = code
 
 
+class _Answers:
+    """Gives each request a number, and hands it the answer with that number."""
+
+    def __init__(self) -> None:
+        self._numbers = count(1)
+        self._awaited: dict[int, asyncio.Future[dict[str, Any]]] = {}
+
+    def expect(self) -> tuple[int, asyncio.Future[dict[str, Any]]]:
+        number = next(self._numbers)
+        self._awaited[number] = asyncio.get_running_loop().create_future()
+        return number, self._awaited[number]
+
+    def take(self, text: str | bytes) -> None:
+        answer = json.loads(text)
+        awaited = self._awaited.pop(answer.get("id"), None)
+        if awaited is not None and not awaited.cancelled():
+            awaited.set_result(answer)
+
+
 class Runtime(ABC):
     """A runtime with the driver in it. Tests use it through `Scripts`."""
 
-    def __init__(self) -> None:
-        self._numbers = count()
-
     async def ask(self, body: str | None, values: dict[str, Any]) -> Any:
         """Run a script. None ends the test: it closes the clients, and returns the errors that nobody has handled."""
-        number = next(self._numbers)
         async with asyncio.timeout(PATIENCE_S):
-            answer = await self._exchange(number, json.dumps({"number": number, "body": body, "values": values}))
+            answer = await self._exchange({"body": body, "values": values})
         if "error" in answer:
             raise ScriptError(answer["error"], answer.get("code"))
         return answer.get("result")
 
     @abstractmethod
-    async def _exchange(self, number: int, request: str) -> dict[str, Any]: ...
+    async def _exchange(self, request: dict[str, Any]) -> dict[str, Any]: ...
 
     @abstractmethod
     async def set_frozen(self, is_frozen: bool) -> None:
         """A frozen runtime runs no timer and no callback."""
 
 
-class Page(Runtime):
-    """A page of Playwright."""
+class Tab(Runtime):
+    """A tab of Chromium, controlled by the DevTools protocol. A page of Playwright cannot freeze, because it is kept visible."""
 
-    def __init__(self, page: Any, devtools: Any) -> None:
-        super().__init__()
-        self.page, self._devtools = page, devtools
+    def __init__(self, devtools: Any, session: str) -> None:
+        self._devtools, self._session = devtools, session
+        self._answers = _Answers()
+        devtools.on("Target.receivedMessageFromTarget", lambda event: self._answers.take(event["message"]))
 
-    async def _exchange(self, number: int, request: str) -> dict[str, Any]:
-        return json.loads(await self.page.evaluate("(request) => driver.answer(request)", request))
+    async def command(self, method: str, **parameters: Any) -> dict[str, Any]:
+        number, awaited = self._answers.expect()
+        message = json.dumps({"id": number, "method": method, "params": parameters})
+        await self._devtools.send("Target.sendMessageToTarget", {"sessionId": self._session, "message": message})
+        answer = await awaited
+        assert "error" not in answer, answer
+        assert "exceptionDetails" not in answer["result"], answer
+        return answer["result"]
+
+    async def call(self, function: str, argument: str) -> Any:
+        expression = f"({function})({json.dumps(argument)})"
+        return (await self.command("Runtime.evaluate", expression=expression, awaitPromise=True))["result"].get("value")
+
+    async def _exchange(self, request: dict[str, Any]) -> dict[str, Any]:
+        return json.loads(await self.call("(request) => driver.answer(request)", json.dumps(request)))
 
     async def set_frozen(self, is_frozen: bool) -> None:
-        await self._devtools.send("Page.setWebLifecycleState", {"state": "frozen" if is_frozen else "active"})
+        # Only a hidden tab freezes, and one that stays hidden runs its timers once a second.
+        await self.command("Emulation.setFocusEmulationEnabled", enabled=not is_frozen)
+        await self.command("Page.setWebLifecycleState", state="frozen" if is_frozen else "active")
 
 
 @asynccontextmanager
-async def open_page(browser: Any, origin: str, client_url: str) -> AsyncIterator[Page]:
-    """A page of `origin` that has imported the client."""
-    async with await browser.new_page() as page:
-        await page.goto(origin)
-        await page.evaluate(_START_IN_PAGE, client_url)
-        yield Page(page, await page.context.new_cdp_session(page))
+async def open_tab(browser: Any, origin: str, client_url: str) -> AsyncIterator[Tab]:
+    """A tab with a page of `origin` that has imported the client."""
+    devtools = await browser.new_browser_cdp_session()
+    target = await devtools.send("Target.createTarget", {"url": "about:blank"})
+    try:
+        tab = Tab(devtools, (await devtools.send("Target.attachToTarget", target))["sessionId"])
+        await tab.command("Page.navigate", url=origin)
+        await tab.call(_START_IN_PAGE, client_url)
+        yield tab
+    finally:
+        await devtools.send("Target.closeTarget", target)
 
 
 class NodeJs(Runtime):
     """A process of Node.js."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
-        super().__init__()
         self._process = process
-        self._answers: dict[int, dict[str, Any]] = {}
-        self._arrived = asyncio.Condition()
+        self._answers = _Answers()
 
     async def read_answers(self) -> None:
         async for line in self._process.stdout:
-            answer = json.loads(line)
-            async with self._arrived:
-                self._answers[answer["number"]] = answer
-                self._arrived.notify_all()
+            self._answers.take(line)
 
-    async def _exchange(self, number: int, request: str) -> dict[str, Any]:
-        self._process.stdin.write(f"{request}\n".encode())
-        async with self._arrived:
-            await self._arrived.wait_for(lambda: number in self._answers)
-        return self._answers.pop(number)
+    async def _exchange(self, request: dict[str, Any]) -> dict[str, Any]:
+        number, awaited = self._answers.expect()
+        self._process.stdin.write(json.dumps({"id": number, **request}).encode() + b"\n")
+        return await awaited
 
     async def set_frozen(self, is_frozen: bool) -> None:
         self._process.send_signal(signal.SIGSTOP if is_frozen else signal.SIGCONT)
