@@ -25,6 +25,7 @@ PATIENT = "mesh: {dead_after_s: 60}"
 """For meshes whose links end by what a test does alone: a busy machine may hold up a process for longer than the default."""
 BOTH_LAYOUTS = ("gateway", "process")
 """Values of `mesh.links_in` for tests of faults."""
+_VIEW_S = 5.0
 
 
 class MeshRig:
@@ -150,6 +151,24 @@ class MeshRig:
 
     async def until_reached(self, name: str, condition: Callable[[dict[str, str]], bool]) -> dict[str, str]:
         """The first routes of `name` for which it is true; each turn is one question and its answer."""
+        try:
+            return await self._until_reached(name, condition)
+        except TimeoutError as error:
+            error.add_note(f"the routes of {name} were awaited")
+            for view in await asyncio.gather(*map(self._view, self._stacks)):
+                error.add_note(view)
+            raise
+
+    async def _view(self, name: str) -> str:
+        """The links of a node with their measured costs, and its routes with the announced ones."""
+        try:
+            async with asyncio.timeout(_VIEW_S), majula.connect(self.nodes[name].address()) as client:
+                lines = [*await client.links(), *await client.routes()]
+        except (MajulaError, TimeoutError) as error:
+            return f"{name} does not answer: {error!r}"
+        return "\n".join(f"{name}: {line}" for line in lines)
+
+    async def _until_reached(self, name: str, condition: Callable[[dict[str, str]], bool]) -> dict[str, str]:
         async with asyncio.timeout(PATIENCE_S), majula.connect(self.nodes[name].address()) as client:
             while True:
                 try:
