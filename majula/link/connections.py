@@ -41,6 +41,8 @@ from majula.wire.mesh import HelloLink
 
 GRACE_S: Final = 600.0
 """An open link outlives the peer's certificate by so much."""
+# The loop's clock has whole milliseconds, so all heartbeats of a near peer may measure 0.
+_BELOW_A_TICK_MS = 0.5
 
 
 class SendToRoles(Struct, frozen=True):
@@ -558,6 +560,7 @@ class Connections:
             heartbeat_s=heartbeat_s,
             dead_after_s=dead_after_s,
             silent_s=protocol.silent_s(now),
+            least_rtt_ms=heartbeat.least_rtt_ms,
         )
 
 
@@ -572,9 +575,11 @@ def _is_same_dialer(one: bytes, other: bytes) -> bool:
 
 
 def _rtt_ms(protocol: LinkProtocol) -> float:
-    """The round trip of heartbeats; of the handshake until the first one is measured. With 0 a link around the world would look
-    like the cheapest at first."""
-    return protocol.heartbeat.statistics().rtt_ms or 1e3 * protocol.handshake.rtt_s
+    """The round trip of heartbeats; of the handshake until the first one is measured."""
+    measured = protocol.heartbeat.statistics()
+    if measured.least_rtt_ms is None:
+        return 1e3 * protocol.handshake.rtt_s
+    return measured.rtt_ms or _BELOW_A_TICK_MS
 
 
 class ExistingConnection(Struct, frozen=True):

@@ -15,6 +15,7 @@ gets traffic sends a BEAT with it, and the peer answers at once. So the first fr
 
 from __future__ import annotations
 
+from collections import deque
 from math import inf
 from typing import Final
 
@@ -25,6 +26,8 @@ from majula.wire.mesh import Beat
 
 # Smoothing of the loss: a burst of lost beats is forgotten after some ten.
 _LOSS_ALPHA = 0.1
+# The least round trip is that of so many beats. By default they take 2.6 s or more, and a longer stall ends a busy link.
+_RECENT_BEATS = 8
 # A number that jumps by more is invalid, not a sign of loss.
 _MOST_LOST = 1_000
 # A peer can send any clock and any echo; values beyond a day are never stored.
@@ -41,13 +44,16 @@ _QUIET_FACTOR, _MOST_QUIET_INTERVAL_S = 15, 5.0
 class HeartbeatStatistics(Struct, frozen=True):
     """What the heartbeats have measured.
 
-    rtt_ms, variation_ms: smoothed; 0: not measured yet. loss: share of beats that were lost, 0 to 1.
+    rtt_ms, variation_ms: smoothed; 0: not measured yet, or below the resolution of the clock.
+    least_rtt_ms: of the recent beats; None: not measured yet. A stall can only lengthen a round trip, so this is the path's own.
+    loss: share of beats that were lost, 0 to 1.
     clock_offset_ms: the peer's wall clock minus ours. heard_at: when the last byte came.
     interval_s, dead_after_s: the times that apply now; both are longer while the connection is quiet.
     """
 
     rtt_ms: float
     variation_ms: float
+    least_rtt_ms: float | None
     loss: float
     clock_offset_ms: float
     heard_at: float
@@ -86,6 +92,7 @@ class Heartbeat:
         "_loss",
         "_number",
         "_own",
+        "_recent_ms",
         "_rtt",
         "_spared_at",
         "_theirs",
@@ -106,6 +113,7 @@ class Heartbeat:
         self._is_probe_due = False
         self._echo_at = now
         self._rtt = RoundTrip()
+        self._recent_ms: deque[float] = deque(maxlen=_RECENT_BEATS)
         self._loss = self._clock_offset_ms = 0.0
         self._spared_at = -inf
 
@@ -228,7 +236,8 @@ class Heartbeat:
         if beat.echo > 0:
             rtt_ms = (_us(now) - beat.echo - beat.held_us) / 1e3
             if 0.0 <= rtt_ms <= _MOST_MS:
-                self._measured(rtt_ms / 1e3)
+                self._recent_ms.append(rtt_ms)
+                self._smooth(rtt_ms / 1e3)
         offset_ms = beat.clock_ms + self._rtt.smoothed_s * 1e3 / 2 - clock_ms
         self._clock_offset_ms = max(-_MOST_MS, min(_MOST_MS, offset_ms))
 
@@ -236,6 +245,7 @@ class Heartbeat:
         return HeartbeatStatistics(
             self._rtt.smoothed_s * 1e3,
             self._rtt.variation_s * 1e3,
+            min(self._recent_ms, default=None),
             self._loss,
             self._clock_offset_ms,
             self._heard_at,
@@ -243,9 +253,9 @@ class Heartbeat:
             self._silence_s(),
         )
 
-    def _measured(self, took_s: float) -> None:
-        """A far shorter round trip shows that the estimate comes from a stall. Smoothed as usual, that would keep routes away
-        for a minute, because the link is quiet then."""
+    def _smooth(self, took_s: float) -> None:
+        """A far shorter round trip shows that the estimate comes from a stall. Smoothed as usual, it would last for minutes on
+        a quiet connection."""
         if 4 * took_s < self._rtt.smoothed_s:
             self._rtt.smoothed_s /= 2
         self._rtt.sample(took_s)

@@ -89,6 +89,7 @@ class Measured(Message, frozen=True, array_like=True, tag="link.Measured"):
         heartbeat_s, dead_after_s: seconds between heartbeats, and of silence that ends the connection; both ends use the
             same.
         silent_s: seconds since the last byte from the peer.
+        least_rtt_ms: of the recent heartbeats, for the link's cost; None: none has been measured.
     """
 
     droppable: ClassVar[bool] = True
@@ -109,6 +110,7 @@ class Measured(Message, frozen=True, array_like=True, tag="link.Measured"):
     heartbeat_s: float = 0.0
     dead_after_s: float = 0.0
     silent_s: float = 0.0
+    least_rtt_ms: float | None = None
 
 
 class Received(Message, frozen=True, array_like=True, tag="link.Received"):

@@ -294,7 +294,10 @@ class Neighbours:
         return self._chosen.get(connection.up.peer) is connection and is_significant(connection.announced_cost, connection.cost)
 
     def _cost(self, up: link.Up, measured: link.Measured | None) -> int:
-        rtt_ms = min(up.rtt_ms, FIRST_RTT_MS) if measured is None else measured.rtt_ms
+        # Not the smoothed round trip: after a stall routes would leave the link, which is then quiet and seldom measured.
+        rtt_ms = None if measured is None else measured.least_rtt_ms
+        if rtt_ms is None:
+            rtt_ms = min(up.rtt_ms, FIRST_RTT_MS)
         if up.way == "relayed" and self._auto_connect == "traffic":
             rtt_ms += RELAYED_MS
         return link_cost(rtt_ms=rtt_ms, loss=0.0 if measured is None else measured.loss, weight=up.weight)

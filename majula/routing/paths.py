@@ -16,7 +16,7 @@ counter for each node, which has to rise in two more cases:
 
 - The two ends of a link notice its loss one after the other. Until the far end notices, its answers still use the lost
   link, even if the requests took another path already. So the loss counts again when the far end announces it.
-- A dying link often becomes expensive first, so that paths leave it before it is lost. Its far end may still use it for
+- A dying link can become expensive first, so that paths leave it before it is lost. Its far end may still use it for
   answers. So for two seconds a loss also counts for paths that have left the link.
 """
 

@@ -87,7 +87,7 @@ def test_round_trip_is_measured_without_the_time_that_the_answer_was_held() -> N
 
 
 def test_round_trip_that_a_stalled_process_has_lengthened_is_soon_forgotten() -> None:
-    """Routes avoid the link meanwhile, and a link without traffic is seldom measured."""
+    """A link without traffic is seldom measured."""
     heartbeat = new_heartbeat()
     for number, took_s in enumerate([0.25] + [0.001] * 8, start=1):
         sent = heartbeat.beat(float(number), 0)

@@ -110,7 +110,7 @@ def test_adjacency_is_another_one_after_the_link_came_again_and_the_same_for_ano
 
 
 def measured(rtt_ms: float, loss: float = 0.0) -> link.Measured:
-    return link.Measured("b", 1, rtt_ms, loss, 0.0, 0, 0, 0, 0, 0, 0, 0, False)
+    return link.Measured("b", 1, rtt_ms, loss, 0.0, 0, 0, 0, 0, 0, 0, 0, False, least_rtt_ms=rtt_ms)
 
 
 def test_round_trips_that_tremble_are_no_news() -> None:
