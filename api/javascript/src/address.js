@@ -1,0 +1,86 @@
+// The address of a gateway, the token for it, and the cause of a refused handshake.
+import { ConnectionLost, InvalidRequest, Unauthorized, errorOfCode, messageOf } from "./errors.js";
+
+const LOOPBACK = /^(127\.\d+\.\d+\.\d+|\[::1\]|(.+\.)?localhost\.?)$/;
+
+/** The refusals that a handshake and a plain request have in common. */
+const HANDSHAKE_CODES = ["unauthorized", "cross_site", "wrong_host", "limit_reached", "overloaded", "unavailable", "draining"];
+
+export class Address {
+  #url;
+  #base;
+
+  /** @param {string | URL} given */
+  constructor(given) {
+    const text = String(given).trim().replace(/^http/i, "ws");
+    if (!/^wss?:\/\//i.test(text)) throw new InvalidRequest("an address begins with ws:// or wss://, as ws://127.0.0.1:18080");
+    try {
+      this.#url = new URL(text);
+    } catch {
+      throw new InvalidRequest("the address is malformed; it looks like ws://127.0.0.1:18080");
+    }
+    const { protocol, host, pathname, username, password, search, hash } = this.#url;
+    if (username || password || search || hash || /\/majula\/ws\/./.test(pathname) || text.includes("mjl_")) {
+      throw new InvalidRequest("an address has no user, query or client id; use the options token and clientId");
+    }
+    // A path remains if a proxy serves the gateway below it.
+    this.#base = `${protocol}//${host}${pathname.replace(/(\/majula(\/ws)?)?\/*$/, "")}`;
+  }
+
+  toString() {
+    return this.#base;
+  }
+
+  get webSocketUrl() {
+    return `${this.#base}/majula/ws`;
+  }
+
+  /** Whether a token would travel to another machine without TLS. */
+  get isExposed() {
+    return this.#url.protocol === "ws:" && !LOOPBACK.test(this.#url.hostname);
+  }
+
+  /**
+   * Asks by HTTP why the handshake has failed, because a WebSocket does not tell.
+   *
+   * @param {string} token
+   * @param {AbortSignal} signal
+   */
+  async refusal(token, signal) {
+    let response;
+    try {
+      const headers = token ? { Authorization: `Bearer ${token}` } : undefined;
+      response = await fetch(`${this.#base.replace("ws", "http")}/majula/v1/info`, { headers, signal, redirect: "manual" });
+    } catch (error) {
+      return new ConnectionLost(this.#unreachable(/** @type {any} */ (error)));
+    }
+    const said = await response.json().catch(() => undefined); // a proxy answers with a page of its own
+    if (HANDSHAKE_CODES.includes(said?.code)) return errorOfCode(said.code, `${this}: ${said.error}`, said.detail);
+    if (said?.code === "permission_denied" || (response.ok && said)) {
+      return new ConnectionLost(`${this} answers by HTTP, but opened no WebSocket; a proxy before it must pass WebSockets`);
+    }
+    return new ConnectionLost(`${this} is no gateway, or a proxy cannot reach it: HTTP status ${response.status}`);
+  }
+
+  /** @param {{ cause?: { message?: string, code?: string } }} error of `fetch`. Node.js gives it a cause, browsers do not. */
+  #unreachable(error) {
+    const origin = globalThis.location?.origin;
+    if (error.cause || !origin) return `${this} cannot be reached: ${error.cause?.message || error.cause?.code || messageOf(error)}`;
+    const hidden = `${this} cannot be reached, or refuses this page; the browser hides the cause`;
+    if (!origin.startsWith("http")) return `${hidden}. Serve the page by HTTP, and name its origin in the gateway's \`origins\``;
+    const more = this.#url.protocol === "wss:" ? ", that the browser trusts its certificate" : "";
+    return `${hidden}. Check that a gateway listens there${more}, that \`origins\` has ${origin}, and that \`hosts\` has its name`;
+  }
+}
+
+/**
+ * The token without the white space of a file. The browser's own complaint about other characters would show it.
+ *
+ * @param {unknown} given
+ */
+export function cleanToken(given) {
+  if (typeof given !== "string") throw new InvalidRequest("the token must be a text");
+  const token = given.trim();
+  if (!/^[\w-]*$/.test(token)) throw new Unauthorized("the token is malformed: it is mjl_ and letters, digits, - and _");
+  return token;
+}

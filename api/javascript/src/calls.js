@@ -1,0 +1,154 @@
+// The caller's end of calls and of streamed results. docs/protocol.md has the three kinds of calls that make a stream.
+import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkName, checkOptions } from "./checks.js";
+import { DeadlineExceeded, LimitReached, NoProvider, NoSuchNode, Overloaded, ProviderLost, RemoteError } from "./errors.js";
+import { CALL } from "./frames.js";
+import { encodePayload } from "./payloads.js";
+import { mayBeIgnored, onAbort, pause } from "./waiting.js";
+
+/** @import { CallOptions, StreamOptions } from "../types/index.js" */
+/** @import { Requests } from "./requests.js" */
+/** @import { Session } from "./session.js" */
+
+export const STREAM_HEADER = "majula-stream";
+
+const CALL_MS = 10_000;
+const OVERLOAD_PAUSE_MS = 50;
+const STORE_ENVELOPE_BYTES = 4 << 10; // what the calls of a store may have beside the largest message
+
+const CALL_OPTIONS = { provider: IS.name, node: IS.name, idempotent: IS.boolean, headers: IS.headers, ...WAIT_OPTIONS };
+const STREAM_OPTIONS = { ...CALL_OPTIONS, firstTimeoutMs: IS.timeout };
+
+/** @typedef {{ items: unknown[], more: boolean, provider?: string, node?: string }} Batch */
+
+export class Calls {
+  #session;
+  #requests;
+  #openStreams = 0;
+
+  /**
+   * @param {Session} session
+   * @param {Requests} requests
+   */
+  constructor(session, requests) {
+    this.#session = session;
+    this.#requests = requests;
+  }
+
+  /**
+   * @param {string} name
+   * @param {unknown} args
+   * @param {CallOptions} [options]
+   */
+  call(name, args, options) {
+    return this.#start(name, args, checkOptions(options, CALL_OPTIONS), false);
+  }
+
+  /**
+   * @param {string} name
+   * @param {unknown} args
+   * @param {StreamOptions} [options]
+   * @returns {AsyncGenerator<any, void, undefined>}
+   */
+  async *stream(name, args, options) {
+    const { timeoutMs = MAX_TIMEOUT_MS, firstTimeoutMs = timeoutMs, signal, headers, ...choice } =
+      checkOptions(options, STREAM_OPTIONS);
+    if (signal?.aborted) throw signal.reason;
+    if (2 * this.#openStreams >= this.#session.limits.pending_calls) { // each has two calls open
+      throw new LimitReached(`${this.#openStreams} streams of this client are open`, { limit: "pending_calls" });
+    }
+    const id = streamId();
+    const deadline = performance.now() + timeoutMs;
+    const ending = new AbortController(); // cancels its calls
+    const stopListening = signal && onAbort(signal, () => ending.abort(signal.reason));
+    this.#openStreams += 1;
+    try {
+      const opening = { ...headers, [STREAM_HEADER]: `open ${id} ${Math.ceil(timeoutMs)}` };
+      const limitMs = Math.min(firstTimeoutMs, timeoutMs);
+      let result = await this.#start(name, args, { ...choice, headers: opening, timeoutMs: limitMs, signal: ending.signal }, false);
+      let batch = batchOf(result, id) ?? { items: [result], more: false }; // of an ordinary function
+      const target = { provider: batch.provider, node: batch.node, signal: ending.signal };
+      // The held call sees why a stream breaks. A later pull only finds it gone.
+      if (batch.more) this.#follow(name, `hold ${id}`, target, deadline).catch((error) => ending.abort(error));
+      for (;;) {
+        const next = batch.more ? mayBeIgnored(this.#follow(name, `pull ${id}`, target, deadline)) : undefined;
+        if (next) this.#session.flush(); // the reader may now compute for long
+        for (const item of batch.items) {
+          if (signal?.aborted) throw signal.reason;
+          yield item;
+        }
+        if (!next) return;
+        result = await next;
+        batch = batchOf(result, id) ?? { items: [result], more: true }; // a large item travels alone
+      }
+    } finally {
+      this.#openStreams -= 1;
+      stopListening?.();
+      ending.abort();
+    }
+  }
+
+  /**
+   * @param {string} name
+   * @param {string} word `hold ID` or `pull ID`.
+   * @param {CallOptions & { signal: AbortSignal }} target
+   * @param {number} deadline
+   */
+  async #follow(name, word, target, deadline) {
+    for (;;) {
+      const timeoutMs = deadline - performance.now();
+      if (target.signal.aborted) throw target.signal.reason;
+      if (timeoutMs <= 0) throw new DeadlineExceeded(`the stream of ${name} has not ended in time`);
+      try {
+        return await this.#start(name, null, { ...target, timeoutMs, headers: { [STREAM_HEADER]: word } }, true);
+      } catch (error) {
+        // These two would say that the function has not run.
+        if (error instanceof NoProvider || error instanceof NoSuchNode) {
+          throw new ProviderLost(`the provider of the stream is gone: ${error.message}`);
+        }
+        if (!(error instanceof Overloaded)) throw error;
+        await pause(error.retryAfterMs || OVERLOAD_PAUSE_MS, target.signal); // the provider has not seen the call
+      }
+    }
+  }
+
+  /**
+   * @param {string} name
+   * @param {unknown} args
+   * @param {CallOptions} options
+   * @param {boolean} isBound to the present connection.
+   */
+  #start(name, args, { timeoutMs = CALL_MS, signal, provider = "", node = "", idempotent = false, headers }, isBound) {
+    const session = this.#session;
+    checkName(name, "the name of a function");
+    const limitBytes = session.limits.message_bytes + (name.startsWith("@store.") ? STORE_ENVELOPE_BYTES : 0);
+    const { encoding, data } = encodePayload(args, limitBytes, "the value of the arguments");
+    const kept = headers && { ...headers }; // the call may be written later
+    /** @type {import("./requests.js").Outgoing["write"]} */
+    const write = (number, leftMs, body) => {
+      session.write([CALL, number, name, encoding, leftMs, provider, node, idempotent, "", kept], body);
+    };
+    return this.#requests.send({ write, body: data, isCall: true, isBound }, { timeoutMs, signal });
+  }
+}
+
+/**
+ * @param {any} result
+ * @param {string} id
+ * @returns {Batch | undefined}
+ */
+function batchOf(result, id) {
+  if (result?.stream !== id) return undefined;
+  if (Array.isArray(result.items) && typeof result.more === "boolean") return result;
+  throw new RemoteError("a batch of the stream is malformed", { type: "ValidationError" });
+}
+
+/** A random number below 2^52. Node.js 18 has no global `crypto`. */
+export function randomNumber() {
+  if (!globalThis.crypto) return Math.floor(Math.random() * 2 ** 52);
+  const [high, low] = crypto.getRandomValues(new Uint32Array(2));
+  return (high >>> 12) * 2 ** 32 + low;
+}
+
+function streamId() {
+  return `${randomNumber().toString(36)}-${randomNumber().toString(36)}`;
+}

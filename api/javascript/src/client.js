@@ -1,0 +1,209 @@
+// `connect`, and the client that it returns. ../types/index.d.ts documents both.
+import { Address } from "./address.js";
+import { Calls } from "./calls.js";
+import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkName, checkOptions } from "./checks.js";
+import { ConnectionLost, InvalidRequest } from "./errors.js";
+import { REQUEST } from "./frames.js";
+import { kindOf } from "./msgpack.js";
+import { MSGPACK, encodePayload } from "./payloads.js";
+import { Provider } from "./provider.js";
+import { Requests } from "./requests.js";
+import { Session } from "./session.js";
+import { StandingRequests } from "./standing.js";
+import { Topics } from "./topics.js";
+import { Change, mayBeIgnored, within } from "./waiting.js";
+
+/** @import * as api from "../types/index.js" */
+
+const ASK_MS = 10_000; // a gateway gives up after this time too
+const DRAIN_MS = 30_000;
+const DONE = Promise.resolve();
+
+/** @type {Record<string, import("./checks.js").Check>} */
+const CONNECT_OPTIONS = {
+  token: ["a text, or a function that returns one", (value) => typeof value === "string" || typeof value === "function"],
+  clientId: IS.name,
+  onState: IS.function,
+  onError: IS.function,
+  timeoutMs: [`${IS.timeout[0]}, or Infinity`, (value) => value === Infinity || IS.timeout[1](value)],
+  signal: IS.signal,
+  pingMs: IS.timeout,
+  bufferBytes: IS.count,
+  concurrency: IS.count,
+  plaintext: IS.boolean,
+  WebSocket: IS.function,
+};
+const ASK_OPTIONS = { node: IS.name, ...WAIT_OPTIONS };
+
+/** @type {typeof api.connect} */
+export const connect = async (address, options) => {
+  const { WebSocket = globalThis.WebSocket, ...checked } = checkOptions(options, CONNECT_OPTIONS);
+  if (!WebSocket) {
+    throw new InvalidRequest('this Node.js has no WebSocket: `npm install ws`, and pass the option WebSocket from "ws"');
+  }
+  const addresses = [address].flat().map((one) => new Address(one));
+  if (!addresses.length) throw new InvalidRequest("the list of addresses is empty");
+  const session = new Session(addresses, { ...checked, WebSocket });
+  const client = new Client(session, checked.concurrency ?? 1024);
+  await session.start();
+  return client;
+};
+
+/** @implements {api.Client} */
+class Client {
+  #session;
+  #requests;
+  #topics;
+  #calls;
+  #provider;
+  #callEnded = new Change();
+
+  /**
+   * @param {Session} session
+   * @param {number} concurrency
+   */
+  constructor(session, concurrency) {
+    const onEnd = () => {
+      session.callEnded();
+      this.#callEnded.announce();
+    };
+    this.#session = session;
+    this.#requests = new Requests(session, onEnd);
+    const standing = new StandingRequests(session, this.#requests);
+    this.#topics = new Topics(session, this.#requests, standing);
+    this.#calls = new Calls(session, this.#requests);
+    this.#provider = new Provider(session, standing, concurrency, onEnd);
+    session.isBusy = () => this.#requests.openCount + this.#provider.openCount > 0;
+  }
+
+  get state() {
+    return this.#session.state;
+  }
+
+  get clientId() {
+    return this.#session.clientId;
+  }
+
+  get nodeId() {
+    return this.#session.nodeId;
+  }
+
+  get closed() {
+    return this.#session.closed;
+  }
+
+  /** @type {api.Client["publish"]} */
+  publish(topic, payload, options) {
+    // Not async: a new promise would cost as much as the rest.
+    try {
+      return this.#topics.publish(topic, payload, options) ?? DONE;
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /**
+   * @param {string} topic
+   * @param {api.Callback<api.Message> | api.SubscribeOptions} [second]
+   * @param {api.SubscribeOptions} [third]
+   */
+  subscribe(topic, second, third) {
+    const [callback, options] = typeof second === "object" && !third ? [undefined, second] : [/** @type {any} */ (second), third];
+    return this.#quietIfEnded(this.#topics.subscribe(topic, callback, options), options?.signal);
+  }
+
+  /** @type {api.Client["presence"]} */
+  presence(callback) {
+    return this.subscribe("$SYS.client.*", callback);
+  }
+
+  /** @type {api.Client["clients"]} */
+  clients(client = "", options = undefined) {
+    return this.ask("clients.list", { client }, options);
+  }
+
+  /** @type {api.Client["call"]} */
+  async call(name, args, options) {
+    return await this.#calls.call(name, args, options);
+  }
+
+  /** @type {api.Client["stream"]} */
+  stream(name, args, options) {
+    return this.#calls.stream(name, args, options);
+  }
+
+  /** @type {api.Client["register"]} */
+  register(name, handler, options) {
+    return this.#quietIfEnded(this.#provider.register(name, handler, options), options?.signal);
+  }
+
+  /** @type {api.Client["unregister"]} */
+  unregister(name) {
+    return this.#provider.unregister(name);
+  }
+
+  /**
+   * @param {string} operation
+   * @param {object} [request]
+   * @param {api.AskOptions} [options]
+   * @returns {Promise<any>}
+   */
+  async ask(operation, request = {}, options = undefined) {
+    const session = this.#session;
+    const { node = "", timeoutMs = ASK_MS, signal } = checkOptions(options, ASK_OPTIONS);
+    checkName(operation, "the name of an operation");
+    if (kindOf(request) !== "Object") throw new InvalidRequest(`the request of ${operation} must be an object`);
+    const { data } = encodePayload(request, session.limits.message_bytes, "the request");
+    /** @type {import("./requests.js").Outgoing["write"]} */
+    const write = (number, _leftMs, body) => session.write([REQUEST, number, operation, MSGPACK, node], body);
+    return await this.#requests.send({ write, body: data }, { timeoutMs, signal });
+  }
+
+  /** @type {api.Client["flush"]} */
+  async flush(options) {
+    const { timeoutMs = ASK_MS, signal } = checkOptions(options, WAIT_OPTIONS);
+    /** @param {number} number */
+    const write = (number) => this.#session.ping(() => this.#requests.answer(number, () => undefined));
+    await this.#requests.send({ write }, { timeoutMs, signal });
+  }
+
+  /** @type {api.Client["drain"]} */
+  async drain(options) {
+    const { timeoutMs = DRAIN_MS, signal } = checkOptions(options, WAIT_OPTIONS);
+    if (this.#session.isClosed) return this.close();
+    try {
+      await within(mayBeIgnored(this.#finishWork()), { timeoutMs, signal }, "work was cut off, as it did not end in time");
+    } finally {
+      await this.close();
+    }
+  }
+
+  close() {
+    return this.#session.close();
+  }
+
+  async #finishWork() {
+    const session = this.#session;
+    const cutOffBefore = this.#provider.cutOff;
+    await Promise.all([this.#provider.unregisterAll(), this.#topics.drain()]);
+    while (session.isBusy() || this.#requests.waitingCount) await this.#callEnded.next();
+    if (this.#provider.cutOff > cutOffBefore) throw new ConnectionLost("the connection broke, and running calls were cut off");
+    if (session.hasUnconfirmed) await this.flush({ timeoutMs: MAX_TIMEOUT_MS });
+  }
+
+  /**
+   * Programs often do not await a subscription. One that they end themselves before it is active must not end Node.js.
+   *
+   * @template T
+   * @param {Promise<T>} active
+   * @param {AbortSignal | undefined} signal
+   */
+  #quietIfEnded(active, signal) {
+    /** @type {Promise<T>} */
+    const result = active.catch((error) => {
+      if (this.#session.isClosed || signal?.aborted) mayBeIgnored(result);
+      throw error;
+    });
+    return result;
+  }
+}

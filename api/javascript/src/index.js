@@ -1,0 +1,16 @@
+// The client of Majula for browsers and Node.js. ../types/index.d.ts documents it. The modules, in reading order:
+//
+// client     `connect`, and the methods of the client
+// session    one connection after the other; `connection` is one WebSocket, `heartbeat` watches it, `address` explains a refusal
+// requests   frames that get an answer; `standing` restores subscriptions and functions
+// topics     publish and subscribe; `inbox` passes messages to a callback or loop
+// calls      calls and streams of this program; `provider` answers those of others, `batches` sends a stream
+// frames     the wire, with `payloads` and `msgpack`
+// errors, checks, waiting
+export { connect } from "./client.js";
+export {
+  CallRefused, CallerError, Cancelled, Compacted, ConfigError, Conflict, ConnectionLost, CrossSite, DeadlineExceeded, DiskFull,
+  Draining, Expired, Incomplete, InternalError, InvalidRequest, LimitReached, MajulaError, MethodNotAllowed, NoProvider,
+  NoRoute, NoSuchNode, NotBuilt, NotFound, NotNow, Overloaded, OwnError, PeerError, PermissionDenied, ProtocolError,
+  ProviderLost, RemoteError, TooLarge, Unauthorized, Unavailable, UnsupportedMedia, WrongHost,
+} from "./errors.js";

@@ -1,0 +1,64 @@
+// Payloads of programs: bytes travel as they are, all else in MessagePack. JSON comes from clients that speak nothing else.
+import { TooLarge } from "./errors.js";
+import { bytesOf, malformed, pack, textOf, unpack } from "./msgpack.js";
+
+export const RAW = 0;
+export const MSGPACK = 1;
+
+export const NO_BYTES = new Uint8Array(0);
+
+/** @typedef {{ encoding: number, data: Uint8Array }} Encoded */
+
+/**
+ * Bytes of the program are not copied, so whoever keeps `data` beyond the program's call copies it.
+ *
+ * @param {unknown} value
+ * @param {number} limitBytes
+ * @param {string} [what] names the value in the error.
+ * @returns {Encoded}
+ * @throws InvalidRequest, TooLarge
+ */
+export function encodePayload(value, limitBytes, what = "the message") {
+  const bytes = bytesOf(value);
+  const data = bytes ?? pack(value);
+  if (data.length > limitBytes) {
+    const message = `${what} has ${data.length} bytes, over the limit of ${limitBytes} (limits.message_bytes)`;
+    throw new TooLarge(message, { limit_bytes: limitBytes });
+  }
+  return { encoding: bytes ? RAW : MSGPACK, data };
+}
+
+/**
+ * The value shares no memory with `data`, so a small message does not keep a large buffer alive.
+ *
+ * @param {number} encoding
+ * @param {Uint8Array} data
+ * @returns {any}
+ * @throws InvalidRequest: the data does not have this encoding.
+ */
+export function decodePayload(encoding, data) {
+  if (encoding === RAW || !data.length) return new Uint8Array(data);
+  return encoding === MSGPACK ? unpack(data) : parseJson(textOf(data));
+}
+
+/** @param {string} text */
+function parseJson(text) {
+  const base64 = /^\{"base64":"([A-Za-z0-9+/]*={0,2})"\}$/.exec(text)?.[1]; // how JSON carries bytes
+  if (base64 !== undefined && base64.length % 4 === 0) return Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0));
+  try {
+    return JSON.parse(text, /(^|[^\d.])\d{16}/.test(text) ? exactInteger : undefined);
+  } catch {
+    throw malformed("it is not JSON");
+  }
+}
+
+/**
+ * Node.js 20 and older do not pass the source, and round the number.
+ *
+ * @param {string} _key
+ * @param {unknown} value
+ * @param {{ source?: string }} [context]
+ */
+function exactInteger(_key, value, { source = "" } = {}) {
+  return !Number.isSafeInteger(value) && /^-?\d+$/.test(source) ? BigInt(source) : value;
+}

@@ -1,0 +1,229 @@
+// Frames that get an answer: calls, operations and acknowledged publications. Each ends once, with its answer or one error.
+import { ConnectionLost, DeadlineExceeded, LimitReached, RemoteError, errorOfCode } from "./errors.js";
+import { ACK, CANCEL, ERROR, REPLY, RESULT } from "./frames.js";
+import { NO_BYTES, decodePayload } from "./payloads.js";
+import { Wait } from "./waiting.js";
+
+/** @import { WaitOptions } from "../types/index.js" */
+/** @import { MajulaError } from "./errors.js" */
+/** @import { Header } from "./frames.js" */
+/** @import { Session } from "./session.js" */
+
+const BACKSTOP_MS = 500; // the gateway reports the deadline of a call; the client's own timer is for one that does not answer
+const WAITING_FACTOR = 4; // so many times the limit of open calls may wait
+const WAITING_BYTES = 256 << 20;
+
+/**
+ * @typedef {object} Outgoing
+ * @property {(number: number, leftMs: number, body: Uint8Array) => void} write
+ * @property {Uint8Array} [body]
+ * @property {boolean} [isCall]
+ * @property {boolean} [isBound] it belongs to the present connection, and does not wait for the next.
+ */
+
+/** @typedef {{ outgoing: Outgoing, body: Uint8Array, number: number, deadline: number, wait: Wait<any> }} Exchange */
+
+export class Requests {
+  #session;
+  /** @type {Map<number, Exchange>} */
+  #open = new Map();
+  /** @type {Set<Exchange>} Those that wait for a connection, for room, or for the end of an open one. */
+  #waiting = new Set();
+  #waitingBytes = 0;
+  #lastNumber = 0;
+  /** @type {() => void} */
+  #onEnd;
+
+  /**
+   * @param {Session} session
+   * @param {() => void} onEnd is called when one has ended.
+   */
+  constructor(session, onEnd) {
+    this.#session = session;
+    this.#onEnd = onEnd;
+    session.receive(ACK, ([, number]) => this.answer(number, () => undefined));
+    session.receive(REPLY, ([, number, encoding = 1], body) => this.answer(number, () => decodePayload(encoding, body)));
+    session.receive(RESULT, ([, number, encoding = 0, fault], body) => this.answer(number, () => {
+      if (fault) throw errorOfFault(fault, encoding, body);
+      return decodePayload(encoding, body);
+    }));
+    session.receive(ERROR, ([, number, code, message, detail, method]) => {
+      const error = errorOfCode(code, message, detail);
+      if (number) this.#fail(this.#open.get(number), error);
+      else session.refused(error, method);
+    });
+    session.on("open", () => this.#sendWaiting());
+    session.on("room", () => this.#sendWaiting());
+    session.on("lost", (error) => {
+      const bound = [...this.#waiting].filter(({ outgoing }) => outgoing.isBound);
+      for (const exchange of [...this.#open.values(), ...bound]) this.#fail(exchange, copyOfLoss(error));
+    });
+    session.on("closed", (error) => {
+      for (const exchange of this.#waiting) this.#fail(exchange, notSent(new ConnectionLost(error.message)));
+    });
+  }
+
+  get openCount() {
+    return this.#open.size;
+  }
+
+  get waitingCount() {
+    return this.#waiting.size;
+  }
+
+  /**
+   * Sends a frame as soon as there is a connection and room, and resolves to the decoded answer. The error of one that was never
+   * sent has `detail.is_sent` false.
+   *
+   * @param {Outgoing} outgoing
+   * @param {WaitOptions & { timeoutMs: number }} options
+   * @returns {Promise<any>}
+   */
+  send(outgoing, options) {
+    const session = this.#session;
+    if (session.isOpen && !this.#waiting.size && this.#maySend()) return this.sendNow(outgoing, options);
+    session.checkNotClosed();
+    if (outgoing.isBound && !session.isOpen) throw notSent(new ConnectionLost("the connection to the node has ended"));
+    if (this.#waiting.size >= WAITING_FACTOR * session.limits.pending_calls || this.#waitingBytes >= WAITING_BYTES) {
+      throw notSent(new LimitReached(`${this.#waiting.size} calls of this client wait to be sent`, { limit: "pending_calls" }));
+    }
+    const exchange = this.#exchange(outgoing, options, 0);
+    exchange.body = new Uint8Array(exchange.body); // the program may use its bytes again
+    this.#waiting.add(exchange);
+    this.#waitingBytes += exchange.body.length;
+    return exchange.wait.promise;
+  }
+
+  /**
+   * Sends a frame behind those that were written before, whatever waits.
+   *
+   * @param {Outgoing} outgoing
+   * @param {WaitOptions} options
+   * @returns {Promise<any>}
+   */
+  sendNow(outgoing, options) {
+    this.#session.checkNotClosed();
+    if (!this.#session.isWelcomed) throw notSent(new ConnectionLost("there is no connection to the node"));
+    const exchange = this.#exchange(outgoing, options, outgoing.isCall ? BACKSTOP_MS : 0);
+    this.#write(exchange, options.timeoutMs ?? Infinity);
+    return exchange.wait.promise;
+  }
+
+  /**
+   * Ends an open one. An answer that comes after its deadline or cancellation is ignored.
+   *
+   * @param {number} number
+   * @param {() => unknown} read returns the result, or throws.
+   */
+  answer(number, read) {
+    const exchange = this.#open.get(number);
+    if (!exchange) return;
+    try {
+      exchange.wait.resolve(read());
+    } catch (error) {
+      exchange.wait.reject(error);
+    }
+    this.#remove(exchange);
+  }
+
+  /**
+   * @param {Outgoing} outgoing
+   * @param {WaitOptions} options
+   * @param {number} graceMs
+   */
+  #exchange(outgoing, { timeoutMs = Infinity, signal }, graceMs) {
+    /** @type {Exchange} */
+    const exchange = {
+      outgoing,
+      body: outgoing.body ?? NO_BYTES,
+      number: 0,
+      deadline: performance.now() + timeoutMs,
+      wait: new Wait({ timeoutMs: timeoutMs + graceMs, signal }, () => this.#giveUp(exchange)),
+    };
+    return exchange;
+  }
+
+  /** @param {Exchange} exchange */
+  #giveUp(exchange) {
+    if (exchange.number && exchange.outgoing.isCall) this.#session.write([CANCEL, exchange.number]);
+    this.#remove(exchange);
+    if (exchange.number) return new DeadlineExceeded("the gateway did not answer in time; the request may have been executed");
+    const missing = this.#session.isOpen ? "room for it" : "connection to the node";
+    return notSent(new DeadlineExceeded(`the request was not sent: there was no ${missing} in time`));
+  }
+
+  #maySend() {
+    return this.#open.size < this.#session.limits.pending_calls && this.#session.hasRoom;
+  }
+
+  #sendWaiting() {
+    for (const exchange of this.#waiting) {
+      if (!this.#session.isOpen || !this.#maySend()) return;
+      this.#stopWaiting(exchange);
+      this.#write(exchange, exchange.deadline - performance.now());
+    }
+  }
+
+  /**
+   * @param {Exchange} exchange
+   * @param {number} leftMs
+   */
+  #write(exchange, leftMs) {
+    exchange.number = this.#lastNumber = (this.#lastNumber % 0xffffffff) + 1;
+    try {
+      exchange.outgoing.write(exchange.number, Math.max(1, Math.round(leftMs)), exchange.body);
+      this.#open.set(exchange.number, exchange);
+    } catch (error) {
+      exchange.wait.reject(error);
+    }
+    exchange.body = NO_BYTES;
+  }
+
+  /**
+   * @param {Exchange | undefined} exchange
+   * @param {MajulaError} error
+   */
+  #fail(exchange, error) {
+    if (!exchange) return;
+    exchange.wait.reject(error);
+    this.#remove(exchange);
+  }
+
+  /** @param {Exchange} exchange */
+  #stopWaiting(exchange) {
+    if (this.#waiting.delete(exchange)) this.#waitingBytes -= exchange.body.length;
+  }
+
+  /** @param {Exchange} exchange */
+  #remove(exchange) {
+    this.#stopWaiting(exchange);
+    this.#open.delete(exchange.number);
+    if (this.#waiting.size) this.#sendWaiting();
+    this.#onEnd();
+  }
+}
+
+/** @param {MajulaError} error */
+function notSent(error) {
+  error.detail.is_sent = false;
+  return error;
+}
+
+/** @param {MajulaError} error */
+function copyOfLoss(error) {
+  return new ConnectionLost(error.message, { ...error.detail });
+}
+
+/**
+ * @param {Header} fault
+ * @param {number} encoding
+ * @param {Uint8Array} body the data of a refusal.
+ */
+function errorOfFault([code, message = "", type = "", retryAfterS = 0], encoding, body) {
+  if (code === RemoteError.code) return new RemoteError(message || type, { type: type || "Exception" });
+  return errorOfCode(code, message, {
+    ...(retryAfterS && { retry_after_s: retryAfterS }),
+    ...((type === "unknown" || type === "not_applied") && { outcome: type }),
+    ...(code === "invalid_request" && body.length && { data: decodePayload(encoding, body) }),
+  });
+}

@@ -1,0 +1,509 @@
+// A program's session with a node, over as many connections as it takes.
+//
+//     dialling -> greeting -> restoring -> open -> leaving
+//         ^                                 |         |
+//         +------ waiting <------ lost -----+---------+          any -> closed
+//
+// It greets by HELLO, and is open when `restore` has brought back all subscriptions and functions. It leaves a gateway that
+// stops after its open calls. Topics, calls and private messages attach by `on` and `receive`.
+import { cleanToken } from "./address.js";
+import { Connection, PORTION_BYTES } from "./connection.js";
+import {
+  CallerError, Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, Overloaded, ProtocolError, Unauthorized,
+  errorOfCode, messageOf,
+} from "./errors.js";
+import { ERROR, HELLO, Outbox, PROTOCOL_VERSION, RECONNECT, WELCOME } from "./frames.js";
+import { Heartbeat } from "./heartbeat.js";
+import { Change, Wait, isThenable } from "./waiting.js";
+
+/** @import { ConnectOptions, State, WaitOptions } from "../types/index.js" */
+/** @import { Address } from "./address.js" */
+/** @import { Header, Receiver } from "./frames.js" */
+
+const AGENT = "majula-js/0.3.0";
+
+const ATTEMPT_MS = 10_000; // for the token, the handshake and WELCOME. A healthy gateway answers in milliseconds
+const RETRY_FIRST_MS = 50;
+const RETRY_LIMIT_MS = 5000;
+const STEADY_MS = 1000; // a connection that lasted so long resets the pauses; one that is closed at once does not
+const RENEWAL_MS = 10_000; // a function whose tokens are refused has so long to bring a valid one
+const CLOSE_MS = 2000;
+const REFUSAL_REPORT_MS = 1000; // refusals often come by the thousand
+const RUN_BYTES = 32 << 10;
+
+/**
+ * @typedef {object} SessionEvents
+ * @property {() => void} open calls and messages may be written.
+ * @property {() => void} room the gateway has read more.
+ * @property {(error: MajulaError) => void} lost the connection has ended, and all that was open on it.
+ * @property {(error: MajulaError, isRefused: boolean) => void} closed follows `lost`, once.
+ */
+
+export class Session {
+  /** @type {State} */
+  state = stateOf("connecting");
+  clientId;
+  nodeId = "";
+  /** Of the last WELCOME. */
+  limits = { message_bytes: 1 << 20, pending_calls: 4096 };
+  /** @type {() => Promise<void>} Sends what a new connection lacks. A failure costs the connection. */
+  restore = async () => {};
+  /** @type {() => boolean} Whether calls are open, in either direction. */
+  isBusy = () => false;
+
+  /** @type {"dialling" | "greeting" | "restoring" | "open" | "leaving" | "waiting" | "closed"} */
+  #phase = "waiting";
+  #addresses;
+  #options;
+  #bufferBytes;
+  #secret = "";
+  /** @type {Connection | undefined} */
+  #connection;
+  /** @type {Heartbeat | undefined} */
+  #heartbeat;
+  /** @type {AbortController | undefined} Aborts when the present attempt or its connection is over. */
+  #attempt;
+  #failures = 0;
+  #wasOpen = false;
+  #openedAt = Infinity;
+  #tokenRefusedAt = Infinity;
+  #reconnectAfterMs = 0;
+  #refusalReportedAt = -Infinity;
+  /** @type {MajulaError | undefined} The gateway's last word before it closes. */
+  #farewell;
+  /** @type {MajulaError | undefined} */
+  #lastFailure;
+  /** @type {ReturnType<typeof setTimeout> | undefined} Ends the attempt, or the pause before the next. */
+  #timer;
+  /** Publications that wait for a connection: full portions, and the rest. */
+  #held = { portions: /** @type {ReturnType<Outbox["take"]>[]} */ ([]), bytes: 0, rest: new Outbox() };
+  #room = new Change();
+  /** @type {Set<Wait<void>>} */
+  #awaitingOpen = new Set();
+  /** @type {Wait<MajulaError | undefined>} */
+  #closed = new Wait();
+  /** @type {{ [E in keyof SessionEvents]: Set<SessionEvents[E]> }} */
+  #listeners = { open: new Set(), room: new Set(), lost: new Set(), closed: new Set() };
+  /** @type {Map<number, Receiver>} */
+  #receivers = new Map();
+
+  /**
+   * @param {Address[]} addresses
+   * @param {ConnectOptions & { WebSocket: any }} options
+   */
+  constructor(addresses, options) {
+    this.#addresses = addresses;
+    this.#options = options;
+    this.#bufferBytes = options.bufferBytes ?? 8 << 20;
+    this.clientId = options.clientId ?? "";
+  }
+
+  get isOpen() {
+    return this.#phase === "open";
+  }
+
+  /** Whether `write` reaches a gateway. */
+  get isWelcomed() {
+    return this.#phase === "open" || this.#phase === "restoring" || this.#phase === "leaving";
+  }
+
+  get isClosed() {
+    return this.#phase === "closed";
+  }
+
+  get closed() {
+    return this.#closed.promise;
+  }
+
+  /** Whether the gateway may lack publications of this client. */
+  get hasUnconfirmed() {
+    return Boolean(this.#held.bytes || this.#held.rest.length || this.#connection?.backlogMessages);
+  }
+
+  /** False while the gateway is behind: what can wait then waits for `room`. The other half of the buffer is for what cannot. */
+  get hasRoom() {
+    return (this.#connection?.backlogBytes ?? 0) < this.#bufferBytes / 2;
+  }
+
+  /**
+   * Returns the function that removes the listener.
+   *
+   * @template {keyof SessionEvents} E
+   * @param {E} event
+   * @param {SessionEvents[E]} listener
+   */
+  on(event, listener) {
+    this.#listeners[event].add(listener);
+    return () => this.#listeners[event].delete(listener);
+  }
+
+  /**
+   * @param {number} type of a frame.
+   * @param {Receiver} receiver
+   */
+  receive(type, receiver) {
+    this.#receivers.set(type, receiver);
+  }
+
+  /** @throws the refusal of the gateway, the reason of the signal, or ConnectionLost after `timeoutMs`. */
+  async start() {
+    const { timeoutMs = 5000, signal } = this.#options;
+    if (signal?.aborted) throw signal.reason;
+    const opened = this.untilOpen({ timeoutMs, signal });
+    globalThis.addEventListener?.("online", this.#networkChanged);
+    this.#dial();
+    try {
+      await opened;
+    } catch (error) {
+      const cause = this.#lastFailure?.message ?? `${this.#addresses.join(", ")} did not answer`;
+      const isOwnLimit = !this.isClosed && !signal?.aborted;
+      await this.close();
+      throw isOwnLimit ? new ConnectionLost(`no connection within ${timeoutMs} ms: ${cause}`) : error;
+    }
+  }
+
+  /**
+   * @param {WaitOptions} [options]
+   * @throws ConnectionLost: the client is closed.
+   */
+  async untilOpen(options) {
+    this.checkNotClosed();
+    if (this.isOpen) return;
+    /** @type {Wait<void>} */
+    const wait = new Wait(options, () => new DeadlineExceeded("there was no connection to the node in time"));
+    this.#awaitingOpen.add(wait);
+    await wait.promise.finally(() => this.#awaitingOpen.delete(wait));
+  }
+
+  checkNotClosed() {
+    if (this.isClosed) throw this.#closedError();
+  }
+
+  async close() {
+    if (!this.isClosed) this.#end(undefined);
+    await this.closed;
+  }
+
+  // --- writing
+
+  /**
+   * Writes a frame that belongs to the present connection; without one it is dropped.
+   *
+   * @param {Header} header
+   * @param {Uint8Array} [body]
+   */
+  write(header, body) {
+    if (this.isWelcomed) this.#connection?.write(header, body);
+  }
+
+  /** Writes at once what would leave at the end of this turn of the event loop. */
+  flush() {
+    this.#connection?.flush();
+  }
+
+  /**
+   * Writes a publication, or keeps it for the next connection.
+   *
+   * @param {Header} header
+   * @param {Uint8Array} data
+   * @throws Overloaded, ConnectionLost
+   */
+  publication(header, data) {
+    const runBytes = Math.min(RUN_BYTES, this.limits.message_bytes);
+    const connection = this.isOpen ? this.#connection : undefined;
+    const held = this.#held;
+    this.checkNotClosed();
+    if ((connection?.backlogBytes ?? held.bytes + held.rest.length) >= this.#bufferBytes) {
+      const cause = connection ? "await each publication" : "there is no connection to the node";
+      throw new Overloaded(`the buffer of this client is full, and the message was not sent: ${cause}`);
+    }
+    (connection ?? held.rest).publication(header, data, runBytes);
+    if (held.rest.length >= PORTION_BYTES) {
+      held.bytes += held.rest.length;
+      held.portions.push(held.rest.take());
+    }
+  }
+
+  /** Resolves when there is room, or no connection. */
+  async untilRoom() {
+    while (!this.hasRoom) await this.#room.next();
+  }
+
+  /** A call has ended. After the last one, the session leaves a gateway that is stopping. */
+  callEnded() {
+    if (this.#phase !== "leaving" || this.isBusy()) return;
+    const connection = this.#connection;
+    connection?.ping(() => {
+      if (connection === this.#connection && !this.isBusy()) this.#lose(new ConnectionLost("the gateway is stopping"));
+    });
+  }
+
+  /** @param {() => void} answered is called when the gateway has read all that was written, unless the connection is lost. */
+  ping(answered) {
+    this.#connection?.ping(answered);
+  }
+
+  // --- reports to the program
+
+  /** @param {unknown} error that no promise can report. */
+  report(error) {
+    const { onError = (one) => console.error("majula:", one) } = this.#options;
+    guarded(() => onError(error), (failure) => console.error("majula: onError failed:", failure));
+  }
+
+  /**
+   * @param {string} topic of the subscription; empty: the gateway has dropped the messages.
+   * @param {number} dropped
+   */
+  reportSlow(topic, dropped) {
+    const reason = `${dropped} messages were dropped, because this program or the path to it is too slow`;
+    if (this.#options.onState) this.#announce(stateOf("slow", { reason, dropped, topic }));
+    else this.#reportRarely(new Overloaded(reason, { topic, dropped }));
+  }
+
+  /**
+   * The gateway has refused a frame for which nobody waits.
+   *
+   * @param {MajulaError} error
+   * @param {string} method
+   */
+  refused(error, method) {
+    if (method === "CLOSE") this.#farewell = error;
+    // A new gateway refuses repeated receipts where this client may not send; the sender then repeats its messages.
+    else if (method !== "RECEIPT") this.#reportRarely(error);
+  }
+
+  /** @param {MajulaError} error */
+  #reportRarely(error) {
+    if (performance.now() - this.#refusalReportedAt < REFUSAL_REPORT_MS) return;
+    this.#refusalReportedAt = performance.now();
+    this.report(error);
+  }
+
+  /**
+   * Always the last step, because the callback may close the client.
+   *
+   * @param {State} state
+   */
+  #announce(state) {
+    if (state.name !== "slow") this.state = state;
+    guarded(() => this.#options.onState?.(state), (error) => this.report(error));
+  }
+
+  // --- connecting
+
+  #dial() {
+    const address = this.#addresses[this.#failures % this.#addresses.length];
+    const { signal } = (this.#attempt = new AbortController());
+    this.#phase = "dialling";
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.#lose(new ConnectionLost(`${address} did not answer`)), ATTEMPT_MS);
+    this.#open(address, signal).catch((error) => {
+      if (signal.aborted) return;
+      if (!this.#wasOpen && !(error instanceof MajulaError)) this.#awaitingOpen.forEach((wait) => wait.reject(error));
+      // A token service that is away for a while must not close the client.
+      this.#lose(this.#wasOpen || !(error instanceof MajulaError) ? new ConnectionLost(`no token: ${messageOf(error)}`) : error);
+    });
+    this.#announce(stateOf("connecting"));
+  }
+
+  /**
+   * @param {Address} address
+   * @param {AbortSignal} signal
+   */
+  async #open(address, signal) {
+    const { token: given = "", plaintext, WebSocket } = this.#options;
+    const token = cleanToken(await (typeof given === "function" ? given() : given));
+    if (signal.aborted) return;
+    if (token && address.isExposed && !plaintext) {
+      throw new InvalidRequest(`the token would travel to ${address} without TLS; use wss://, or the option plaintext`);
+    }
+    let socket;
+    try {
+      // A browser cannot set headers, so the token is a subprotocol.
+      socket = new WebSocket(address.webSocketUrl, ["majula.v1.msgpack", ...(token ? [`majula.bearer.${token}`] : [])]);
+    } catch (error) {
+      throw new InvalidRequest(`no WebSocket to ${address} is allowed here: ${messageOf(error)}`);
+    }
+    const connection = new Connection(socket, this.#bufferBytes, {
+      opened: () => {
+        this.#phase = "greeting";
+        connection.write([HELLO, PROTOCOL_VERSION, this.clientId, this.#secret, "", AGENT]);
+      },
+      received: (header, body) => this.#received(header, body),
+      confirmed: () => this.#roomChanged(),
+      lost: async (error) => {
+        const cause = connection.wasOpen ? (this.#farewell ?? error) : await address.refusal(token, signal);
+        if (!signal.aborted) this.#lose(cause);
+      },
+    });
+    this.#connection = connection;
+  }
+
+  /** @type {Receiver} */
+  #received(header, body) {
+    const [type] = header;
+    if (this.#phase === "greeting") {
+      if (type === WELCOME) this.#welcomed(header);
+      else if (type === ERROR) this.#lose(errorOfCode(header[2], header[3], header[4]));
+      else throw new ProtocolError("the first frame is not WELCOME");
+    } else if (type === RECONNECT) {
+      this.#reconnectAfterMs = Math.min(header[1] ?? 0, 60_000);
+      if (this.isOpen) this.#phase = "leaving";
+      this.callEnded();
+    } else this.#receivers.get(type)?.(header, body);
+  }
+
+  /** @param {Header} header */
+  #welcomed([, version, nodeId, clientId, secret, , limits]) {
+    if (version !== PROTOCOL_VERSION) {
+      this.#lose(new ProtocolError(`the gateway speaks protocol version ${version}, this client ${PROTOCOL_VERSION}`));
+      return;
+    }
+    const connection = /** @type {Connection} */ (this.#connection);
+    clearTimeout(this.#timer);
+    this.#phase = "restoring";
+    this.nodeId = nodeId;
+    this.clientId = clientId;
+    this.#secret = secret;
+    this.limits = { ...this.limits, ...limits };
+    this.#tokenRefusedAt = Infinity;
+    const dead = () => this.#lose(new ConnectionLost("the gateway does not answer pings"));
+    this.#heartbeat = new Heartbeat(connection, this.#options.pingMs ?? 15_000, dead);
+    this.restore().then(
+      () => connection === this.#connection && this.#restored(connection),
+      (error) => connection === this.#connection && this.#lose(error),
+    );
+  }
+
+  /** @param {Connection} connection */
+  #restored(connection) {
+    this.#phase = "open";
+    this.#wasOpen = true;
+    this.#openedAt = performance.now();
+    for (const portion of this.#takeHeld()) connection.writePortion(portion);
+    for (const listener of this.#listeners.open) listener();
+    for (const wait of this.#awaitingOpen) wait.resolve();
+    this.#announce(stateOf("connected"));
+  }
+
+  #takeHeld() {
+    const portions = [...this.#held.portions.splice(0), this.#held.rest.take()];
+    this.#held.bytes = 0;
+    return portions;
+  }
+
+  #roomChanged() {
+    this.#room.announce();
+    for (const listener of this.#listeners.room) listener();
+  }
+
+  #networkChanged = () => {
+    if (this.#phase === "waiting") this.#dial();
+    else this.#heartbeat?.doubt();
+  };
+
+  // --- losing the connection
+
+  /** @param {MajulaError} error */
+  #lose(error) {
+    if (this.#isFinal(error)) {
+      this.#end(error);
+      return;
+    }
+    if (performance.now() - this.#openedAt >= STEADY_MS) this.#failures = 0;
+    const pauseMs = Math.min(RETRY_LIMIT_MS, RETRY_FIRST_MS * 2 ** this.#failures);
+    // Half of each pause is random, so that the clients of one gateway do not return together.
+    const retryInMs = Math.round(pauseMs * (0.5 + Math.random() / 2) + this.#reconnectAfterMs * (1 + Math.random() / 2));
+    this.#failures += 1;
+    this.#reconnectAfterMs = 0;
+    this.#lastFailure = error;
+    const connection = this.#detach("waiting", new ConnectionLost(`the connection to the node broke: ${error.message}`));
+    connection?.abort();
+    this.#timer = setTimeout(() => this.#dial(), retryInMs);
+    const dropped = connection?.backlogMessages ?? 0;
+    this.#announce(stateOf("disconnected", { reason: error.message, code: error.code, retryInMs, dropped }));
+  }
+
+  /**
+   * Whether the gateway has refused this client, and would refuse it again.
+   *
+   * @param {MajulaError} error
+   */
+  #isFinal(error) {
+    if (this.isWelcomed || !(error instanceof CallerError || error instanceof ProtocolError)) return false;
+    if (!this.#wasOpen) return true;
+    if (error instanceof Conflict || error instanceof ProtocolError) return false; // its own last connection may hold the id
+    const isAboutToken = error instanceof Unauthorized || error.detail.limit === "wrong_tokens";
+    if (!isAboutToken || typeof this.#options.token !== "function") return true;
+    this.#tokenRefusedAt = Math.min(this.#tokenRefusedAt, performance.now());
+    return performance.now() - this.#tokenRefusedAt >= RENEWAL_MS;
+  }
+
+  /**
+   * Ends all that belongs to the present attempt, and returns its connection.
+   *
+   * @param {"waiting" | "closed"} phase
+   * @param {MajulaError} error for what was open.
+   */
+  #detach(phase, error) {
+    const connection = this.#connection;
+    clearTimeout(this.#timer);
+    this.#heartbeat?.stop();
+    this.#attempt?.abort();
+    this.#connection = this.#heartbeat = this.#farewell = undefined;
+    this.#openedAt = Infinity;
+    this.#phase = phase;
+    this.#room.announce();
+    for (const listener of this.#listeners.lost) listener(error);
+    return connection;
+  }
+
+  /** @param {MajulaError | undefined} refusal */
+  async #end(refusal) {
+    const { isWelcomed } = this;
+    globalThis.removeEventListener?.("online", this.#networkChanged);
+    this.#lastFailure = refusal;
+    const error = this.#closedError();
+    const connection = this.#detach("closed", error);
+    for (const wait of this.#awaitingOpen) wait.reject(refusal ?? error);
+    for (const listener of this.#listeners.closed) listener(refusal ?? error, refusal !== undefined);
+    if (isWelcomed) await connection?.finish(CLOSE_MS);
+    else connection?.abort();
+    const dropped = this.#takeHeld().reduce((sum, { messages }) => sum + messages, connection?.backlogMessages ?? 0);
+    if (refusal && this.#wasOpen) this.report(refusal);
+    if (dropped) this.report(new ConnectionLost(`the client is closed, and the gateway may lack ${dropped} of its publications`));
+    this.#closed.resolve(refusal);
+    this.#announce(stateOf("closed", { reason: (refusal ?? error).message, code: (refusal ?? error).code, dropped }));
+  }
+
+  #closedError() {
+    const refusal = this.#lastFailure;
+    if (!refusal) return new ConnectionLost("the client is closed");
+    return new ConnectionLost(`the client is closed: ${refusal.message}`, { cause: refusal.code });
+  }
+}
+
+/**
+ * @param {State["name"]} name
+ * @param {Partial<State>} [fields]
+ * @returns {State}
+ */
+function stateOf(name, fields) {
+  return { name, reason: "", code: "", retryInMs: 0, dropped: 0, topic: "", ...fields };
+}
+
+/**
+ * Calls a function of the program, whose failure must not stop the client.
+ *
+ * @param {() => unknown} action
+ * @param {(error: unknown) => void} failed
+ */
+export function guarded(action, failed) {
+  try {
+    const result = action();
+    if (isThenable(result)) result.then(undefined, failed);
+  } catch (error) {
+    failed(error);
+  }
+}
