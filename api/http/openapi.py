@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from majula.api.http import mappings, paths
+from majula.api.http.pages import CLIENT_PATH, PAGE_FILES
 from majula.api.http.paths import ANSWERS, GO_PATHS, PRINTABLE
 from majula.errors import (
     CrossSite,
@@ -309,10 +310,11 @@ class _Document:
             ("/majula/openapi.json", "application/json", "This document."),
             ("/majula/docs", "text/html", "The page that shows this document. Needs no token."),
             ("/majula/console", "text/html", "The web console. Its files need no token."),
+            (CLIENT_PATH, "text/javascript", "The JavaScript client, as one ES module. Needs no token."),
         ):
             content = {kind: {"schema": {"type": "object" if kind.endswith("json") else "string"}}}
             found: dict[str, Any] = {"operationId": path.rpartition("/")[2].replace(".", "-"), "summary": what}
-            if kind == "text/html":
+            if path in PAGE_FILES:
                 found["security"] = [{}]
             self._add(path, "GET", found | {"responses": {"200": {"description": what, "content": content}} | self._errors(_ANY)})
 

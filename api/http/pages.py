@@ -1,4 +1,5 @@
-"""The static files of the documentation page and the console. They say nothing about the node, so they need no token.
+"""The static files: the documentation page, the console and the JavaScript client. They say nothing about the node, so they need
+no token.
 
 They are read with this module, before the first process of a node is forked: a gateway that is started again must not need what
 an upgrade has taken away meanwhile.
@@ -10,6 +11,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from majula.api.http.javascript_client import join_modules
+
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; "
     "frame-ancestors 'none'"
@@ -18,6 +21,9 @@ POLICY = (
 
 PAGE_FOLDERS: Mapping[str, str] = {"/majula/docs": "documentation", "/majula/console": "console"}
 """The folder of each page. Its `page.html` is served at the path, also with a last slash; its scripts and styles below it."""
+
+CLIENT_PATH = "/majula/client.js"
+"""The JavaScript client, as one ES module."""
 
 ENTRANCES = frozenset({"/", "/majula", "/majula/"})
 """Paths from which a browser is led to the console. None of them can be a mapped path."""
@@ -33,6 +39,7 @@ class PageFile(NamedTuple):
 
 
 def _read() -> Iterator[tuple[str, PageFile]]:
+    yield CLIENT_PATH, PageFile(_TYPES[".js"], join_modules().encode())
     for page, name in PAGE_FOLDERS.items():
         folder = Path(__file__).parent / name
         for file in sorted(folder.rglob("*")):

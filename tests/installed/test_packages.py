@@ -20,6 +20,7 @@ import pytest
 import yaml
 
 import majula
+from majula.api.http.javascript_client import join_modules
 from majula.runner.commands import check
 from tests.cluster.node_rig import PATIENCE_S, REPOSITORY, free_ports
 
@@ -55,10 +56,15 @@ def until(condition):
         time.sleep(0.3)
 
 
-def status_of(port, path):
+def get(port, path):
     with closing(HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)) as connection:
         connection.request("GET", path)
-        return connection.getresponse().status
+        response = connection.getresponse()
+        return response.status, response.read()
+
+
+def status_of(port, path):
+    return get(port, path)[0]
 
 
 def build(kind, source):
@@ -156,6 +162,7 @@ def up_and_down():
         assert json.loads(run("majula", "status", "--json"))["version"] == majula.__version__
         assert run("majula", "console", "--no-browser").startswith(f"http://127.0.0.1:{port}/majula/console#sign-in=")
         assert [status_of(port, f"/majula/console/{name}") for name in ("", "signin.js")] == [200, 200]
+        assert get(port, "/majula/client.js") == (200, join_modules().encode())
     finally:
         assert " is down" in run("majula", "down")
 
