@@ -89,14 +89,25 @@ async def test_browser_at_the_root_is_led_to_the_console_where_an_address_can_be
     await tab.page.goto(node.url())
     assert not await is_signed_in(tab.page)
     assert tab.page.url == f"{node.url()}/majula/console"
+    assert not any(asked.endswith("/majula/client.js") for asked in tab.asked)
 
     command = await start_console(node)
     url, said = (text.decode() for text in await command.communicate())
     assert command.returncode == 0 and f"ssh -N -L 28080:127.0.0.1:{node.ports[0]} " in said and "mjl_" not in said
     await tab.page.evaluate("(url) => location.assign(url)", url.strip())
     await tab.page.get_by_role("button", name="Sign out").wait_for()
-    assert "mjl_" not in tab.page.url
+    assert "mjl_" not in tab.page.url and any(asked.endswith("/majula/client.js") for asked in tab.asked)
 
     await tab.page.get_by_role("button", name="Sign out").click()
     await tab.page.locator("#token").wait_for()
     assert (await (await node.connect()).tokens()).tokens[-1].state == "revoked"
+
+
+async def test_page_names_the_cause_if_only_its_websocket_does_not_reach_the_gateway(node, tab):
+    await tab.page.add_init_script(
+        "WebSocket = class extends WebSocket { constructor(url, names) { super(url.replace('/majula/', '/'), names) } }"
+    )
+    once = await (await node.connect()).create_token(["*:*"], single_use=True)
+    await tab.page.goto(f"{node.url()}/majula/console#sign-in={once.secret}")
+    await tab.page.get_by_text("opened no WebSocket; a proxy before it must pass WebSockets").wait_for()
+    assert not await is_signed_in(tab.page) and "no connection within" not in await tab.page.inner_text("body")

@@ -5,34 +5,36 @@ const FRAGMENT = "#sign-in=";
 const OWN_KEY = "majula.own-token"; // the id of the token that this tab has created
 const TAB_TOKEN = { scopes: ["*:*"], note: "console", expires_in_s: 12 * 3600 };
 const PATIENCE_MS = 30000;
-const SPENT = "this address was used already, has expired, or is for another node; run `majula console` again";
+const SPENT = "this address was used already, has expired, or is for another node";
+const AGAIN = "run `majula console` again";
 
 export const hasSignIn = () => location.hash.startsWith(FRAGMENT);
 
 // Cleans the address bar at once, and resolves to the new token.
-export function signIn() {
+export async function signIn() {
   const once = location.hash.slice(FRAGMENT.length);
   history.replaceState(null, "", location.pathname);
-  if (!/^[\w-]+$/.test(once)) return Promise.reject(failure("unauthorized", "this address is damaged; copy it again"));
-  // Only a session can spend a single-use token; a plain request cannot.
-  const socket = new WebSocket(new URL("/majula/ws", location.origin.replace("http", "ws")), ["majula.v1.json", `majula.bearer.${once}`]);
-  const send = (item) => socket.send(JSON.stringify(item));
-  return new Promise((resolve, reject) => {
-    const receive = (item) => {
-      if (item.method === "BATCH") item.packages.forEach(receive);
-      else if (item.method === "ACK") send({ method: "REQUEST", id: 2, operation: "tokens.create", args: TAB_TOKEN });
-      else if (item.method === "ERROR") reject(failure(item.code, item.code === "unauthorized" ? SPENT : item.error));
-      else if (item.method === "REPLY") {
-        sessionStorage.setItem(OWN_KEY, item.result.token.id);
-        resolve(item.result.secret);
-      }
-    };
-    socket.onopen = () => send({ method: "REGISTER_CLIENT", id: 1 });
-    socket.onmessage = ({ data }) => receive(JSON.parse(data));
-    // A browser does not tell a page why a WebSocket was refused.
-    socket.onclose = () => reject(failure("unauthorized", `${SPENT}. A proxy before the gateway must pass WebSockets`));
-    setTimeout(() => reject(failure("unavailable", "the gateway does not answer; run `majula console` again")), PATIENCE_MS);
-  }).finally(() => socket.close());
+  if (!/^[\w-]+$/.test(once)) throw failure("unauthorized", "this address is damaged; copy it again");
+  const { token, secret } = await createTabToken(once).catch((error) => {
+    throw failure(error.code ?? "unavailable", `${error.code === "unauthorized" ? SPENT : error.message}; ${AGAIN}`);
+  });
+  sessionStorage.setItem(OWN_KEY, token.id);
+  return secret;
+}
+
+// Only a session can spend a single-use token; a plain request cannot.
+async function createTabToken(once) {
+  const { connect } = await import("/majula/client.js");
+  // The user waits, so the first failure is shown at once.
+  const attempt = new AbortController();
+  const onState = ({ name, code, reason }) => name === "disconnected" && attempt.abort(failure(code, reason));
+  const options = { token: once, plaintext: true, timeoutMs: PATIENCE_MS, signal: attempt.signal, onState };
+  const client = await connect(location.origin, options);
+  try {
+    return await client.ask("tokens.create", TAB_TOKEN, { timeoutMs: PATIENCE_MS });
+  } finally {
+    await client.close();
+  }
 }
 
 export const forgetOwnToken = () => sessionStorage.removeItem(OWN_KEY);
