@@ -65,11 +65,13 @@ export class Address {
   /** @param {{ cause?: { message?: string, code?: string } }} error of `fetch`. Node.js gives it a cause, browsers do not. */
   #unreachable(error) {
     const origin = globalThis.location?.origin;
-    if (error.cause || !origin) return `${this} cannot be reached: ${error.cause?.message || error.cause?.code || messageOf(error)}`;
+    const { message, code } = error.cause ?? {};
+    if (error.cause || !origin) return `${this} cannot be reached: ${message || code || messageOf(error)}`;
     const hidden = `${this} cannot be reached, or refuses this page; the browser hides the cause`;
     if (!origin.startsWith("http")) return `${hidden}. Serve the page by HTTP, and name its origin in the gateway's \`origins\``;
     const more = this.#url.protocol === "wss:" ? ", that the browser trusts its certificate" : "";
-    return `${hidden}. Check that a gateway listens there${more}, that \`origins\` has ${origin}, and that \`hosts\` has its name`;
+    const settings = `that its \`origins\` has ${origin}, and its \`hosts\` the name in the address`;
+    return `${hidden}. Check that a gateway listens there${more}, ${settings}`;
   }
 }
 

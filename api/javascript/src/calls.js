@@ -63,8 +63,9 @@ export class Calls {
     this.#openStreams += 1;
     try {
       const opening = { ...headers, [STREAM_HEADER]: `open ${id} ${Math.ceil(timeoutMs)}` };
-      const limitMs = Math.min(firstTimeoutMs, timeoutMs);
-      let result = await this.#start(name, args, { ...choice, headers: opening, timeoutMs: limitMs, signal: ending.signal }, false);
+      const limits = { timeoutMs: Math.min(firstTimeoutMs, timeoutMs), signal: ending.signal };
+      let result = await this.#start(name, args, { ...choice, ...limits, headers: opening }, false);
+      /** @type {Batch} */
       let batch = batchOf(result, id) ?? { items: [result], more: false }; // of an ordinary function
       const target = { provider: batch.provider, node: batch.node, signal: ending.signal };
       // The held call sees why a stream breaks. A later pull only finds it gone.

@@ -13,7 +13,7 @@ export const IS = {
   text: ["a text", (value) => typeof value === "string"],
   name: [`a text of at most ${NAME_BYTES} bytes, without control characters`, (value) => value === "" || isName(value)],
   count: ["a whole number above 0", (value) => Number.isSafeInteger(value) && value > 0],
-  timeout: [`more than 0 and at most ${MAX_TIMEOUT_MS}`, (value) => Number.isFinite(value) && value > 0 && value <= MAX_TIMEOUT_MS],
+  timeout: [`more than 0 and at most ${MAX_TIMEOUT_MS}`, (ms) => Number.isFinite(ms) && ms > 0 && ms <= MAX_TIMEOUT_MS],
   function: ["a function", (value) => typeof value === "function"],
   signal: ["an AbortSignal", (value) => typeof value?.aborted === "boolean"],
   headers: [

@@ -6,6 +6,7 @@ import { ConnectionLost, InvalidRequest } from "./errors.js";
 import { REQUEST } from "./frames.js";
 import { kindOf } from "./msgpack.js";
 import { MSGPACK, encodePayload } from "./payloads.js";
+import { PrivateMessages } from "./private_messages.js";
 import { Provider } from "./provider.js";
 import { Requests } from "./requests.js";
 import { Session } from "./session.js";
@@ -56,6 +57,7 @@ class Client {
   #topics;
   #calls;
   #provider;
+  #messages;
   #callEnded = new Change();
 
   /**
@@ -73,6 +75,7 @@ class Client {
     this.#topics = new Topics(session, this.#requests, standing);
     this.#calls = new Calls(session, this.#requests);
     this.#provider = new Provider(session, standing, concurrency, onEnd);
+    this.#messages = new PrivateMessages(session);
     session.isBusy = () => this.#requests.openCount + this.#provider.openCount > 0;
   }
 
@@ -142,6 +145,21 @@ class Client {
     return this.#provider.unregister(name);
   }
 
+  /** @type {api.Client["send"]} */
+  async send(client, payload, options) {
+    return await this.#messages.send(client, payload, options);
+  }
+
+  /** @type {api.Client["onMessage"]} */
+  onMessage(callback) {
+    this.#messages.setCallback(callback);
+  }
+
+  /** @type {api.Client["messages"]} */
+  messages() {
+    return this.#messages.iterate();
+  }
+
   /**
    * @param {string} operation
    * @param {object} [request]
@@ -185,8 +203,9 @@ class Client {
   async #finishWork() {
     const session = this.#session;
     const cutOffBefore = this.#provider.cutOff;
-    await Promise.all([this.#provider.unregisterAll(), this.#topics.drain()]);
+    await Promise.all([this.#provider.unregisterAll(), this.#topics.drain(), this.#messages.stopReceiving()]);
     while (session.isBusy() || this.#requests.waitingCount) await this.#callEnded.next();
+    await this.#messages.untilSettled();
     if (this.#provider.cutOff > cutOffBefore) throw new ConnectionLost("the connection broke, and running calls were cut off");
     if (session.hasUnconfirmed) await this.flush({ timeoutMs: MAX_TIMEOUT_MS });
   }

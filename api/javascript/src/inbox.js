@@ -18,8 +18,6 @@ export class Inbox {
   /** Of the waiting messages. */
   count = 0;
   bytes = 0;
-  /** Is called when a waiting message has left. */
-  onRoom = () => {};
   /** @type {Queued<M> | undefined} */
   #first;
   /** @type {Queued<M> | undefined} */
@@ -38,10 +36,6 @@ export class Inbox {
   /** @param {(error: unknown) => void} report gets the errors of the callback. */
   constructor(report) {
     this.#report = report;
-  }
-
-  get hasCallback() {
-    return this.#callback !== undefined;
   }
 
   /** @param {Callback<M> | undefined} callback gets the waiting messages first. */
@@ -124,7 +118,6 @@ export class Inbox {
     if (!first.next) this.#last = undefined;
     this.count -= 1;
     this.bytes -= first.size;
-    this.onRoom();
     return first.message;
   }
 

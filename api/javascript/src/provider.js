@@ -282,7 +282,7 @@ export class Provider {
 
   /**
    * @param {Job} job
-   * @param {unknown} returned by the handler.
+   * @param {any} returned by the handler.
    */
   async #finish(job, returned) {
     this.#running.set(job.number, job);
@@ -305,7 +305,7 @@ export class Provider {
     job.items = items;
     if (job.isOver) return;
     if (!job.opensStream) {
-      throw new CallRefused(`${job.name} streams its result: use client.stream(), by HTTP the header \`Accept: text/event-stream\``);
+      throw new CallRefused(`${job.name} streams its result: use client.stream(), by HTTP \`Accept: text/event-stream\``);
     }
     if (this.#streams.has(job.streamKey)) throw new CallRefused("a stream with this id is open already");
     const unheld = () => this.#cancel(job, new Cancelled("the caller does not hold the stream"));

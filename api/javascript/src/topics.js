@@ -99,15 +99,16 @@ export class Topics {
     if (topic !== this.#checkedTopic) checkName(topic, "a topic", TOPIC_BYTES);
     this.#checkedTopic = topic;
     const { encoding, data } = encodePayload(payload, session.limits.message_bytes);
+    const flags = retain ? RETAIN : 0;
     if (ack) {
       session.checkNotClosed();
       if (!session.isOpen) throw new ConnectionLost("there is no connection to the node; the message was not sent");
       /** @param {number} number */
-      const write = (number) => session.publication([PUBLISH, topic, encoding, retain ? RETAIN : 0, number, "", headers], data);
+      const write = (number) => session.publication([PUBLISH, topic, encoding, flags, number, "", headers], data);
       return this.#requests.sendNow({ write }, { timeoutMs: ACK_MS });
     }
     const isPlain = !retain && !headers;
-    session.publication(isPlain ? [PUBLISH, topic, encoding] : [PUBLISH, topic, encoding, retain ? RETAIN : 0, 0, "", headers], data);
+    session.publication(isPlain ? [PUBLISH, topic, encoding] : [PUBLISH, topic, encoding, flags, 0, "", headers], data);
     return session.hasRoom ? undefined : session.untilRoom();
   }
 

@@ -281,7 +281,7 @@ export interface PrivateMessage<T = any> {
   readonly sourceNode: string;
   readonly payload: T;
   readonly headers: MessageHeaders;
-  /** The same at the sender. */
+  /** The flow of the sender, and the number of the message in it. */
   readonly messageId: string;
 }
 
