@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 
+from majula import Subscription
 from majula.testing.node import PATIENCE_S
 
 HERE = Path(__file__).parent
@@ -188,6 +189,11 @@ def old_node_js() -> str:
     if not (PACKAGE / "node_modules/ws").is_dir():
         pytest.skip("needs the package ws: run `npm ci` in api/javascript")
     return _find_node_js(range(18, 22)) or pytest.skip("needs Node.js 18 or 20 on PATH")
+
+
+async def payloads(subscription: Subscription, number: int) -> list[Any]:
+    """The next payloads of a subscription in Python."""
+    return [(await subscription.receive(timeout_s=PATIENCE_S)).payload for _ in range(number)]
 
 
 class Scripts:

@@ -3,8 +3,8 @@ import { ConnectionLost, InvalidRequest, Unauthorized, errorOfCode, messageOf } 
 
 const LOOPBACK = /^(127\.\d+\.\d+\.\d+|\[::1\]|(.+\.)?localhost\.?)$/;
 
-/** The refusals that a handshake and a plain request have in common. */
-const HANDSHAKE_CODES = ["unauthorized", "cross_site", "wrong_host", "limit_reached", "overloaded", "unavailable", "draining"];
+/** Further refusals that a handshake and a plain request have in common. */
+const HANDSHAKE_CODES = ["cross_site", "wrong_host", "limit_reached", "overloaded", "unavailable", "draining"];
 
 export class Address {
   #url;
@@ -55,6 +55,10 @@ export class Address {
       return new ConnectionLost(this.#unreachable(/** @type {any} */ (error)));
     }
     const said = await response.json().catch(() => undefined); // a proxy answers with a page of its own
+    if (said?.code === Unauthorized.code) {
+      const cause = token ? "refuses the token: it is wrong, expired or revoked" : "needs a token; pass the option token";
+      return new Unauthorized(`${this} ${cause}`, said.detail);
+    }
     if (HANDSHAKE_CODES.includes(said?.code)) return errorOfCode(said.code, `${this}: ${said.error}`, said.detail);
     if (said?.code === "permission_denied" || (response.ok && said)) {
       return new ConnectionLost(`${this} answers by HTTP, but opened no WebSocket; a proxy before it must pass WebSockets`);

@@ -22,6 +22,7 @@ import { Change, Wait, isThenable } from "./waiting.js";
 
 const AGENT = "majula-js/0.3.0";
 
+const CONNECT_MS = 5000;
 const ATTEMPT_MS = 10_000; // for the token, the handshake and WELCOME. A healthy gateway answers in milliseconds
 const RETRY_FIRST_MS = 50;
 const RETRY_LIMIT_MS = 5000;
@@ -147,7 +148,7 @@ export class Session {
 
   /** @throws the refusal of the gateway, the reason of the signal, or ConnectionLost after `timeoutMs`. */
   async start() {
-    const { timeoutMs = 5000, signal } = this.#options;
+    const { timeoutMs = CONNECT_MS, signal } = this.#options;
     if (signal?.aborted) throw signal.reason;
     const opened = this.untilOpen({ timeoutMs, signal });
     globalThis.addEventListener?.("online", this.#networkChanged);
@@ -297,14 +298,20 @@ export class Session {
     const { signal } = (this.#attempt = new AbortController());
     this.#phase = "dialling";
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#lose(new ConnectionLost(`${address} did not answer`)), ATTEMPT_MS);
+    this.#timer = setTimeout(() => this.#lose(new ConnectionLost(`${address} did not answer`)), this.#attemptMs());
     this.#open(address, signal).catch((error) => {
       if (signal.aborted) return;
       if (!this.#wasOpen && !(error instanceof MajulaError)) this.#awaitingOpen.forEach((wait) => wait.reject(error));
       // A token service that is away for a while must not close the client.
       this.#lose(this.#wasOpen || !(error instanceof MajulaError) ? new ConnectionLost(`no token: ${messageOf(error)}`) : error);
     });
-    this.#announce(stateOf("connecting"));
+    if (!this.isClosed) this.#announce(stateOf("connecting")); // the function for tokens may have closed the client
+  }
+
+  /** Several addresses share the time for the first connection, so that a silent one does not use it up. */
+  #attemptMs() {
+    const { length } = this.#addresses;
+    return this.#wasOpen || length === 1 ? ATTEMPT_MS : Math.min(ATTEMPT_MS, (this.#options.timeoutMs ?? CONNECT_MS) / length);
   }
 
   /**
@@ -420,6 +427,7 @@ export class Session {
     this.#lastFailure = error;
     const connection = this.#detach("waiting", new ConnectionLost(`the connection to the node broke: ${error.message}`));
     connection?.abort();
+    if (this.isClosed) return; // by a handler whose signal has aborted
     this.#timer = setTimeout(() => this.#dial(), retryInMs);
     const dropped = connection?.backlogMessages ?? 0;
     this.#announce(stateOf("disconnected", { reason: error.message, code: error.code, retryInMs, dropped }));

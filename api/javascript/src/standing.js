@@ -1,5 +1,5 @@
 // Standing requests: the subscriptions and functions that a program wants. They end with a connection, and are sent on each.
-import { ConnectionLost, DeadlineExceeded, LimitReached, MajulaError, NotNow } from "./errors.js";
+import { ConnectionLost, DeadlineExceeded, LimitReached, MajulaError, NotFound, NotNow } from "./errors.js";
 import { Wait, mayBeIgnored } from "./waiting.js";
 
 /** @import { WaitOptions } from "../types/index.js" */
@@ -66,7 +66,8 @@ export class StandingRequests {
   }
 
   /**
-   * Sends UNSUBSCRIBE or UNREGISTER. Resolves when nothing more comes for it, which is also so without a connection.
+   * Sends UNSUBSCRIBE or UNREGISTER. Resolves when nothing more comes for it, which is also so without a connection, and
+   * if the gateway has refused the request.
    *
    * @param {(number: number) => Header} header
    */
@@ -74,7 +75,7 @@ export class StandingRequests {
     try {
       await this.#request(header);
     } catch (error) {
-      if (!(error instanceof ConnectionLost)) this.#session.report(error);
+      if (!(error instanceof ConnectionLost || error instanceof NotFound)) this.#session.report(error);
     }
   }
 
