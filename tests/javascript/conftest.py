@@ -20,7 +20,7 @@ import majula
 from majula.testing import Node, free_ports
 from majula.testing.node import PATIENCE_S
 from tests.browser.conftest import browser  # noqa: F401  # a fixture
-from tests.javascript.runtimes import HERE, PACKAGE, Scripts, new_node_js, old_node_js, open_tab, start_node_js
+from tests.javascript.runtimes import HERE, Scripts, new_node_js, old_node_js, open_tab, start_node_js
 
 shared = pytest_asyncio.fixture(scope="package", loop_scope="package")
 per_test = pytest_asyncio.fixture(loop_scope="package")
@@ -48,7 +48,7 @@ async def origin():
         return web.Response(text=(HERE / "driver.mjs").read_text(), content_type="text/javascript")
 
     site = web.Application()
-    site.add_routes([web.get("/", empty_page), web.get("/driver.mjs", driver), web.static("/src", PACKAGE / "src")])
+    site.add_routes([web.get("/", empty_page), web.get("/driver.mjs", driver)])
     async with TestServer(site, port=free_ports(1)[0]) as server:
         yield f"http://127.0.0.1:{server.port}"
 
@@ -88,7 +88,7 @@ async def until_linked(*nodes):
 
 @shared
 async def in_chromium(browser, origin, nodes):  # noqa: F811
-    async with open_tab(browser, origin, f"{origin}/src/index.js") as tab:
+    async with open_tab(browser, origin, f"{nodes.near.url()}/majula/client.js") as tab:
         yield tab
 
 

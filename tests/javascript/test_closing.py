@@ -138,6 +138,7 @@ PROGRAMS = {
         await client.subscribe("t", { maxQueued: 1 });
         for (const number of [1, 2, 3]) client.publish("t", number);
         await client.stream("f").next();
+        await client.send(client.clientId, "hello");
         client.call("missing", null, { timeoutMs: 3_600_000 }).catch(() => {});
         await client.close();
     """,

@@ -22,7 +22,7 @@ REFUSAL = """
 
 @pytest_asyncio.fixture(scope="module", loop_scope="package")
 async def strict():
-    """It asks for tokens and allows no other origin. Wrong tokens go here, because ten of them lock their address out."""
+    """It allows no other origin."""
     async with Node(entry="auth: token", extra="processes: compact") as node:
         yield node
 
