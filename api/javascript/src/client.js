@@ -2,15 +2,18 @@
 import { Address } from "./address.js";
 import { Calls } from "./calls.js";
 import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkName, checkOptions } from "./checks.js";
+import { Consumers } from "./consumer.js";
 import { ConnectionLost, InvalidRequest } from "./errors.js";
 import { REQUEST } from "./frames.js";
 import { kindOf } from "./msgpack.js";
 import { MSGPACK, encodePayload } from "./payloads.js";
 import { PrivateMessages } from "./private_messages.js";
 import { Provider } from "./provider.js";
+import { RaftGroup } from "./raft.js";
 import { Requests } from "./requests.js";
 import { Session } from "./session.js";
 import { StandingRequests } from "./standing.js";
+import { Store } from "./store.js";
 import { Topics } from "./topics.js";
 import { Change, mayBeIgnored, within } from "./waiting.js";
 
@@ -58,6 +61,8 @@ class Client {
   #calls;
   #provider;
   #messages;
+  #consumers;
+  #watchesEnd = new AbortController();
   #callEnded = new Change();
 
   /**
@@ -76,6 +81,10 @@ class Client {
     this.#calls = new Calls(session, this.#requests);
     this.#provider = new Provider(session, standing, concurrency, onEnd);
     this.#messages = new PrivateMessages(session);
+    this.#consumers = new Consumers(session);
+    session.on("closed", (error, isRefused) => {
+      this.#watchesEnd.abort(isRefused ? new ConnectionLost(error.message, { cause: error.code }) : undefined);
+    });
     session.isBusy = () => this.#requests.openCount + this.#provider.openCount > 0;
   }
 
@@ -160,6 +169,16 @@ class Client {
     return this.#messages.iterate();
   }
 
+  /** @type {api.Client["store"]} */
+  store(name) {
+    return new Store(name, this.#session, this.#calls, this.#consumers);
+  }
+
+  /** @type {api.Client["raft"]} */
+  raft(group) {
+    return new RaftGroup(group, this.#session, this.#requests, this.#watchesEnd.signal);
+  }
+
   /**
    * @param {string} operation
    * @param {object} [request]
@@ -203,7 +222,11 @@ class Client {
   async #finishWork() {
     const session = this.#session;
     const cutOffBefore = this.#provider.cutOff;
-    await Promise.all([this.#provider.unregisterAll(), this.#topics.drain(), this.#messages.stopReceiving()]);
+    await Promise.all([
+      this.#provider.unregisterAll(), this.#topics.drain(), this.#messages.stopReceiving(), this.#consumers.drain(),
+    ]);
+    while (this.#provider.openCount) await this.#callEnded.next();
+    this.#watchesEnd.abort(); // handlers may have relied on them, and their requests would never end
     while (session.isBusy() || this.#requests.waitingCount) await this.#callEnded.next();
     await this.#messages.untilSettled();
     if (this.#provider.cutOff > cutOffBefore) throw new ConnectionLost("the connection broke, and running calls were cut off");

@@ -6,6 +6,8 @@
 // topics     publish and subscribe; `inbox` passes messages to a callback or loop
 // calls      calls and streams of this program; `provider` answers those of others, `batches` sends a stream
 // private_messages   both ends; `outflow` repeats the messages to one receiver
+// store      appends; `consumer` is a worker
+// raft       keys and watches
 // frames     the wire, with `payloads` and `msgpack`
 // errors, checks, waiting
 export { connect } from "./client.js";

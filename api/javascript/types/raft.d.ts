@@ -38,7 +38,7 @@ export interface RaftGroup<T = any> {
    *
    * @throws Compacted: only with `after`: changes may be missing, because they are not kept any more or the group was founded anew.
    * @throws NotFound: there is no such group when the watch begins.
-   * @throws ConnectionLost: the client was closed.
+   * @throws ConnectionLost: the node has ended the session for good. After `client.close` and `client.drain`, the loop just ends.
    */
   watch(prefix?: string, options?: WatchOptions): AsyncGenerator<KeyChange<T>, void, undefined>;
 }

@@ -1,0 +1,178 @@
+// `client.store(name)`: calls of a store's functions, repeated while the store is away. ../types/store.d.ts documents it.
+import { randomNumber } from "./calls.js";
+import { IS, WAIT_OPTIONS, checkOptions, checkValue } from "./checks.js";
+import {
+  Cancelled, ConnectionLost, DeadlineExceeded, DiskFull, MajulaError, NoProvider, NotNow, ProviderLost, Unavailable,
+} from "./errors.js";
+import { Packed, bytesOf, pack } from "./msgpack.js";
+import { Wait } from "./waiting.js";
+
+/** @import * as api from "../types/index.js" */
+/** @import { Calls } from "./calls.js" */
+/** @import { Consumers } from "./consumer.js" */
+/** @import { Session } from "./session.js" */
+
+const STORE_PATIENCE_MS = 15_000; // outlasts the restart of a store, and an election in JetStream
+const STORE_PAUSE_FIRST_MS = 50;
+const STORE_PAUSE_LIMIT_MS = 500;
+const LAST_ATTEMPT_MS = 250; // with less time, `deadline_exceeded` would hide why the earlier attempts failed
+const DUPLICATES_MS = 120_000;
+const DAY_MS = 86_400_000;
+
+/** @type {import("./checks.js").Check} */
+const STORE_NAME = ["1 to 64 letters, digits, _ and -", (value) => typeof value === "string" && /^[\w-]{1,64}$/.test(value)];
+
+/** @type {Record<string, import("./checks.js").Check>} */
+const APPEND_OPTIONS = {
+  id: IS.text,
+  headers: IS.headers,
+  delayMs: rangeOf(0, 366 * DAY_MS),
+  timeoutMs: [
+    `more than 0 and at most ${DUPLICATES_MS}: a later attempt could store the message twice`,
+    (value) => IS.timeout[1](value) && value <= DUPLICATES_MS,
+  ],
+  signal: IS.signal,
+};
+
+/** @type {Record<string, import("./checks.js").Check>} */
+const CONSUME_OPTIONS = {
+  concurrency: ["a whole number from 1 to 1000", (value) => IS.count[1](value) && value <= 1000],
+  start: ['"first", "new" or a sequence number', (value) => value === "first" || value === "new" || IS.count[1](value)],
+  backoffMs: rangeOf(0, DAY_MS),
+  handlerTimeoutMs: rangeOf(1, 24 * DAY_MS), // no timer lasts 25 days
+  ...WAIT_OPTIONS,
+};
+
+/** @implements {api.Store} */
+export class Store {
+  #session;
+  #calls;
+  #consumers;
+
+  /**
+   * @param {string} name
+   * @param {Session} session
+   * @param {Calls} calls
+   * @param {Consumers} consumers
+   */
+  constructor(name, session, calls, consumers) {
+    checkValue(name, "the name of a store", STORE_NAME);
+    this.name = name;
+    this.#session = session;
+    this.#calls = calls;
+    this.#consumers = consumers;
+  }
+
+  /** @type {api.Store["append"]} */
+  async append(topic, payload, options) {
+    const { id, headers, delayMs, ...limits } = checkOptions(options, APPEND_OPTIONS);
+    checkValue(topic, "the topic", IS.text);
+    const bytes = bytesOf(payload);
+    // Copies, because the program may change its values before a repetition.
+    const message = {
+      topic,
+      ...(bytes ? { data: new Uint8Array(bytes) } : { payload: new Packed(pack(payload)) }),
+      headers: headers && { ...headers },
+      id: id || randomId(),
+      delay_s: delayMs ? delayMs / 1000 : undefined,
+    };
+    try {
+      return (await this.#call("append", { messages: [message] }, limits)).sequences[0];
+    } catch (error) {
+      if (error instanceof MajulaError && error !== limits.signal?.reason) error.detail.ids = [message.id];
+      throw error;
+    }
+  }
+
+  /** @type {api.Store["consume"]} */
+  async consume(consumer, handler, options) {
+    checkValue(consumer, "the name of a consumer", STORE_NAME);
+    checkValue(handler, "the handler", IS.function);
+    const source = { consumer, worker: randomId(), call: this.#call.bind(this) };
+    return await this.#consumers.start(source, handler, checkOptions(options, CONSUME_OPTIONS));
+  }
+
+  /**
+   * @param {string} verb
+   * @param {object} request
+   * @param {api.WaitOptions} options
+   */
+  async #call(verb, request, { timeoutMs = STORE_PATIENCE_MS, signal }) {
+    const deadline = performance.now() + timeoutMs;
+    let mayHaveRun = false;
+    let cause = ""; // the last attempt is cut short, so its error says little
+    for (let attempt = 0; ; attempt++) {
+      const wasClosed = this.#session.isClosed;
+      try {
+        const leftMs = Math.max(1, deadline - performance.now());
+        return await this.#calls.call(`@store.${this.name}.${verb}`, request, { timeoutMs: leftMs, signal });
+      } catch (error) {
+        if (signal?.aborted || !(error instanceof MajulaError)) throw error;
+        mayHaveRun ||= !wasClosed && leavesOutcomeOpen(error);
+        const pauseMs = this.#session.isClosed ? Infinity : storePauseMs(attempt, error);
+        if (performance.now() + pauseMs + LAST_ATTEMPT_MS >= deadline) {
+          if (attempt) delete error.detail.is_sent; // it speaks of the last attempt only
+          if (mayHaveRun) error.detail.outcome = "unknown";
+          if (error instanceof NoProvider) error.message += "; `majula store list --node NODE` shows the stores of a node";
+          if (error instanceof DeadlineExceeded && cause) error.message += `; before that: ${cause}`;
+          throw error;
+        }
+        cause = error.message;
+        await this.#pause(pauseMs, signal);
+      }
+    }
+  }
+
+  /**
+   * Ends early when the client is closed.
+   *
+   * @param {number} ms
+   * @param {AbortSignal | undefined} signal
+   */
+  async #pause(ms, signal) {
+    /** @type {Wait<void>} */
+    const wait = new Wait({ signal });
+    const timer = setTimeout(() => wait.resolve(), ms);
+    const stopListening = this.#session.on("closed", () => wait.resolve());
+    try {
+      await wait.promise;
+    } finally {
+      clearTimeout(timer);
+      stopListening();
+    }
+  }
+}
+
+/** @param {MajulaError} error */
+function leavesOutcomeOpen(error) {
+  const kinds = [ProviderLost, ConnectionLost, DeadlineExceeded, Unavailable];
+  return error.detail.is_sent !== false && kinds.some((Kind) => error instanceof Kind);
+}
+
+/**
+ * Infinity: another attempt does not help.
+ *
+ * @param {number} attempt from 0.
+ * @param {MajulaError} error
+ */
+function storePauseMs(attempt, error) {
+  // A store that restarts has no provider for a moment. A deadline may be that of its engine, with time left here.
+  const isTemporary = [NotNow, NoProvider, ProviderLost, ConnectionLost].some((Kind) => error instanceof Kind);
+  if (!isTemporary || error instanceof DiskFull || error instanceof Cancelled) return Infinity;
+  const pauseMs = Math.min(STORE_PAUSE_LIMIT_MS, STORE_PAUSE_FIRST_MS * 2 ** attempt) * (0.5 + Math.random() / 2);
+  return Math.max(pauseMs, error instanceof NotNow ? error.retryAfterMs : 0);
+}
+
+/** Of a message, a worker or a write. */
+export function randomId() {
+  return `${randomNumber().toString(36)}_${randomNumber().toString(36)}`;
+}
+
+/**
+ * @param {number} least
+ * @param {number} most
+ * @returns {import("./checks.js").Check}
+ */
+export function rangeOf(least, most) {
+  return [`a number from ${least} to ${most}`, (value) => typeof value === "number" && value >= least && value <= most];
+}
