@@ -13,6 +13,7 @@ HTTP.
 
 `openapi` builds the API document, `reference` the generated pages. `paths` describes what does not follow from operations: the Go
 API. `pages` has the files of `documentation`, which shows that document, and of the web `console`.
+`javascript_client` makes `/majula/client.js`.
 """
 
 from majula.api.http.transport import HttpTransport

@@ -18,6 +18,8 @@ export class Inbox {
   /** Of the waiting messages. */
   count = 0;
   bytes = 0;
+  /** Is called when a waiting message has left. */
+  onRoom = () => {};
   /** @type {Queued<M> | undefined} */
   #first;
   /** @type {Queued<M> | undefined} */
@@ -118,6 +120,7 @@ export class Inbox {
     if (!first.next) this.#last = undefined;
     this.count -= 1;
     this.bytes -= first.size;
+    this.onRoom();
     return first.message;
   }
 

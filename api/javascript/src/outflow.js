@@ -14,8 +14,10 @@ import { Wait } from "./waiting.js";
 /** @import { Header } from "./frames.js" */
 /** @import { Session } from "./session.js" */
 
-const WINDOW_MESSAGES = 1024; // a receiver buffers no more
-const WINDOW_BYTES = 4 << 20;
+export const MAX_FLOWS = 4096; // of a client, in each direction
+export const WINDOW_MESSAGES = 1024; // a receiver buffers no more
+export const WINDOW_BYTES = 4 << 20;
+
 const FIRST_BURST = 16; // messages that are repeated before a receipt comes; each receipt doubles it
 const SEND_RUN_BYTES = 64 << 10;
 const RECEIPT_MS = 200; // longer than the pauses of a busy receiver

@@ -270,8 +270,8 @@ export class Session {
    */
   refused(error, method) {
     if (method === "CLOSE") this.#farewell = error;
-    // A new gateway refuses repeated receipts where this client may not send; the sender then repeats its messages.
-    else if (method !== "RECEIPT") this.#reportRarely(error);
+    // A denied SEND gets a receipt too. A new gateway denies repeated receipts where this client may not send: that is harmless.
+    else if (error.code !== "permission_denied" || (method !== "SEND" && method !== "RECEIPT")) this.#reportRarely(error);
   }
 
   /** @param {MajulaError} error */

@@ -10,13 +10,13 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from majula.api.http.pages import HTML_PATHS, PAGE_FILES, PAGE_FOLDERS
+from majula.api.http.pages import CLIENT_PATH, HTML_PATHS, PAGE_FILES, PAGE_FOLDERS
 from majula.operations import all_operations
 from tests.local_gateway import serve_http
 
 ROOT = Path(__file__).parents[3]
 HTTP = ROOT / "api" / "http"
-OURS = {path: file.body.decode() for path, file in PAGE_FILES.items() if "/vendor/" not in path}
+OURS = {path: file.body.decode() for path, file in PAGE_FILES.items() if "/vendor/" not in path and path != CLIENT_PATH}
 
 
 def files_of(name: str) -> set[Path]:
@@ -53,6 +53,7 @@ def test_vendored_library_is_the_standalone_module_of_htm_3_1_1_with_both_licenc
 def test_pages_load_what_is_served_and_nothing_else() -> None:
     loaded = {found for page in PAGE_FOLDERS for found in re.findall(r'(?:src|href)="([^"]+)"', OURS[page])}
     loaded |= {path.rpartition("/")[0] + found for path, text in OURS.items() for found in re.findall(r'from "\.(.+)"', text)}
+    loaded |= {found for text in OURS.values() for found in re.findall(r'import\("(.+)"\)', text)}
     assert loaded == set(PAGE_FILES) - HTML_PATHS | {"/majula/openapi.json"}
 
 
