@@ -2,7 +2,7 @@
 
     python -m benchmarks peers|mesh|failover|kcp|actors|path|start|idle|idlemesh|memory|slow|slownode|tunnel|tunnelpath|
                          tunnelbusy|transfer|raft|raftfailover|raftload|election|signaling|console|compact|before|all|table|
-                         store|jetstream|nats|calls
+                         store|jetstream|nats|calls|javascript
 
 Read in this order:
 
@@ -29,6 +29,7 @@ Read in this order:
 - `signaling`   a thousand simulated nodes on one signaling server.
 - `nats`        the bridge between two sites beside plain nats-py, and a node that calls 2,000 sites.
 - `console`     the web console with a thousand clients and 500 nodes.
+- `javascript`  the JavaScript client beside nats.js, over WebSocket; `javascript_player.mjs` is each side of a case.
 - `before`      an earlier commit beside this checkout, in one run.
 - `idlelink`   the bytes that an idle link sends.
 - `sleep`       how soon links return after a suspend; run it as `python -m benchmarks.sleep`.

@@ -20,6 +20,7 @@ from benchmarks import (
     idle,
     idlelink,
     idlemesh,
+    javascript,
     jetstream,
     kcp,
     memory,
@@ -75,6 +76,7 @@ _QUESTIONS = {
     "signaling": signaling,
     "nats": nats,
     "console": console,
+    "javascript": javascript,
     "before": before,
 }
 
@@ -163,6 +165,8 @@ def render(file: Path) -> str:
             return signaling.render(msgspec.json.decode(text, type=signaling.SignalingRun))
         case "console":
             return console.render(msgspec.json.decode(text, type=console.ConsoleRun))
+        case "javascript":
+            return javascript.render(msgspec.json.decode(text, type=javascript.JavaScriptRun))
         case "before":
             return before.render(msgspec.json.decode(text, type=before.BeforeRun))
         case other:

@@ -12,6 +12,7 @@ import argparse
 import asyncio
 import compileall
 import random
+import re
 import statistics
 import time
 from pathlib import Path
@@ -75,7 +76,7 @@ def run(arguments: argparse.Namespace) -> None:
 def _watch(checkout: Path, more: str, arguments: argparse.Namespace) -> Figures:
     # A process that has compiled its modules keeps megabytes of that.
     for package in ("majula", "actors", "api"):
-        compileall.compile_dir(checkout / package, quiet=1)
+        compileall.compile_dir(checkout / package, quiet=1, rx=re.compile("node_modules"))
     with Scope(pinned_cores=arguments.pin) as scope:
         ring = linked_nodes.ring(_NODES)
         groups = {

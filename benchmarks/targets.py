@@ -105,6 +105,18 @@ PEERS: tuple[RatioTarget, ...] = (
     _beside_nats("majula-ws-json", "rpc", "p50_us", "RPC p50", must=1.0),
 )
 
+JAVASCRIPT = tuple(
+    RatioTarget(title=title, variant="majula", base="nats", case=case, figure=figure, must=1.0, is_ceiling=figure == "p50_us")
+    for case, figure, title in (
+        ("topic128", "deliveries_per_s", "topic 128 B, messages/s"),
+        ("topics16", "deliveries_per_s", "16 topics in turn, messages/s"),
+        ("objects", "deliveries_per_s", "topic of small objects, messages/s"),
+        ("topic64k", "mb_per_s", "topic 64 KiB, MB/s"),
+        ("rpc", "p50_us", "one call, p50 us"),
+        ("rpc", "calls_per_s", "64 calls in flight, calls/s"),
+    )
+)
+
 
 def _in_a_mesh(
     variant: str, base: str, case: str, figure: str, title: str, *, must: float, goal: float | None = None
