@@ -28,7 +28,7 @@ RUN_BY = {
     "docs/guides/http.md": ("documents/test_guides.py", "console python text"),
     "docs/guides/identity.md": ("documents/test_from_nothing.py", "console yaml"),
     "docs/guides/insight.md": ("documents/test_guides.py", "console python"),
-    "docs/guides/javascript.md": ("browser/test_javascript.py", "console html js"),
+    "docs/guides/javascript.md": ("javascript/test_guide.py", "console html js"),
     "docs/guides/jetstream.md": ("documents/test_configurations.py", "yaml"),
     "docs/guides/links.md": ("documents/test_configurations.py", "yaml"),
     "docs/guides/machines.md": ("netns/test_machines.py", "console"),

@@ -1,0 +1,86 @@
+"""The guide to JavaScript, from its text: the programs in Node.js, the page in Chromium."""
+
+from __future__ import annotations
+
+import os
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import pytest_asyncio
+
+from majula.testing import Node, free_ports
+from tests.documents.blocks import replaced
+from tests.documents.terminal import Terminal
+from tests.documents.walking import document, environment_of, put_commands
+from tests.javascript.runtimes import PACKAGE, ROOT, new_node_js, old_node_js
+
+pytestmark = pytest.mark.asyncio(loop_scope="package")
+
+LAMP, INSTALL_AND_RUN, PAGE, SERVING, WORK, RUN_WORK = (block.text for block in document("docs/guides/javascript.md"))
+INSTALL, _, RUN_LAMP = INSTALL_AND_RUN.partition("$ MAJULA_TOKEN")
+RUN_LAMP = f"$ MAJULA_TOKEN{RUN_LAMP}"
+PATIENCE_S = 60
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="package")
+async def guide(tmp_path_factory):
+    program = Path(new_node_js())
+    root = tmp_path_factory.mktemp("js")
+    folder = root / "program"
+    (folder / "site").mkdir(parents=True)
+    (root / "majula").symlink_to(ROOT)
+    async with Node(root / "n", entry="auth: token", extra="processes: compact") as node:
+        replace = {"18080": str(node.ports[0]), "8000": str(free_ports(1)[0])}
+        replace = {f"{before}{old}": f"{before}{new}" for old, new in replace.items() for before in ":. "}
+        for name, text in {"lamp.mjs": LAMP, "work.mjs": WORK, "site/index.html": PAGE, "package.json": "{}"}.items():
+            (folder / name).write_text(replaced(text, replace))
+        environment = environment_of(put_commands(root / "bin"), MAJULA_ADDRESS=node.address())
+        environment["PATH"] = os.pathsep.join([str(program.parent), environment["PATH"]])
+        environment |= {"npm_config_offline": "true", "npm_config_cache": str(root / "cache")}
+        found = SimpleNamespace(folder=folder, replace=replace, environment=environment)
+        await play(found, INSTALL)
+        yield found
+
+
+@asynccontextmanager
+async def terminal_of(guide):
+    terminal = Terminal(guide.folder, guide.environment, guide.replace, patience_s=PATIENCE_S)
+    try:
+        yield terminal
+    finally:
+        await terminal.close()
+
+
+async def play(guide, text):
+    """The last command of the text must end by itself."""
+    async with terminal_of(guide) as terminal:
+        await terminal.play(f"{text}$ true\n")
+
+
+async def test_the_programs_print_what_the_guide_shows(guide):
+    await play(guide, RUN_LAMP + RUN_WORK)
+
+
+async def test_an_older_node_js_is_told_to_pass_in_the_package_ws_and_runs_with_it(guide):
+    old = old_node_js()
+    await play(guide, f"$ {old} lamp.mjs 2>&1 | grep -c '^InvalidRequest: .*npm install ws'\n1\n")
+    (guide.folder / "node_modules/ws").symlink_to(PACKAGE / "node_modules/ws")
+    program = f'import WebSocket from "ws";\n{replaced(LAMP, guide.replace)}'.replace("{ token:", "{ WebSocket, token:")
+    (guide.folder / "old.mjs").write_text(program)
+    await play(guide, RUN_LAMP.replace("node lamp.mjs", f"{old} old.mjs"))
+
+
+async def test_the_page_of_another_origin_shows_a_publication(guide, browser):
+    page = await browser.new_page()
+    page.on("dialog", lambda dialog: dialog.accept((guide.folder / "lamp.token").read_text().strip()))
+    try:
+        async with terminal_of(guide) as terminal:
+            await terminal.play(SERVING)
+            await page.goto(replaced("http://127.0.0.1:8000/", guide.replace))
+            await page.get_by_text("listening").wait_for()
+            await play(guide, """$ majula pub house.door '"open"'\n""")
+            await page.get_by_text('house.door "open"').wait_for()
+    finally:
+        await page.close()
