@@ -4,7 +4,7 @@ import { ConnectionLost, InvalidRequest, Unauthorized, errorOfCode, messageOf } 
 const LOOPBACK = /^(127\.\d+\.\d+\.\d+|\[::1\]|(.+\.)?localhost\.?)$/;
 
 /** Further refusals that a handshake and a plain request have in common. */
-const HANDSHAKE_CODES = ["cross_site", "wrong_host", "limit_reached", "overloaded", "unavailable", "draining"];
+const HANDSHAKE_CODES = ["cross_site", "wrong_host", "overloaded", "unavailable", "draining"];
 
 export class Address {
   #url;
@@ -55,7 +55,8 @@ export class Address {
       return new ConnectionLost(this.#unreachable(/** @type {any} */ (error)));
     }
     const said = await response.json().catch(() => undefined); // a proxy answers with a page of its own
-    if (said?.code === Unauthorized.code) {
+    // After some invalid tokens from one address the gateway says so instead. This question has just added another.
+    if (said?.code === Unauthorized.code || said?.detail?.limit === "wrong_tokens") {
       const cause = token ? "refuses the token: it is wrong, expired or revoked" : "needs a token; pass the option token";
       return new Unauthorized(`${this} ${cause}`, said.detail);
     }

@@ -442,8 +442,7 @@ export class Session {
     if (this.isWelcomed || !(error instanceof CallerError || error instanceof ProtocolError)) return false;
     if (!this.#wasOpen) return true;
     if (error instanceof Conflict || error instanceof ProtocolError) return false; // its own last connection may hold the id
-    const isAboutToken = error instanceof Unauthorized || error.detail.limit === "wrong_tokens";
-    if (!isAboutToken || typeof this.#options.token !== "function") return true;
+    if (!(error instanceof Unauthorized) || typeof this.#options.token !== "function") return true;
     this.#tokenRefusedAt = Math.min(this.#tokenRefusedAt, performance.now());
     return performance.now() - this.#tokenRefusedAt >= RENEWAL_MS;
   }

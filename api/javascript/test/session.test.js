@@ -158,6 +158,13 @@ test("a token function has ten seconds to replace a refused token, a text has no
   }
 });
 
+test("a wrong token is unauthorized also when the gateway has counted too many", async (t) => {
+  const gateway = new FakeGateway(t);
+  gateway.isDown = true;
+  answerHttp(429, { code: "limit_reached", error: "too many invalid tokens", detail: { limit: "wrong_tokens" } });
+  await assert.rejects(gateway.connect({ token: "mjl_a" }), { code: "unauthorized" });
+});
+
 test("a proxy that passes HTTP but no WebSocket is named", async (t) => {
   const gateway = new FakeGateway(t);
   gateway.isDown = true;

@@ -159,7 +159,8 @@ export interface Client {
   flush(options?: WaitOptions): Promise<void>;
 
   /**
-   * Takes no new work, finishes the received messages and the running calls, and closes the client.
+   * Takes no new work, lets callbacks and handlers finish what has come, and closes the client. One of them must not await it.
+   * A `for await` loop gets its remaining messages, but is not waited for.
    *
    * @throws DeadlineExceeded: something was cut off after `timeoutMs`; the default is 30 s.
    */
@@ -174,7 +175,7 @@ export type Callback<M> = (message: M) => unknown;
 export interface PublishOptions {
   /** Keep the message as the topic's last value. A message without a payload removes that value. */
   retain?: boolean | undefined;
-  /** Resolve only when the gateway has accepted the message, and fail if it refuses. */
+  /** Resolve only when the gateway has accepted the message. Without a connection it fails at once with ConnectionLost. */
   ack?: boolean | undefined;
   headers?: MessageHeaders | undefined;
 }
