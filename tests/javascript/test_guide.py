@@ -31,7 +31,7 @@ async def guide(tmp_path_factory):
     folder = root / "program"
     (folder / "site").mkdir(parents=True)
     (root / "majula").symlink_to(ROOT)
-    async with Node(root / "n", entry="auth: token", extra="processes: compact") as node:
+    async with Node(root / "n", node_id="node1", entry="auth: token", extra="processes: compact") as node:
         replace = {"18080": str(node.ports[0]), "8000": str(free_ports(1)[0])}
         replace = {f"{before}{old}": f"{before}{new}" for old, new in replace.items() for before in ":. "}
         for name, text in {"lamp.mjs": LAMP, "work.mjs": WORK, "site/index.html": PAGE, "package.json": "{}"}.items():

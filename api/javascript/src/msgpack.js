@@ -2,7 +2,7 @@
 import { InvalidRequest } from "./errors.js";
 
 const SLAB_BYTES = 8192;
-const MAX_DEPTH = 256;
+const MAX_DEPTH = 1024; // more than Python reads
 const SHORT_TEXT = 32; // below this, a loop is faster than TextEncoder and TextDecoder
 const TIMESTAMP = -1;
 
@@ -422,7 +422,7 @@ class Reader {
   /** @param {number} length */
   #extension(length) {
     const type = this.#fixed(1).getInt8(0);
-    if (type !== TIMESTAMP || ![4, 8, 12].includes(length)) throw malformed(`the extension ${type} is unknown`);
+    if (type !== TIMESTAMP || ![4, 8, 12].includes(length)) return { extension: type, data: new Uint8Array(this.#part(length)) };
     const first = this.#unsigned(4);
     if (length === 4) return new Date(first * 1000);
     const seconds = length === 8 ? (first & 3) * 2 ** 32 + this.#unsigned(4) : Number(this.#fixed(8).getBigInt64(0));

@@ -89,9 +89,13 @@ test("bytes and dates of another realm are recognised", () => {
 });
 
 test("malformed MessagePack is refused, and a false length allocates nothing", () => {
-  for (const hex of ["c1", "a261", "a1ff", "0000", "ddffffffff", "dfffffffff", "c6ffffffff", "d40700", "91".repeat(5000)]) {
+  for (const hex of ["c1", "a261", "a1ff", "0000", "ddffffffff", "dfffffffff", "c6ffffffff", "d407", "91".repeat(5000)]) {
     assert.throws(() => decodePayload(MSGPACK, bytesOfHex(hex)), { code: "invalid_request" }, hex);
   }
+});
+
+test("an unknown extension does not cost its neighbours, such as the other jobs of a fetch", () => {
+  assert.deepEqual(unpack(bytesOfHex("92d4070901")), [{ extension: 7, data: Uint8Array.of(9) }, 1]);
 });
 
 test("received bytes have a buffer of their own", () => {
