@@ -54,6 +54,7 @@ export class Inbox {
     if (this.#hasEnded) return;
     if (this.#callback && !this.#isCalling && !this.#first) {
       this.#call(this.#callback, message);
+      this.#callWaiting();
       return;
     }
     for (const reader of this.#callback ? [] : this.#readers) {
@@ -134,17 +135,21 @@ export class Inbox {
    * @param {M} message
    */
   #call(callback, message) {
+    this.#isCalling = true; // already now, because the callback may begin a drain or set another callback
     try {
       const result = callback(message);
-      if (isThenable(result)) this.#awaitCallback(result);
+      if (isThenable(result)) {
+        this.#awaitCallback(result);
+        return;
+      }
     } catch (error) {
       this.#report(error);
     }
+    this.#isCalling = false;
   }
 
   /** @param {PromiseLike<unknown>} result */
   async #awaitCallback(result) {
-    this.#isCalling = true;
     try {
       await result;
     } catch (error) {

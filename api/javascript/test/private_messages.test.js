@@ -116,3 +116,29 @@ test("a message that is too large on its way fails alone", async (t) => {
   await pass(3000);
   assert.deepEqual([await outcomes, received], [["delivered", "too_large", "delivered"], [1, 3]]);
 });
+
+test("a drain that a callback begins waits for that callback, and for the messages behind it", async (t) => {
+  const { ann, bob, pass } = await pair(t, () => false);
+  const handled = [];
+  let drained;
+  bob.onMessage(async ({ payload }) => {
+    drained ??= bob.drain();
+    await new Promise((resolve) => setTimeout(resolve, 100));
+    handled.push(payload);
+  });
+  const outcomes = Promise.all([1, 2, 3].map((number) => ann.send("bob", number)));
+  await pass(1000);
+  await drained;
+  assert.deepEqual([await outcomes, handled], [["delivered", "delivered", "delivered"], [1, 2, 3]]);
+});
+
+test("a callback that sets the next one ends before that one begins", async (t) => {
+  const { ann, bob } = await pair(t, () => false);
+  await Promise.all([1, 2, 3].map((number) => ann.send("bob", number)));
+  const handled = [];
+  bob.onMessage(function handle({ payload }) {
+    bob.onMessage(handle);
+    handled.push(payload);
+  });
+  assert.deepEqual(handled, [1, 2, 3]);
+});
