@@ -201,7 +201,9 @@ class Client {
     const { timeoutMs = ASK_MS, signal } = checkOptions(options, WAIT_OPTIONS);
     /** @param {number} number */
     const write = (number) => this.#session.ping(() => this.#requests.answer(number, () => undefined));
-    await this.#requests.send({ write }, { timeoutMs, signal });
+    // A later connection cannot confirm what was written to this one.
+    if (this.#session.hasWrittenAll) await this.#requests.sendNow({ write }, { timeoutMs, signal });
+    else await this.#requests.send({ write }, { timeoutMs, signal });
   }
 
   /** @type {api.Client["drain"]} */

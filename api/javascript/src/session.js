@@ -118,7 +118,16 @@ export class Session {
 
   /** Whether the gateway may lack publications of this client. */
   get hasUnconfirmed() {
-    return Boolean(this.#held.bytes || this.#held.rest.length || this.#connection?.backlogMessages);
+    return this.#isHolding || Boolean(this.#connection?.backlogMessages);
+  }
+
+  /** Whether there is a connection, and no publication waits for the next. */
+  get hasWrittenAll() {
+    return this.isWelcomed && !this.#isHolding;
+  }
+
+  get #isHolding() {
+    return this.#held.bytes + this.#held.rest.length > 0;
   }
 
   /** False while the gateway is behind: what can wait then waits for `room`. The other half of the buffer is for what cannot. */

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
-import { ACK, CALL, ERROR, PUBLISH, SUBSCRIBE, splitRun } from "../src/frames.js";
+import { ACK, CALL, ERROR, PUBLISH, RECONNECT, SUBSCRIBE, splitRun } from "../src/frames.js";
 import { FakeGateway, settled } from "./fake_gateway.js";
 
 const namesOf = (gateway) => gateway.states.map(({ name }) => name);
@@ -192,4 +192,27 @@ test("a token goes to another machine only with TLS, and no error shows it", asy
   assert.deepEqual(gateway.sockets, []);
   await gateway.connect({ address: "ws://192.0.2.1", token: "mjl_secret", plaintext: true });
   await gateway.connect({ address: "wss://192.0.2.1", token: "mjl_secret" });
+});
+
+test("a flush that waits for room fails with the connection that has lost its publications", async (t) => {
+  const gateway = new FakeGateway(t);
+  const client = await gateway.connect({ bufferBytes: 1000 });
+  gateway.answersPings = false;
+  client.publish("a", new Uint8Array(600));
+  const flushed = assert.rejects(client.flush(), { code: "connection_lost" });
+  await settled();
+  gateway.answersPings = true;
+  gateway.socket.close();
+  await Promise.all([flushed, gateway.pass(100)]);
+});
+
+test("a drain needs no further connection if a gateway that stops has read everything", async (t) => {
+  const gateway = new FakeGateway(t);
+  const client = await gateway.connect();
+  gateway.onFrame = ([type, number]) => type !== PUBLISH && gateway.socket.deliver([ACK, number]);
+  await client.subscribe("a");
+  client.publish("a", 1);
+  gateway.isDown = true;
+  gateway.socket.deliver([RECONNECT]);
+  await Promise.all([client.drain({ timeoutMs: 500 }), gateway.pass(1000)]);
 });
