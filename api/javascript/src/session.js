@@ -9,14 +9,14 @@
 import { cleanToken } from "./address.js";
 import { Connection, PORTION_BYTES } from "./connection.js";
 import {
-  CallerError, Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, Overloaded, ProtocolError, Unauthorized,
-  errorOfCode, messageOf,
+  CallerError, Conflict, ConnectionLost, InvalidRequest, MajulaError, Overloaded, ProtocolError, Unauthorized, errorOfCode,
+  messageOf,
 } from "./errors.js";
 import { ERROR, HELLO, Outbox, PROTOCOL_VERSION, RECONNECT, WELCOME } from "./frames.js";
 import { Heartbeat } from "./heartbeat.js";
 import { Change, Wait, isThenable } from "./waiting.js";
 
-/** @import { ConnectOptions, State, WaitOptions } from "../types/index.js" */
+/** @import { ConnectOptions, State } from "../types/index.js" */
 /** @import { Address } from "./address.js" */
 /** @import { Header, Receiver } from "./frames.js" */
 
@@ -79,8 +79,8 @@ export class Session {
   /** Publications that wait for a connection: full portions, and the rest. */
   #held = { portions: /** @type {ReturnType<Outbox["take"]>[]} */ ([]), bytes: 0, rest: new Outbox() };
   #room = new Change();
-  /** @type {Set<Wait<void>>} */
-  #awaitingOpen = new Set();
+  /** @type {Wait<void> | undefined} Of `start`. */
+  #opened;
   /** @type {Wait<MajulaError | undefined>} */
   #closed = new Wait();
   /** @type {{ [E in keyof SessionEvents]: Set<SessionEvents[E]> }} */
@@ -155,34 +155,21 @@ export class Session {
     this.#receivers.set(type, receiver);
   }
 
-  /** @throws the refusal of the gateway, the reason of the signal, or ConnectionLost after `timeoutMs`. */
+  /** @throws the gateway's refusal, the token function's error, the signal's reason, or ConnectionLost after `timeoutMs`. */
   async start() {
     const { timeoutMs = CONNECT_MS, signal } = this.#options;
-    if (signal?.aborted) throw signal.reason;
-    const opened = this.untilOpen({ timeoutMs, signal });
+    this.#opened = new Wait({ timeoutMs, signal }, () => {
+      const cause = this.#lastFailure?.message ?? `${this.#addresses.join(", ")} did not answer`;
+      return new ConnectionLost(`no connection within ${timeoutMs} ms: ${cause}`);
+    });
     globalThis.addEventListener?.("online", this.#networkChanged);
     this.#dial();
     try {
-      await opened;
+      await this.#opened.promise;
     } catch (error) {
-      const cause = this.#lastFailure?.message ?? `${this.#addresses.join(", ")} did not answer`;
-      const isOwnLimit = !this.isClosed && !signal?.aborted;
       await this.close();
-      throw isOwnLimit ? new ConnectionLost(`no connection within ${timeoutMs} ms: ${cause}`) : error;
+      throw error;
     }
-  }
-
-  /**
-   * @param {WaitOptions} [options]
-   * @throws ConnectionLost: the client is closed.
-   */
-  async untilOpen(options) {
-    this.checkNotClosed();
-    if (this.isOpen) return;
-    /** @type {Wait<void>} */
-    const wait = new Wait(options, () => new DeadlineExceeded("there was no connection to the node in time"));
-    this.#awaitingOpen.add(wait);
-    await wait.promise.finally(() => this.#awaitingOpen.delete(wait));
   }
 
   checkNotClosed() {
@@ -310,7 +297,7 @@ export class Session {
     this.#timer = setTimeout(() => this.#lose(new ConnectionLost(`${address} did not answer`)), this.#attemptMs());
     this.#open(address, signal).catch((error) => {
       if (signal.aborted) return;
-      if (!this.#wasOpen && !(error instanceof MajulaError)) this.#awaitingOpen.forEach((wait) => wait.reject(error));
+      if (!this.#wasOpen && !(error instanceof MajulaError)) this.#opened?.reject(error);
       // A token service that is away for a while must not close the client.
       this.#lose(this.#wasOpen || !(error instanceof MajulaError) ? new ConnectionLost(`no token: ${messageOf(error)}`) : error);
     });
@@ -399,7 +386,7 @@ export class Session {
     this.#openedAt = performance.now();
     for (const portion of this.#takeHeld()) connection.writePortion(portion);
     for (const listener of this.#listeners.open) listener();
-    for (const wait of this.#awaitingOpen) wait.resolve();
+    this.#opened?.resolve();
     this.#announce(stateOf("connected"));
   }
 
@@ -482,7 +469,7 @@ export class Session {
     this.#lastFailure = refusal;
     const error = this.#closedError();
     const connection = this.#detach("closed", error);
-    for (const wait of this.#awaitingOpen) wait.reject(refusal ?? error);
+    this.#opened?.reject(refusal ?? error);
     for (const listener of this.#listeners.closed) listener(refusal ?? error, refusal !== undefined);
     if (isWelcomed) await connection?.finish(CLOSE_MS);
     else connection?.abort();

@@ -216,3 +216,8 @@ test("a drain needs no further connection if a gateway that stops has read every
   gateway.socket.deliver([RECONNECT]);
   await Promise.all([client.drain({ timeoutMs: 500 }), gateway.pass(1000)]);
 });
+
+test("connect fails with the error of its token function", async (t) => {
+  const failure = new Error("not signed in");
+  await assert.rejects(new FakeGateway(t).connect({ token: () => Promise.reject(failure) }), (error) => error === failure);
+});
