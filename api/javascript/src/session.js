@@ -352,7 +352,7 @@ export class Session {
       else throw new ProtocolError("the first frame is not WELCOME");
     } else if (type === RECONNECT) {
       this.#reconnectAfterMs = Math.min(header[1] ?? 0, 60_000);
-      if (this.isOpen) this.#phase = "leaving";
+      this.#phase = "leaving";
       this.callEnded();
     } else this.#receivers.get(type)?.(header, body);
   }
@@ -374,7 +374,7 @@ export class Session {
     const dead = () => this.#lose(new ConnectionLost("the gateway does not answer pings"));
     this.#heartbeat = new Heartbeat(connection, this.#options.pingMs ?? 15_000, dead);
     this.restore().then(
-      () => connection === this.#connection && this.#restored(connection),
+      () => connection === this.#connection && this.#phase === "restoring" && this.#restored(connection),
       (error) => connection === this.#connection && this.#lose(error),
     );
   }

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
-import { ACK, CALL, ERROR, PUBLISH, RECONNECT, SUBSCRIBE, splitRun } from "../src/frames.js";
+import { ACK, CALL, ERROR, PUBLISH, RECONNECT, RESULT, SUBSCRIBE, splitRun } from "../src/frames.js";
 import { FakeGateway, settled } from "./fake_gateway.js";
 
 const namesOf = (gateway) => gateway.states.map(({ name }) => name);
@@ -220,4 +220,19 @@ test("a drain needs no further connection if a gateway that stops has read every
 test("connect fails with the error of its token function", async (t) => {
   const failure = new Error("not signed in");
   await assert.rejects(new FakeGateway(t).connect({ token: () => Promise.reject(failure) }), (error) => error === failure);
+});
+
+test("a gateway that stops while subscriptions are restored gets no calls, and the client leaves it", async (t) => {
+  const gateway = new FakeGateway(t);
+  const client = await gateway.connect();
+  gateway.onFrame = ([type, number]) => {
+    if (gateway.sockets.length === 2) gateway.socket.deliver([RECONNECT]);
+    gateway.socket.deliver(type === CALL ? [RESULT, number, 1] : [ACK, number], Uint8Array.of(gateway.sockets.length));
+  };
+  await client.subscribe("a");
+  gateway.socket.close();
+  await settled();
+  const answeringSocket = client.call("f");
+  await gateway.pass(1000);
+  assert.deepEqual([await answeringSocket, namesOf(gateway).filter((name) => name === "connected").length], [3, 2]);
 });
