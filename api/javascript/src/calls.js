@@ -61,6 +61,10 @@ export class Calls {
     const ending = new AbortController(); // cancels its calls
     const stopListening = signal && onAbort(signal, () => ending.abort(signal.reason));
     this.#openStreams += 1;
+    onAbort(ending.signal, () => { // not in `finally`, which a generator reaches only if it is read again
+      this.#openStreams -= 1;
+      stopListening?.();
+    });
     try {
       const opening = { ...headers, [STREAM_HEADER]: `open ${id} ${Math.ceil(timeoutMs)}` };
       const limits = { timeoutMs: Math.min(firstTimeoutMs, timeoutMs), signal: ending.signal };
@@ -82,8 +86,6 @@ export class Calls {
         batch = batchOf(result, id) ?? { items: [result], more: true }; // a large item travels alone
       }
     } finally {
-      this.#openStreams -= 1;
-      stopListening?.();
       ending.abort();
     }
   }

@@ -12,6 +12,8 @@ export class FakeGateway {
   frames = [];
   states = [];
   errors = [];
+  /** For WELCOME. */
+  limits = {};
   isDown = false;
   answersPings = true;
   onFrame = () => {};
@@ -86,7 +88,7 @@ class FakeSocket {
   send(bytes) {
     this.#reader.feed(bytes, (header, body) => {
       const gateway = this.#gateway;
-      if (header[0] === HELLO) this.deliver([WELCOME, 1, "node", header[2] || "assigned", "secret", "gateway"]);
+      if (header[0] === HELLO) this.deliver([WELCOME, 1, "node", header[2] || "assigned", "secret", "gateway", gateway.limits]);
       else if (header[0] !== PING) {
         gateway.frames.push([header, body]);
         gateway.onFrame(header, body);

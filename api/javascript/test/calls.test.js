@@ -1,0 +1,44 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { ACK, CALL, REGISTER, RESULT, UNREGISTER } from "../src/frames.js";
+import { pack } from "../src/msgpack.js";
+import { FakeGateway, settled } from "./fake_gateway.js";
+
+/** A client whose streams get a first batch, and no other answer. */
+async function reader(t) {
+  const gateway = new FakeGateway(t);
+  gateway.onFrame = ([type, number, , , , , , , , headers]) => {
+    const [verb, stream] = type === CALL ? headers["majula-stream"].split(" ") : [];
+    if (verb === "open") gateway.socket.deliver([RESULT, number, 1], pack({ stream, items: ["first"], more: true }));
+  };
+  return { gateway, client: await gateway.connect() };
+}
+
+/** A client that offers `f`, and a function that calls it. */
+async function provider(t, handler, options) {
+  const gateway = new FakeGateway(t);
+  gateway.onFrame = ([type, number]) => [REGISTER, UNREGISTER].includes(type) && gateway.socket.deliver([ACK, number]);
+  const client = await gateway.connect(options);
+  await client.register("f", handler);
+  const call = (number, word, source = "ann") => {
+    gateway.socket.deliver([CALL, number, "f", 0, 10_000, "", "", false, source, word && { "majula-stream": word }]);
+  };
+  return { gateway, client, call };
+}
+
+function* endless() {
+  for (;;) yield 1;
+}
+
+test("a stream that its signal has ended no longer counts, even if nobody reads it again", async (t) => {
+  const { gateway, client } = await reader(t);
+  gateway.limits = { pending_calls: 4 };
+  gateway.socket.close();
+  await gateway.pass(100);
+  for (let count = 0; count < 3; count++) {
+    const ending = new AbortController();
+    assert.equal((await client.stream("f", null, { signal: ending.signal }).next()).value, "first");
+    ending.abort();
+  }
+});
