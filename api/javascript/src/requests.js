@@ -175,6 +175,7 @@ export class Requests {
       this.#open.set(exchange.number, exchange);
     } catch (error) {
       exchange.wait.reject(error);
+      this.#onEnd();
     }
     exchange.body = NO_BYTES;
   }

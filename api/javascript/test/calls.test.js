@@ -42,3 +42,11 @@ test("a stream that its signal has ended no longer counts, even if nobody reads 
     ending.abort();
   }
 });
+
+test("a drain ends when the last waiting call turns out to be unsendable", async (t) => {
+  const { gateway, client } = await reader(t);
+  gateway.socket.close();
+  await settled();
+  const refused = assert.rejects(client.call("f", null, { headers: { a: "x".repeat(70_000) } }), { code: "too_large" });
+  await Promise.all([refused, client.drain({ timeoutMs: 500 }), gateway.pass(1000)]);
+});
