@@ -116,9 +116,10 @@ export class Session {
     return this.#closed.promise;
   }
 
-  /** Whether the gateway may lack publications of this client. */
+  /** Whether the gateway may lack publications, or more of other frames than `close` can write on a slow line. */
   get hasUnconfirmed() {
-    return this.#isHolding || Boolean(this.#connection?.backlogMessages);
+    const { backlogMessages = 0, backlogBytes = 0 } = this.#connection ?? {};
+    return this.#isHolding || backlogMessages > 0 || backlogBytes > PORTION_BYTES;
   }
 
   /** Whether there is a connection, and no publication waits for the next. */

@@ -50,3 +50,11 @@ test("a drain ends when the last waiting call turns out to be unsendable", async
   const refused = assert.rejects(client.call("f", null, { headers: { a: "x".repeat(70_000) } }), { code: "too_large" });
   await Promise.all([refused, client.drain({ timeoutMs: 500 }), gateway.pass(1000)]);
 });
+
+test("a drain waits until the gateway has read the results", async (t) => {
+  const { gateway, client, call } = await provider(t, () => new Uint8Array(1 << 20));
+  gateway.answersPings = false;
+  call(1);
+  await settled();
+  await Promise.all([assert.rejects(client.drain({ timeoutMs: 5000 }), { code: "deadline_exceeded" }), gateway.pass(8000, 1000)]);
+});
