@@ -190,7 +190,8 @@ export class Provider {
     this.#functions.delete(name);
     this.#standing.remove(offered.request);
     this.#leaving.add(name);
-    await this.#withdrawUnlessNeeded(name);
+    await undefined; // a handler that has called this is among the running ones only when it has returned
+    if (this.#leaving.has(name)) await this.#withdrawUnlessNeeded(name);
   }
 
   async unregisterAll() {

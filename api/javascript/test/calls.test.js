@@ -58,3 +58,13 @@ test("a drain waits until the gateway has read the results", async (t) => {
   await settled();
   await Promise.all([assert.rejects(client.drain({ timeoutMs: 5000 }), { code: "deadline_exceeded" }), gateway.pass(8000, 1000)]);
 });
+
+test("a handler that unregisters its function keeps it for the stream that it returns", async (t) => {
+  const { gateway, client, call } = await provider(t, () => {
+    client.unregister("f");
+    return endless();
+  });
+  call(1, "open id");
+  await settled();
+  assert.deepEqual(gateway.framesOf(UNREGISTER), []);
+});
