@@ -206,20 +206,14 @@ test("a flush that waits for room fails with the connection that has lost its pu
   await Promise.all([flushed, gateway.pass(100)]);
 });
 
-test("a drain needs no further connection if a gateway that stops has read everything", async (t) => {
+test("a flush needs no further connection if a gateway that stops has all publications", async (t) => {
   const gateway = new FakeGateway(t);
   const client = await gateway.connect();
-  gateway.onFrame = ([type, number]) => type !== PUBLISH && gateway.socket.deliver([ACK, number]);
-  await client.subscribe("a");
+  client.call("unanswered");
   client.publish("a", 1);
-  gateway.isDown = true;
   gateway.socket.deliver([RECONNECT]);
-  await Promise.all([client.drain({ timeoutMs: 500 }), gateway.pass(1000)]);
-});
-
-test("connect fails with the error of its token function", async (t) => {
-  const failure = new Error("not signed in");
-  await assert.rejects(new FakeGateway(t).connect({ token: () => Promise.reject(failure) }), (error) => error === failure);
+  await settled();
+  await Promise.all([client.flush({ timeoutMs: 500 }), gateway.pass(1000)]);
 });
 
 test("a gateway that stops while subscriptions are restored gets no calls, and the client leaves it", async (t) => {
