@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { ACK, CALL, REGISTER, RESULT, UNREGISTER } from "../src/frames.js";
+import { ACK, CALL, PONG, RECONNECT, REGISTER, RESULT, UNREGISTER } from "../src/frames.js";
 import { pack } from "../src/msgpack.js";
 import { FakeGateway, settled } from "./fake_gateway.js";
 
@@ -26,6 +26,9 @@ async function provider(t, handler, options) {
   };
   return { gateway, client, call };
 }
+
+/** The numbers of the calls that the client has answered, each with the code of its fault. */
+const answersOf = (gateway) => gateway.framesOf(RESULT).map(([[, number, , fault]]) => [number, fault?.[0]]);
 
 function* endless() {
   for (;;) yield 1;
@@ -67,4 +70,51 @@ test("a handler that unregisters its function keeps it for the stream that it re
   call(1, "open id");
   await settled();
   assert.deepEqual(gateway.framesOf(UNREGISTER), []);
+});
+
+test("a stream breaks at once when its gateway stops, and no later connection gets its pull", async (t) => {
+  const { gateway, client } = await reader(t);
+  const answer = gateway.onFrame;
+  gateway.onFrame = (header) => {
+    if (gateway.frames.length === 1) gateway.socket.deliver([RECONNECT]);
+    answer(header);
+  };
+  const items = client.stream("f");
+  await items.next();
+  await Promise.all([assert.rejects(items.next(), { code: "connection_lost" }), gateway.pass(1000)]);
+  assert.deepEqual([gateway.sockets.length, gateway.framesOf(CALL).length], [2, 1]);
+});
+
+test("a provider begins no call while the gateway is behind with its results", async (t) => {
+  const { gateway, call } = await provider(t, () => new Uint8Array(600), { bufferBytes: 1000 });
+  gateway.answersPings = false;
+  for (const number of [1, 2]) call(number);
+  await settled();
+  assert.equal(answersOf(gateway).length, 1);
+  gateway.socket.deliver([PONG, 1000]);
+  await settled();
+  assert.equal(answersOf(gateway).length, 2);
+});
+
+test("a stream ends after thirty seconds unless its reader holds it", async (t) => {
+  const { gateway, call } = await provider(t, endless);
+  call(1, "open held");
+  call(2, "open unheld");
+  await gateway.pass(29_000, 1000);
+  call(3, "hold held");
+  await gateway.pass(2000, 1000);
+  call(4, "pull held");
+  call(5, "pull unheld");
+  await settled();
+  assert.deepEqual(answersOf(gateway).slice(2), [[4, undefined], [5, "provider_lost"]]);
+});
+
+test("only its own caller reaches a stream", async (t) => {
+  const { gateway, call } = await provider(t, endless);
+  call(1, "open id", "ann");
+  await settled();
+  call(2, "pull id", "bob");
+  call(3, "pull id", "ann");
+  await settled();
+  assert.deepEqual(answersOf(gateway).slice(1), [[2, "provider_lost"], [3, undefined]]);
 });

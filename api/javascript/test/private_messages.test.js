@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { RECEIPT, SEND } from "../src/frames.js";
-import { FakeGateway } from "./fake_gateway.js";
+import { FakeGateway, settled } from "./fake_gateway.js";
 
 /** Ann and Bob, between whom frames pass unless `isLost` says so. */
 async function pair(t, isLost) {
@@ -141,4 +141,18 @@ test("a callback that sets the next one ends before that one begins", async (t) 
     handled.push(payload);
   });
   assert.deepEqual(handled, [1, 2, 3]);
+});
+
+test("only a receipt of the receiver, at the named node, delivers a message", async (t) => {
+  const gateway = new FakeGateway(t);
+  const ann = await gateway.connect();
+  const outcomes = [];
+  ann.send("bob", 1, { node: "far" }).then((state) => outcomes.push(state));
+  await settled();
+  const [[[, , , flow]]] = gateway.framesOf(SEND);
+  for (const [source, node, expected] of [["cid", "far", []], ["bob", "near", []], ["bob", "far", ["delivered"]]]) {
+    gateway.socket.deliver([RECEIPT, "ann", "node", flow, 1, [], "delivered", "", source, node]);
+    await settled();
+    assert.deepEqual(outcomes, expected);
+  }
 });
