@@ -167,8 +167,8 @@ export class Outflow {
     this.#refusal = "";
     this.#awaySince = Infinity;
     this.#place = node || this.#place;
-    for (const [number, entry] of this.#entries) {
-      if (number > upTo || number >= this.#transmitted) break;
+    for (let number = base; number <= upTo && number < this.#transmitted; number++) {
+      const entry = /** @type {Entry} */ (this.#entries.get(number));
       entry.wait?.resolve(state);
       entry.wait = undefined;
     }
@@ -259,9 +259,8 @@ export class Outflow {
 
   /** Moves `base` to the first message without an outcome. */
   #advance() {
-    for (const [number, entry] of this.#entries) {
-      if (entry.wait) break;
-      this.#entries.delete(number);
+    for (let entry; (entry = this.#entries.get(this.#base)) && !entry.wait; ) {
+      this.#entries.delete(this.#base);
       this.#base += 1;
       this.#onSettled(entry.data.length);
     }
