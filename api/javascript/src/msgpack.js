@@ -141,7 +141,17 @@ export class Writer {
    * @param {number} depth
    */
   #record(record, depth) {
-    this.#map(Object.entries(record).filter((entry) => entry[1] !== undefined), depth);
+    const keys = Object.keys(record);
+    const values = Object.values(record);
+    if (values.length !== keys.length || values.includes(undefined)) {
+      this.#map(Object.entries(record).filter((entry) => entry[1] !== undefined), depth);
+      return;
+    }
+    this.#count(keys.length, 0x80, 0xde);
+    for (let index = 0; index < keys.length; index++) {
+      this.#text(keys[index]);
+      this.value(values[index], depth);
+    }
   }
 
   /**
@@ -192,7 +202,11 @@ export class Writer {
     else if (number < 0 && number >= -0x80000000) {
       const at = this.#head(0xd2, 4);
       this.#view.setInt32(at, number);
-    } else this.#bigint(BigInt(number));
+    } else {
+      const at = this.#head(number < 0 ? 0xd3 : 0xcf, 8);
+      this.#view.setInt32(at, Math.floor(number / 2 ** 32));
+      this.#view.setUint32(at + 4, number >>> 0);
+    }
   }
 
   /** @param {bigint} number */
@@ -321,10 +335,20 @@ export function textOf(bytes) {
   }
 }
 
-/** @param {bigint} number */
-function narrowed(number) {
-  return Number.isSafeInteger(Number(number)) ? Number(number) : number;
+/**
+ * A BigInt only where a number would be inexact.
+ *
+ * @param {DataView} view
+ * @param {boolean} isSigned
+ */
+function integerOf(view, isSigned) {
+  const number = (isSigned ? view.getInt32(0) : view.getUint32(0)) * 2 ** 32 + view.getUint32(4);
+  if (Number.isSafeInteger(number)) return number;
+  return isSigned ? view.getBigInt64(0) : view.getBigUint64(0);
 }
+
+/** Short ASCII texts by their hash. Keys and topics repeat, and a new string must be hashed again to serve as a key. */
+const recentTexts = new Array(1024).fill("");
 
 const eightBytes = new DataView(new ArrayBuffer(8));
 
@@ -361,11 +385,11 @@ class Reader {
       case 0xca: return this.#fixed(4).getFloat32(0);
       case 0xcb: return this.#fixed(8).getFloat64(0);
       case 0xcc: case 0xcd: case 0xce: return this.#unsigned(1 << (type - 0xcc));
-      case 0xcf: return narrowed(this.#fixed(8).getBigUint64(0));
+      case 0xcf: return integerOf(this.#fixed(8), false);
       case 0xd0: return this.#fixed(1).getInt8(0);
       case 0xd1: return this.#fixed(2).getInt16(0);
       case 0xd2: return this.#fixed(4).getInt32(0);
-      case 0xd3: return narrowed(this.#fixed(8).getBigInt64(0));
+      case 0xd3: return integerOf(this.#fixed(8), true);
       case 0xd4: case 0xd5: case 0xd6: case 0xd7: case 0xd8: return this.#extension(1 << (type - 0xd4));
       case 0xd9: case 0xda: case 0xdb: return this.#text(this.#unsigned(1 << (type - 0xd9)));
       case 0xdc: case 0xdd: return this.#array(this.#unsigned(2 << (type - 0xdc)), depth + 1);
@@ -411,12 +435,19 @@ class Reader {
   #text(length) {
     if (length >= SHORT_TEXT) return textOf(this.#part(length));
     const start = this.#advance(length);
-    let text = "";
-    for (let at = start; at < this.#at; at++) {
-      if (this.#bytes[at] >= 0x80) return textOf(this.#bytes.subarray(start, this.#at));
-      text += String.fromCharCode(this.#bytes[at]);
+    const bytes = this.#bytes;
+    let hash = 0;
+    for (let at = start; at < start + length; at++) {
+      if (bytes[at] >= 0x80) return textOf(bytes.subarray(start, start + length));
+      hash = (31 * hash + bytes[at]) & (recentTexts.length - 1);
     }
-    return text;
+    const recent = recentTexts[hash];
+    let same = 0;
+    while (same < recent.length && recent.charCodeAt(same) === bytes[start + same]) same++;
+    if (same === length && recent.length === length) return recent;
+    const codes = new Array(length);
+    for (let index = 0; index < length; index++) codes[index] = bytes[start + index];
+    return (recentTexts[hash] = String.fromCharCode(...codes));
   }
 
   /** @param {number} length */
