@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
 
@@ -17,6 +18,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 import majula
+from majula.errors import NotFound, NotNow, ProviderLost
 from majula.testing import Node, free_ports
 from majula.testing.node import PATIENCE_S
 from tests.browser.conftest import browser  # noqa: F401  # a fixture
@@ -79,11 +81,18 @@ async def nodes(entry, tmp_path_factory):
         yield Nodes(near, far, token.secret)
 
 
-async def until_linked(*nodes):
-    for node in nodes:
-        async with majula.connect(node.address()) as client, asyncio.timeout(PATIENCE_S):
-            while not await client.routes():
+async def until_linked(near, far):
+    """Until each node's gateway has had an answer from the other."""
+    for here, there in (near, far), (far, near):
+        async with majula.connect(here.address()) as client, asyncio.timeout(PATIENCE_S):
+            while not await _answers(client, there.node_id):
                 await asyncio.sleep(0.01)
+
+
+async def _answers(client, node):
+    with suppress(NotFound, NotNow, ProviderLost):
+        return await client.call("add", {"a": 1, "b": 2}, provider="init", node=node, timeout_s=1)
+    return None
 
 
 @shared

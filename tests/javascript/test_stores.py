@@ -6,7 +6,7 @@ import pytest
 
 from majula.config import operations as config
 from majula.testing.node import PATIENCE_S
-from tests.javascript.conftest import per_test, shared
+from tests.javascript.conftest import per_test, shared, until_linked
 from tests.javascript.runtimes import runs_in
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
@@ -319,4 +319,5 @@ async def test_a_worker_and_appends_outlive_a_killed_gateway_and_store(js, nodes
         return [sequence, topic];
     """)
     await nodes.near.wait_ready()
+    await until_linked(nodes.near, nodes.far)  # the link ran in the gateway's process
     assert seen == [start + 1, "after"]

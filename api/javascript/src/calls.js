@@ -3,7 +3,7 @@ import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkName, checkOptions } from "./che
 import { DeadlineExceeded, LimitReached, NoProvider, NoSuchNode, Overloaded, ProviderLost, RemoteError } from "./errors.js";
 import { CALL } from "./frames.js";
 import { encodePayload } from "./payloads.js";
-import { mayBeIgnored, onAbort, pause } from "./waiting.js";
+import { LEFT, leavable, mayBeIgnored, onAbort, pause } from "./waiting.js";
 
 /** @import { CallOptions, StreamOptions } from "../types/index.js" */
 /** @import { Requests } from "./requests.js" */
@@ -47,18 +47,28 @@ export class Calls {
    * @param {string} name
    * @param {unknown} args
    * @param {StreamOptions} [options]
+   */
+  stream(name, args, options) {
+    return leavable((ending) => this.#read(name, args, options, ending));
+  }
+
+  /**
+   * @param {string} name
+   * @param {unknown} args
+   * @param {StreamOptions | undefined} options
+   * @param {AbortController} ending cancels the calls of the stream.
    * @returns {AsyncGenerator<any, void, undefined>}
    */
-  async *stream(name, args, options) {
+  async *#read(name, args, options, ending) {
     const { timeoutMs = MAX_TIMEOUT_MS, firstTimeoutMs = timeoutMs, signal, headers, ...choice } =
       checkOptions(options, STREAM_OPTIONS);
     if (signal?.aborted) throw signal.reason;
+    if (ending.signal.aborted) return;
     if (2 * this.#openStreams >= this.#session.limits.pending_calls) { // each has two calls open
       throw new LimitReached(`${this.#openStreams} streams of this client are open`, { limit: "pending_calls" });
     }
     const id = streamId();
     const deadline = performance.now() + timeoutMs;
-    const ending = new AbortController(); // cancels its calls
     const stopListening = signal && onAbort(signal, () => ending.abort(signal.reason));
     this.#openStreams += 1;
     onAbort(ending.signal, () => { // not in `finally`, which a generator reaches only if it is read again
@@ -85,6 +95,8 @@ export class Calls {
         result = await next;
         batch = batchOf(result, id) ?? { items: [result], more: true }; // a large item travels alone
       }
+    } catch (error) {
+      if (error !== LEFT) throw error;
     } finally {
       ending.abort();
     }

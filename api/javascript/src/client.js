@@ -231,6 +231,7 @@ class Client {
     this.#watchesEnd.abort(); // handlers may have relied on them, and their requests would never end
     while (session.isBusy() || this.#requests.waitingCount) await this.#callEnded.next();
     await this.#messages.untilSettled();
+    if (session.isClosed) throw new ConnectionLost("the client was closed before its work was finished");
     if (this.#provider.cutOff > cutOffBefore) throw new ConnectionLost("the connection broke, and running calls were cut off");
     if (session.hasUnconfirmed) await this.flush({ timeoutMs: MAX_TIMEOUT_MS });
   }

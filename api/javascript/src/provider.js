@@ -28,6 +28,8 @@ class Job {
   batches;
   /** @type {Iterator<unknown> | AsyncIterator<unknown> | undefined} */
   items;
+  /** @type {api.Handler | undefined} Of its arrival: a call that waits for room runs also if the function is withdrawn. */
+  handler;
   isOver = false;
   /** @type {AbortController | undefined} Made when the handler asks for it, because it costs more than a call. */
   #controller;
@@ -211,8 +213,9 @@ export class Provider {
 
   /** @param {Job} job */
   #receive(job) {
+    job.handler = this.#functions.get(job.name)?.handler;
     if (job.verb !== undefined && !job.opensStream) this.#follow(job);
-    else if (!this.#waiting.size && this.#mayBegin()) this.#begin(job);
+    else if (!job.handler || (!this.#waiting.size && this.#mayBegin())) this.#begin(job);
     else if (this.#waitingBytes >= MAX_WAITING_BYTES) this.#refuse(job, "too many calls wait at the provider");
     else {
       job.body = new Uint8Array(job.body); // it would keep all that came with it
@@ -259,8 +262,8 @@ export class Provider {
 
   /** @param {Job} job */
   #begin(job) {
-    const offered = this.#functions.get(job.name);
-    if (!offered) {
+    const { handler } = job;
+    if (!handler || (job.opensStream && !this.#functions.has(job.name))) { // no pull could reach that stream
       this.#sendFault(job.number, ["no_provider", `this client does not offer ${job.name}`, NOT_BEGUN]);
       return;
     }
@@ -273,7 +276,7 @@ export class Provider {
     }
     job.body = NO_BYTES;
     try {
-      const value = offered.handler(args, new IncomingCall(job));
+      const value = handler(args, new IncomingCall(job));
       if (isThenable(value) || isStream(value)) this.#finish(job, value);
       else this.#sendResult(job.number, value);
     } catch (error) {

@@ -4,7 +4,7 @@ import { Compacted, Conflict, ConnectionLost, LimitReached, MajulaError, NotFoun
 import { REQUEST } from "./frames.js";
 import { MSGPACK, encodePayload } from "./payloads.js";
 import { randomId, rangeOf } from "./store.js";
-import { onAbort, pause } from "./waiting.js";
+import { leavable, onAbort, pause } from "./waiting.js";
 
 /** @import * as api from "../types/index.js" */
 /** @import { Requests } from "./requests.js" */
@@ -85,15 +85,7 @@ export class RaftGroup {
 
   /** @type {api.RaftGroup["watch"]} */
   watch(prefix = "", options = undefined) {
-    const ending = new AbortController();
-    const changes = this.#watch(prefix, options, ending);
-    const leave = changes.return.bind(changes);
-    // A generator would leave only after its next change.
-    changes.return = (value) => {
-      ending.abort();
-      return leave(value);
-    };
-    return changes;
+    return leavable((ending) => this.#watch(prefix, options, ending));
   }
 
   /**

@@ -284,6 +284,7 @@ export class Session {
    * @param {State} state
    */
   #announce(state) {
+    if (this.isClosed && state.name !== "closed") return; // by a function of the program, just now
     if (state.name !== "slow") this.state = state;
     guarded(() => this.#options.onState?.(state), (error) => this.report(error));
   }
@@ -302,7 +303,7 @@ export class Session {
       // A token service that is away for a while must not close the client.
       this.#lose(this.#wasOpen || !(error instanceof MajulaError) ? new ConnectionLost(`no token: ${messageOf(error)}`) : error);
     });
-    if (!this.isClosed) this.#announce(stateOf("connecting")); // the function for tokens may have closed the client
+    this.#announce(stateOf("connecting"));
   }
 
   /** Several addresses share the time for the first connection, so that a silent one does not use it up. */
@@ -427,6 +428,9 @@ export class Session {
     if (this.isClosed) return; // by a handler whose signal has aborted
     this.#timer = setTimeout(() => this.#dial(), retryInMs);
     const dropped = connection?.backlogMessages ?? 0;
+    if (dropped && !this.#options.onState) {
+      this.report(new ConnectionLost(`the connection broke, and the gateway may lack ${dropped} publications`, { dropped }));
+    }
     this.#announce(stateOf("disconnected", { reason: error.message, code: error.code, retryInMs, dropped }));
   }
 

@@ -3,6 +3,9 @@ import { DeadlineExceeded } from "./errors.js";
 
 /** @import { WaitOptions } from "../types/index.js" */
 
+/** The reason with which `leavable` aborts. */
+export const LEFT = Symbol("the program has left the loop");
+
 /** @type {WeakMap<AbortSignal, Set<() => void>>} */
 const abortListeners = new WeakMap();
 
@@ -132,4 +135,21 @@ export function mayBeIgnored(promise) {
  */
 export function isThenable(value) {
   return typeof value?.then === "function";
+}
+
+/**
+ * A generator whose `return` aborts its controller. Otherwise one that waits would leave only after its next item.
+ *
+ * @template T
+ * @param {(ending: AbortController) => AsyncGenerator<T, void, undefined>} generate
+ */
+export function leavable(generate) {
+  const ending = new AbortController();
+  const items = generate(ending);
+  const leave = items.return.bind(items);
+  items.return = (value) => {
+    ending.abort(LEFT);
+    return leave(value);
+  };
+  return items;
 }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { ACK, CALL, PONG, RECONNECT, REGISTER, RESULT, UNREGISTER } from "../src/frames.js";
+import { ACK, CALL, CANCEL, PONG, RECONNECT, REGISTER, RESULT, SEND, UNREGISTER } from "../src/frames.js";
 import { pack } from "../src/msgpack.js";
 import { FakeGateway, settled } from "./fake_gateway.js";
 
@@ -117,4 +117,30 @@ test("only its own caller reaches a stream", async (t) => {
   call(3, "pull id", "ann");
   await settled();
   assert.deepEqual(answersOf(gateway).slice(1), [[2, "provider_lost"], [3, undefined]]);
+});
+
+test("leaving a stream ends it also while it waits for an item", async (t) => {
+  const { gateway, client } = await reader(t);
+  const stream = client.stream("f");
+  await stream.next();
+  const waiting = stream.next();
+  await stream.return();
+  await settled();
+  assert.deepEqual([await waiting, gateway.framesOf(CANCEL).length], [{ done: true, value: undefined }, 2]);
+});
+
+test("a drain answers the calls that wait for their turn", async (t) => {
+  const { gateway, client, call } = await provider(t, settled, { concurrency: 1 });
+  [1, 2].forEach((number) => call(number));
+  await undefined;
+  await client.drain();
+  assert.deepEqual(answersOf(gateway), [[1, undefined], [2, undefined]]);
+});
+
+test("a drain that `close` cuts short fails", async (t) => {
+  const { gateway, client } = await reader(t);
+  gateway.socket.deliver([SEND, "me", "node", 7, 1, 1, 1000, 1, "ann", "node"], Uint8Array.of(1, 0, 0, 0, 1));
+  client.onMessage(() => settled().then(() => void client.close()));
+  await undefined;
+  await assert.rejects(client.drain(), { code: "connection_lost" });
 });

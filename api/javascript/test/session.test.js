@@ -85,6 +85,15 @@ test("a lost connection reports the publications that the gateway has not confir
   assert.equal(client.state.dropped, 2);
 });
 
+test("without onState, such publications are reported as an error", async (t) => {
+  const gateway = new FakeGateway(t);
+  const client = await gateway.connect({ onState: undefined });
+  await client.publish("a", 1);
+  gateway.socket.close();
+  await settled();
+  assert.deepEqual(gateway.errors.map(({ detail }) => detail), [{ dropped: 1 }]);
+});
+
 test("a loop that awaits its publications shares frames, and waits for a gateway that does not read", async (t) => {
   const gateway = new FakeGateway(t);
   const client = await gateway.connect({ bufferBytes: 100_000 });

@@ -16,6 +16,7 @@ export type * from "./store.js";
  * @param address `ws://HOST:PORT` or `wss://…`; `http:` and `https:` mean the same. The addresses of a list are tried in turn.
  * @throws Unauthorized, PermissionDenied, WrongHost, Conflict: the gateway refuses this client.
  * @throws ConnectionLost: no gateway answered within `timeoutMs`, or the browser hides why it refused.
+ * @throws what the function for tokens throws at its first call.
  */
 export function connect(address: string | URL | readonly (string | URL)[], options?: ConnectOptions): Promise<Client>;
 
@@ -24,7 +25,7 @@ export interface ConnectOptions {
   token?: string | (() => string | PromiseLike<string>) | undefined;
   /** The name of this client at its node. Default: the gateway assigns one. It stays through reconnections. */
   clientId?: string | undefined;
-  /** Called at each change of the connection, and when messages were dropped. */
+  /** Called at each change of the connection, and when messages were dropped. Without it, `onError` gets the drops. */
   onState?: ((state: State) => unknown) | undefined;
   /** Called with each error that no promise can report, such as that of a callback. Default: `console.error`. */
   onError?: ((error: any) => unknown) | undefined;
@@ -155,7 +156,7 @@ export interface Client {
     ...rest: {} extends Request<N> ? [request?: Request<N>, options?: AskOptions] : [request: Request<N>, options?: AskOptions]
   ): Promise<Answer<N>>;
 
-  /** Resolves when the gateway has read everything that this client has sent so far. */
+  /** Resolves when the gateway has read all that was written to this connection, or that waits for the next. */
   flush(options?: WaitOptions): Promise<void>;
 
   /**
@@ -163,6 +164,7 @@ export interface Client {
    * A `for await` loop gets its remaining messages, but is not waited for.
    *
    * @throws DeadlineExceeded: something was cut off after `timeoutMs`; the default is 30 s.
+   * @throws ConnectionLost: a broken connection or `close` has cut something off.
    */
   drain(options?: WaitOptions): Promise<void>;
 
