@@ -113,6 +113,24 @@ async def test_a_page_of_an_origin_that_is_not_allowed_is_told_of_origins(js, st
     assert f"127.0.0.1:{strict.ports[0]}" in error["message"]
 
 
+async def test_a_page_behind_a_proxy_that_hides_its_host_is_told_of_origins(browser, nodes):
+    port = nodes.near.ports[0]
+    async with Relay(port) as relay:
+        relay.forge = lambda chunk, _: chunk.replace(b"\r\nHost: 127.0.0.1:%d" % relay.port, b"\r\nHost: 127.0.0.1:%d" % port)
+        page = await browser.new_page()
+        try:
+            await page.goto(f"http://127.0.0.1:{relay.port}/majula/docs")
+            source = await page.evaluate("async () => (await fetch('/majula/client.js')).text()")
+            # As a bundle brings it: the gateway would refuse the import as it refuses the WebSocket.
+            await page.route("**/bundle.js", lambda route: route.fulfill(body=source, content_type="text/javascript"))
+            script = "async () => (await import('/bundle.js')).connect(location.origin).catch((e) => `${e.name} ${e.message}`)"
+            said = await page.evaluate(script)
+        finally:
+            await page.close()
+    assert said.startswith("CrossSite")
+    assert f"add http://127.0.0.1:{relay.port} to its `origins`" in said
+
+
 @everywhere
 async def test_a_host_that_the_gateway_does_not_serve_is_named(js, nodes):
     async with Relay(nodes.near.ports[0]) as relay:

@@ -138,6 +138,7 @@ async def test_errors_have_the_classes_codes_and_bases_of_python(js):
 async def test_types_of_operations_are_current(tools):
     rendered = await asyncio.to_thread(operation_types.render, new_node_js())
     assert operation_types.TYPES.read_text(encoding="utf-8") == rendered, "run: make javascript-types"
+    assert operation_types.FIELDS.read_text(encoding="utf-8") == operation_types.render_fields(), "run: make javascript-types"
 
 
 _ASK_ALL = """

@@ -1,10 +1,12 @@
 // The address of a gateway, the token for it, and the cause of a refused handshake.
-import { ConnectionLost, InvalidRequest, Unauthorized, errorOfCode, messageOf } from "./errors.js";
+import { ConnectionLost, CrossSite, InvalidRequest, Unauthorized, errorOfCode, messageOf } from "./errors.js";
 
+const PROBE_PATH = "/majula/v1/info";
+const UNKNOWN_AUTHORITY = /^(UNABLE_TO_(VERIFY|GET_ISSUER)|SELF_SIGNED|DEPTH_ZERO_SELF_SIGNED)/;
 const LOOPBACK = /^(127\.\d+\.\d+\.\d+|\[::1\]|(.+\.)?localhost\.?)$/;
 
 /** Further refusals that a handshake and a plain request have in common. */
-const HANDSHAKE_CODES = ["cross_site", "wrong_host", "overloaded", "unavailable", "draining"];
+const HANDSHAKE_CODES = ["wrong_host", "overloaded", "unavailable", "draining"];
 
 export class Address {
   #url;
@@ -12,6 +14,9 @@ export class Address {
 
   /** @param {string | URL} given */
   constructor(given) {
+    if (typeof given !== "string" && !(given instanceof URL)) {
+      throw new InvalidRequest('the first argument is the address, as in connect("ws://127.0.0.1:18080", { token })');
+    }
     const text = String(given).trim().replace(/^http/i, "ws");
     if (!/^wss?:\/\//i.test(text)) throw new InvalidRequest("an address begins with ws:// or wss://, as ws://127.0.0.1:18080");
     try {
@@ -24,7 +29,7 @@ export class Address {
       throw new InvalidRequest("an address has no user, query or client id; use the options token and clientId");
     }
     // A path remains if a proxy serves the gateway below it.
-    this.#base = `${protocol}//${host}${pathname.replace(/(\/majula(\/ws)?)?\/*$/, "")}`;
+    this.#base = `${protocol}//${host}${pathname.replace(/(\/majula(\/ws|\/console|\/client\.js)?)?\/*$/, "")}`;
   }
 
   toString() {
@@ -41,7 +46,8 @@ export class Address {
   }
 
   /**
-   * Asks by HTTP why the handshake has failed, because a WebSocket does not tell.
+   * Asks by HTTP why the handshake has failed, because a WebSocket does not tell. The request is a POST, with which a browser
+   * always sends the page's origin. The path takes none, so a gateway that has no other objection answers `method_not_allowed`.
    *
    * @param {string} token
    * @param {AbortSignal} signal
@@ -50,7 +56,8 @@ export class Address {
     let response;
     try {
       const headers = token ? { Authorization: `Bearer ${token}` } : undefined;
-      response = await fetch(`${this.#base.replace("ws", "http")}/majula/v1/info`, { headers, signal, redirect: "manual" });
+      const url = this.#base.replace("ws", "http") + PROBE_PATH;
+      response = await fetch(url, { method: "POST", headers, signal, redirect: "manual" });
     } catch (error) {
       return new ConnectionLost(this.#unreachable(/** @type {any} */ (error)));
     }
@@ -60,18 +67,24 @@ export class Address {
       const cause = token ? "refuses the token: it is wrong, expired or revoked" : "needs a token; pass the option token";
       return new Unauthorized(`${this} ${cause}`, said.detail);
     }
+    if (said?.code === CrossSite.code) {
+      const proxy = "or let the proxy before it pass on Host with the port, and send X-Forwarded-Proto";
+      return new CrossSite(`${this} refuses this page: add ${globalThis.location?.origin} to its \`origins\`, ${proxy}`);
+    }
     if (HANDSHAKE_CODES.includes(said?.code)) return errorOfCode(said.code, `${this}: ${said.error}`, said.detail);
-    if (said?.code === "permission_denied" || (response.ok && said)) {
+    if (said?.code === "method_not_allowed") {
       return new ConnectionLost(`${this} answers by HTTP, but opened no WebSocket; a proxy before it must pass WebSockets`);
     }
-    return new ConnectionLost(`${this} is no gateway, or a proxy cannot reach it: HTTP status ${response.status}`);
+    return new ConnectionLost(`${this} is no gateway, or a proxy does not pass ${PROBE_PATH} on: HTTP status ${response.status}`);
   }
 
   /** @param {{ cause?: { message?: string, code?: string } }} error of `fetch`. Node.js gives it a cause, browsers do not. */
   #unreachable(error) {
     const origin = globalThis.location?.origin;
     const { message, code } = error.cause ?? {};
-    if (error.cause || !origin) return `${this} cannot be reached: ${message || code || messageOf(error)}`;
+    if (code === "ERR_SSL_WRONG_VERSION_NUMBER") return `${this} does not speak TLS; use ws://`;
+    const trust = UNKNOWN_AUTHORITY.test(code ?? "") ? "; name the file of its authority in NODE_EXTRA_CA_CERTS" : "";
+    if (error.cause || !origin) return `${this} cannot be reached: ${message || code || messageOf(error)}${trust}`;
     const hidden = `${this} cannot be reached, or refuses this page; the browser hides the cause`;
     if (!origin.startsWith("http")) return `${hidden}. Serve the page by HTTP, and name its origin in the gateway's \`origins\``;
     const more = this.#url.protocol === "wss:" ? ", that the browser trusts its certificate" : "";
@@ -86,8 +99,9 @@ export class Address {
  * @param {unknown} given
  */
 export function cleanToken(given) {
-  if (typeof given !== "string") throw new InvalidRequest("the token must be a text");
+  if (typeof given !== "string") throw new Unauthorized("the function for tokens has returned no text");
   const token = given.trim();
+  if (token.startsWith("tok-")) throw new Unauthorized("this is the id of a token; pass its secret, which begins with mjl_");
   if (!/^[\w-]*$/.test(token)) throw new Unauthorized("the token is malformed: it is mjl_ and letters, digits, - and _");
   return token;
 }

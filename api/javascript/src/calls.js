@@ -1,6 +1,8 @@
 // The caller's end of calls and of streamed results. docs/protocol.md has the three kinds of calls that make a stream.
 import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkName, checkOptions } from "./checks.js";
-import { DeadlineExceeded, LimitReached, NoProvider, NoSuchNode, Overloaded, ProviderLost, RemoteError } from "./errors.js";
+import {
+  DeadlineExceeded, LimitReached, NoProvider, NoSuchNode, Overloaded, ProviderLost, RemoteError, throwFromHere,
+} from "./errors.js";
 import { CALL } from "./frames.js";
 import { encodePayload } from "./payloads.js";
 import { LEFT, leavable, mayBeIgnored, onAbort, pause } from "./waiting.js";
@@ -96,7 +98,7 @@ export class Calls {
         batch = batchOf(result, id) ?? { items: [result], more: true }; // a large item travels alone
       }
     } catch (error) {
-      if (error !== LEFT) throw error;
+      if (error !== LEFT) throwFromHere(error);
     } finally {
       ending.abort();
     }

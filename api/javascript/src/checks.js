@@ -1,5 +1,6 @@
 // Checks of what a program passes in. A field of a wrong type would cost it the connection, and a misspelt option its effect.
 import { InvalidRequest } from "./errors.js";
+import { REQUEST_FIELDS } from "./fields.js";
 import { kindOf } from "./msgpack.js";
 
 export const MAX_TIMEOUT_MS = 3_600_000;
@@ -33,6 +34,7 @@ export const WAIT_OPTIONS = { timeoutMs: IS.timeout, signal: IS.signal };
  */
 export function checkOptions(options, known) {
   if (options === undefined) return {};
+  if (typeof options === "function") throw new InvalidRequest("the options come last, after the function");
   if (kindOf(options) !== "Object") throw new InvalidRequest(`the options are an object with ${Object.keys(known).join(", ")}`);
   for (const [name, value] of Object.entries(options)) {
     if (!Object.hasOwn(known, name)) {
@@ -41,6 +43,28 @@ export function checkOptions(options, known) {
     if (value !== undefined) checkValue(value, name, known[name]);
   }
   return options;
+}
+
+/**
+ * A node ignores the fields of a frame that it does not know, so that newer clients work. `dryRun` would then be no dry run.
+ *
+ * @param {string} operation one that is newer than this client is not checked.
+ * @param {any} request or a part of it.
+ */
+export function checkFields(operation, request, prefix = "") {
+  const paths = Object.hasOwn(REQUEST_FIELDS, operation) ? REQUEST_FIELDS[operation] : undefined;
+  const known = paths?.filter((path) => path.startsWith(prefix)).map((path) => path.slice(prefix.length));
+  if (!known || (prefix && !known.length)) return;
+  for (const part of [request].flat().filter((one) => kindOf(one) === "Object")) {
+    for (const [name, value] of Object.entries(part)) {
+      if (name.includes(".") || !known.includes(name)) {
+        const fields = known.filter((path) => !path.includes(".")).join(", ") || "none";
+        const hint = name === "node" && !prefix ? "; node is an option, the next argument" : "";
+        throw new InvalidRequest(`${operation} has no field ${prefix}${name}; it has ${fields}${hint}`);
+      }
+      checkFields(operation, value, `${prefix}${name}.`);
+    }
+  }
 }
 
 /**

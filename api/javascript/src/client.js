@@ -1,9 +1,9 @@
 // `connect`, and the client that it returns. ../types/index.d.ts documents both.
 import { Address } from "./address.js";
 import { Calls } from "./calls.js";
-import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkName, checkOptions } from "./checks.js";
+import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkFields, checkName, checkOptions } from "./checks.js";
 import { Consumers } from "./consumer.js";
-import { ConnectionLost, InvalidRequest } from "./errors.js";
+import { ConnectionLost, InvalidRequest, throwFromHere } from "./errors.js";
 import { REQUEST } from "./frames.js";
 import { kindOf } from "./msgpack.js";
 import { MSGPACK, encodePayload } from "./payloads.js";
@@ -22,6 +22,8 @@ import { Change, mayBeIgnored, within } from "./waiting.js";
 const ASK_MS = 10_000; // a gateway gives up after this time too
 const DRAIN_MS = 30_000;
 const DONE = Promise.resolve();
+/** @type {typeof Symbol.asyncDispose} Where it is missing, compilers of `await using` take this one. */
+const ASYNC_DISPOSE = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
 
 /** @type {Record<string, import("./checks.js").Check>} */
 const CONNECT_OPTIONS = {
@@ -125,8 +127,8 @@ class Client {
   }
 
   /** @type {api.Client["presence"]} */
-  presence(callback) {
-    return this.subscribe("$SYS.client.*", callback);
+  presence(callback, options) {
+    return this.subscribe("$SYS.client.*", callback, options);
   }
 
   /** @type {api.Client["clients"]} */
@@ -136,7 +138,11 @@ class Client {
 
   /** @type {api.Client["call"]} */
   async call(name, args, options) {
-    return await this.#calls.call(name, args, options);
+    try {
+      return await this.#calls.call(name, args, options);
+    } catch (error) {
+      return throwFromHere(error);
+    }
   }
 
   /** @type {api.Client["stream"]} */
@@ -156,7 +162,7 @@ class Client {
 
   /** @type {api.Client["send"]} */
   async send(client, payload, options) {
-    return await this.#messages.send(client, payload, options);
+    return await this.#messages.send(client, payload, options).catch(throwFromHere);
   }
 
   /** @type {api.Client["onMessage"]} */
@@ -190,10 +196,11 @@ class Client {
     const { node = "", timeoutMs = ASK_MS, signal } = checkOptions(options, ASK_OPTIONS);
     checkName(operation, "the name of an operation");
     if (kindOf(request) !== "Object") throw new InvalidRequest(`the request of ${operation} must be an object`);
+    checkFields(operation, request);
     const { data } = encodePayload(request, session.limits.message_bytes, "the request");
     /** @type {import("./requests.js").Outgoing["write"]} */
     const write = (number, _leftMs, body) => session.write([REQUEST, number, operation, MSGPACK, node], body);
-    return await this.#requests.send({ write, body: data }, { timeoutMs, signal });
+    return await this.#requests.send({ write, body: data }, { timeoutMs, signal }).catch(throwFromHere);
   }
 
   /** @type {api.Client["flush"]} */
@@ -219,6 +226,10 @@ class Client {
 
   close() {
     return this.#session.close();
+  }
+
+  [ASYNC_DISPOSE]() {
+    return this.close();
   }
 
   async #finishWork() {
@@ -247,7 +258,7 @@ class Client {
     /** @type {Promise<T>} */
     const result = active.catch((error) => {
       if (this.#session.isClosed || signal?.aborted) mayBeIgnored(result);
-      throw error;
+      return throwFromHere(error);
     });
     return result;
   }

@@ -9,7 +9,6 @@ export class MajulaError extends Error {
    */
   constructor(message, detail = {}) {
     super(message);
-    this.name = new.target.name;
     this.code = new.target.code;
     this.detail = detail;
   }
@@ -81,12 +80,14 @@ export class CallRefused extends Error {
   }
 }
 
-const ERROR_CLASSES = [
-  InvalidRequest, Unauthorized, PermissionDenied, CrossSite, NotFound, NoProvider, NoSuchNode, NoRoute, MethodNotAllowed,
-  Conflict, Compacted, TooLarge, UnsupportedMedia, WrongHost, Incomplete, LimitReached, ConfigError, RemoteError, ProviderLost,
-  ProtocolError, ConnectionLost, InternalError, NotBuilt, Overloaded, Draining, Unavailable, DiskFull, Cancelled, Expired,
-  DeadlineExceeded,
-];
+const ERROR_CLASSES = {
+  MajulaError, CallerError, InvalidRequest, Unauthorized, PermissionDenied, CrossSite, NotFound, NoProvider, NoSuchNode,
+  NoRoute, MethodNotAllowed, Conflict, Compacted, TooLarge, UnsupportedMedia, WrongHost, Incomplete, LimitReached, ConfigError,
+  PeerError, RemoteError, ProviderLost, ProtocolError, ConnectionLost, OwnError, InternalError, NotBuilt, NotNow, Overloaded,
+  Draining, Unavailable, DiskFull, Cancelled, Expired, DeadlineExceeded,
+};
+// A minifier renames classes, but no keys.
+for (const [name, Kind] of Object.entries(ERROR_CLASSES)) Kind.prototype.name = name;
 
 /**
  * The error that a gateway has sent. An unknown code, from a newer node, becomes a MajulaError with this code.
@@ -96,7 +97,7 @@ const ERROR_CLASSES = [
  * @param {Record<string, any>} [detail]
  */
 export function errorOfCode(code, message, detail) {
-  const Kind = ERROR_CLASSES.find((one) => one.code === code) ?? MajulaError;
+  const Kind = Object.values(ERROR_CLASSES).find((one) => one.code === code) ?? MajulaError;
   return Object.assign(new Kind(message, detail), { code });
 }
 
@@ -108,8 +109,19 @@ export function errorOfCode(code, message, detail) {
  */
 export function messageOf(thrown) {
   try {
-    return String(thrown?.message ?? thrown);
+    return String(thrown?.message ?? (thrown?.constructor === Object ? JSON.stringify(thrown) : thrown));
   } catch {
     return "a value that has no text";
   }
+}
+
+/**
+ * Throws an error again, with the stack of the functions that await it. It was made where a frame was read or a timer fired.
+ *
+ * @param {unknown} error
+ * @returns {never}
+ */
+export function throwFromHere(error) {
+  if (error instanceof MajulaError) /** @type {any} */ (Error).captureStackTrace?.(error, throwFromHere);
+  throw error;
 }

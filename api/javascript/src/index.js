@@ -9,7 +9,7 @@
 // store      appends; `consumer` is a worker
 // raft       keys and watches
 // frames     the wire, with `payloads` and `msgpack`
-// errors, checks, waiting
+// errors, waiting, checks with `fields`
 export { connect } from "./client.js";
 export {
   CallRefused, CallerError, Cancelled, Compacted, ConfigError, Conflict, ConnectionLost, CrossSite, DeadlineExceeded, DiskFull,

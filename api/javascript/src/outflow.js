@@ -195,8 +195,7 @@ export class Outflow {
       this.#giveUp(all.slice(upTo - this.#base, upTo - this.#base + 1), () => this.#tooLarge());
       this.#repeat();
     } else if (!PASSING_CODES.includes(code)) {
-      const client = this.#target;
-      this.#giveUp(transmitted, () => errorOfCode(code, `the message to '${client}' was refused: ${code}`, { client }));
+      this.#giveUp(transmitted, () => this.#denied(code));
     } else if (this.#hasNoRoute() && nodes.length > 1) this.#giveUp(transmitted, () => this.#noRoute(nodes));
     else if (!this.#isHalted) this.#halt(all);
   }
@@ -293,6 +292,13 @@ export class Outflow {
   /** @param {number} ttlMs */
   #expired(ttlMs) {
     return new Expired(`'${this.#target}' has not acknowledged the message in ${ttlMs} ms`, { client: this.#target });
+  }
+
+  /** @param {string} code */
+  #denied(code) {
+    const client = this.#target;
+    const cause = code === "permission_denied" ? `the token, or the policy of the receiver's node, lacks send:${client}` : code;
+    return errorOfCode(code, `the message to '${client}' was refused: ${cause}`, { client });
   }
 
   #tooLarge() {

@@ -269,7 +269,7 @@ export class Provider {
     }
     let args;
     try {
-      args = decodePayload(job.encoding, job.body);
+      args = decodePayload(job.encoding, job.body) ?? undefined; // no arguments: a default of the handler applies
     } catch (error) {
       this.#sendFault(job.number, ["invalid_request", messageOf(error)]);
       return;

@@ -1,6 +1,8 @@
 // `client.raft(group)`: the keys of one Raft group. ../types/raft.d.ts documents it.
 import { IS, WAIT_OPTIONS, checkName, checkOptions, checkValue } from "./checks.js";
-import { Compacted, Conflict, ConnectionLost, LimitReached, MajulaError, NotFound, NotNow, errorOfCode } from "./errors.js";
+import {
+  Compacted, Conflict, ConnectionLost, LimitReached, MajulaError, NotFound, NotNow, errorOfCode, throwFromHere,
+} from "./errors.js";
 import { REQUEST } from "./frames.js";
 import { MSGPACK, encodePayload } from "./payloads.js";
 import { randomId, rangeOf } from "./store.js";
@@ -249,8 +251,8 @@ export class RaftGroup {
         return await this.#requests.send({ write, body: data }, { timeoutMs: deadline - performance.now(), signal });
       } catch (error) {
         if (signal?.aborted) throw error;
-        if (attempts.sent === attempts.lost) throw loss ?? error; // this attempt was not sent
-        if (!(error instanceof ConnectionLost) || session.isClosed || performance.now() >= deadline) throw error;
+        if (attempts.sent === attempts.lost) throwFromHere(loss ?? error); // this attempt was not sent
+        if (!(error instanceof ConnectionLost) || session.isClosed || performance.now() >= deadline) throwFromHere(error);
         attempts.lost += 1;
         loss = error;
       }

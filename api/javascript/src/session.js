@@ -160,7 +160,7 @@ export class Session {
   async start() {
     const { timeoutMs = CONNECT_MS, signal } = this.#options;
     this.#opened = new Wait({ timeoutMs, signal }, () => {
-      const cause = this.#lastFailure?.message ?? `${this.#addresses.join(", ")} did not answer`;
+      const cause = this.#lastFailure?.message ?? this.#silence(this.#addresses[0]);
       return new ConnectionLost(`no connection within ${timeoutMs} ms: ${cause}`);
     });
     globalThis.addEventListener?.("online", this.#networkChanged);
@@ -296,14 +296,20 @@ export class Session {
     const { signal } = (this.#attempt = new AbortController());
     this.#phase = "dialling";
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#lose(new ConnectionLost(`${address} did not answer`)), this.#attemptMs());
+    this.#timer = setTimeout(() => this.#lose(new ConnectionLost(this.#silence(address))), this.#attemptMs());
     this.#open(address, signal).catch((error) => {
       if (signal.aborted) return;
       if (!this.#wasOpen && !(error instanceof MajulaError)) this.#opened?.reject(error);
       // A token service that is away for a while must not close the client.
-      this.#lose(this.#wasOpen || !(error instanceof MajulaError) ? new ConnectionLost(`no token: ${messageOf(error)}`) : error);
+      const isRefusal = error instanceof Unauthorized || (error instanceof MajulaError && !this.#wasOpen);
+      this.#lose(isRefusal ? error : new ConnectionLost(`no token: ${messageOf(error)}`));
     });
     this.#announce(stateOf("connecting"));
+  }
+
+  /** @param {Address} address of the present attempt. */
+  #silence(address) {
+    return this.#connection ? `${address} did not answer` : "the function for tokens did not return";
   }
 
   /** Several addresses share the time for the first connection, so that a silent one does not use it up. */

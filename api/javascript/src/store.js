@@ -3,6 +3,7 @@ import { randomNumber } from "./calls.js";
 import { IS, WAIT_OPTIONS, checkOptions, checkValue } from "./checks.js";
 import {
   Cancelled, ConnectionLost, DeadlineExceeded, DiskFull, MajulaError, NoProvider, NotNow, ProviderLost, Unavailable,
+  throwFromHere,
 } from "./errors.js";
 import { Packed, bytesOf, pack } from "./msgpack.js";
 import { Wait } from "./waiting.js";
@@ -115,7 +116,7 @@ export class Store {
           if (mayHaveRun) error.detail.outcome = "unknown";
           if (error instanceof NoProvider) error.message += "; `majula store list --node NODE` shows the stores of a node";
           if (error instanceof DeadlineExceeded && cause) error.message += `; before that: ${cause}`;
-          throw error;
+          throwFromHere(error);
         }
         cause = error.message;
         await this.#pause(pauseMs, signal);

@@ -144,3 +144,10 @@ test("a drain that `close` cuts short fails", async (t) => {
   await undefined;
   await assert.rejects(client.drain(), { code: "connection_lost" });
 });
+
+test("a call without arguments leaves the handler its default", async (t) => {
+  const { gateway } = await provider(t, ({ count = 7 } = {}) => count);
+  gateway.socket.deliver([CALL, 1, "f", 1], pack(null));
+  await settled();
+  assert.deepEqual(gateway.framesOf(RESULT)[0][1], pack(7));
+});

@@ -167,6 +167,54 @@ test("a token function has ten seconds to replace a refused token, a text has no
   }
 });
 
+test("a token function that hangs at first, or returns nothing later, is named", async (t) => {
+  const gateway = new FakeGateway(t);
+  const hanging = gateway.connect({ token: () => new Promise(() => {}) });
+  await Promise.all([assert.rejects(hanging, /function for tokens did not return/), gateway.pass(5000)]);
+  const tokens = ["mjl_a"];
+  const client = await gateway.connect({ token: () => tokens.pop() });
+  gateway.socket.close();
+  await gateway.pass(16_000);
+  assert.deepEqual([client.state.name, client.state.code], ["closed", "unauthorized"]);
+});
+
+test("a failure of Node.js' TLS names the next step", async (t) => {
+  const gateway = new FakeGateway(t);
+  gateway.isDown = true;
+  for (const [code, step] of [["ERR_SSL_WRONG_VERSION_NUMBER", /use ws:/], ["SELF_SIGNED_CERT_IN_CHAIN", /EXTRA_CA/]]) {
+    fetch.mock.mockImplementation(() => Promise.reject(new TypeError("no", { cause: { code } })));
+    await Promise.all([assert.rejects(gateway.connect({ timeoutMs: 100 }), step), gateway.pass(200)]);
+  }
+});
+
+test("an unknown field of a request is refused at any depth, but not within the program's own values", async (t) => {
+  const gateway = new FakeGateway(t);
+  gateway.onFrame = ([, number]) => gateway.socket.deliver([ACK, number]);
+  const client = await gateway.connect();
+  await assert.rejects(client.ask("stores.purge", { name: "jobs", dryRun: true }), /no field dryRun; it has name, dry_run/);
+  await assert.rejects(client.ask("raft.write", { changes: [{ key: "a", ttl: 1 }] }), /no field changes.ttl/);
+  await assert.rejects(client.ask("stores.list", { node: "far" }), /node is an option/);
+  assert.deepEqual(gateway.frames, []);
+  await client.ask("raft.write", { changes: [{ key: "a", value: { anyName: 1 } }] });
+  await client.ask("of.a.newer.node", { anyName: 1 });
+});
+
+test("the stack of an error has the function that awaits it, and `await using` closes", async (t) => {
+  const gateway = new FakeGateway(t);
+  gateway.onFrame = ([, number]) => number && gateway.socket.deliver([ERROR, number, "permission_denied", "no"]);
+  const client = await gateway.connect();
+  const requests = [
+    () => client.call("f"), () => client.ask("stores.list"), () => client.subscribe("a"), () => client.raft("g").get("k"),
+  ];
+  for (const request of requests) {
+    await assert.rejects(async function ofTheProgram() {
+      await request();
+    }, { name: "PermissionDenied", stack: /ofTheProgram/ });
+  }
+  await client[Symbol.asyncDispose]();
+  assert.equal(client.state.name, "closed");
+});
+
 test("a wrong token is unauthorized also when the gateway has counted too many", async (t) => {
   const gateway = new FakeGateway(t);
   gateway.isDown = true;
@@ -177,7 +225,7 @@ test("a wrong token is unauthorized also when the gateway has counted too many",
 test("a proxy that passes HTTP but no WebSocket is named", async (t) => {
   const gateway = new FakeGateway(t);
   gateway.isDown = true;
-  answerHttp(200, { node_id: "node" });
+  answerHttp(405, { code: "method_not_allowed" });
   await Promise.all([assert.rejects(gateway.connect(), /proxy before it must pass WebSockets/), gateway.pass(5000)]);
 });
 

@@ -1,5 +1,6 @@
 // The public interface of the package. The modules in ../src are checked against it.
 /// <reference lib="es2022" />
+/// <reference lib="esnext.disposable" />
 import type { MajulaError } from "./errors.js";
 import type { Answer, OperationName, Request } from "./operations.js";
 import type { RaftGroup } from "./raft.js";
@@ -48,7 +49,7 @@ export interface ConnectOptions {
 export interface State {
   /**
    * - `connecting`: an attempt begins.
-   * - `connected`: every subscription and function is active again.
+   * - `connected`: every subscription and function is active again, except those that `onError` has got as refused.
    * - `disconnected`: the client tries again by itself.
    * - `slow`: received messages were dropped; the connection goes on.
    * - `closed`: final.
@@ -75,7 +76,8 @@ export interface WaitOptions {
   signal?: AbortSignal | undefined;
 }
 
-export interface Client {
+/** `await using` closes it. */
+export interface Client extends AsyncDisposable {
   /** The last state other than `slow`. */
   readonly state: State;
   readonly clientId: string;
@@ -86,6 +88,7 @@ export interface Client {
   /**
    * Publishes a message to all subscribers of a topic, at most once each, in order. Without a connection it is buffered.
    * The promise waits while much is under way, so a loop that awaits it goes at the speed of the gateway.
+   * Without `ack`, a refusal by the gateway, such as a missing scope, goes to `onError`: one a second at most.
    *
    * @throws Overloaded: `bufferBytes` are used; the message was not sent.
    * @throws TooLarge: the payload is over the gateway's `message_bytes`.
@@ -100,7 +103,7 @@ export interface Client {
   subscribe<T = any>(topic: string, options: SubscribeOptions): Promise<Subscription<T>>;
 
   /** Subscribes to `$SYS.client.connected` and `$SYS.client.disconnected`. `clients` lists those that are connected now. */
-  presence(callback?: Callback<Message<PresenceEvent>>): Promise<Subscription<PresenceEvent>>;
+  presence(callback?: Callback<Message<PresenceEvent>>, options?: SubscribeOptions): Promise<Subscription<PresenceEvent>>;
 
   /** Lists the clients of the node: all, or the one with this id. */
   clients(client?: string, options?: AskOptions): Promise<Answer<"clients.list">>;
@@ -116,8 +119,9 @@ export interface Client {
   call<T = any>(name: string, args?: unknown, options?: CallOptions): Promise<T>;
 
   /**
-   * Calls a generator function, and yields its items. Leaving the loop closes the generator. The loop ends without an error only
-   * if the generator has ended. `timeoutMs` is for the whole stream; the default is one hour.
+   * Calls a generator function, and yields its items. Leaving the loop closes the generator. Nothing is checked or sent before the
+   * loop begins, and it ends without an error only if the generator has ended.
+   * `timeoutMs` is for the whole stream; the default is one hour.
    */
   stream<T = any>(name: string, args?: unknown, options?: StreamOptions): AsyncGenerator<T, void, undefined>;
 
@@ -150,7 +154,10 @@ export interface Client {
   /** The keys of a Raft group. */
   raft<T = any>(group: string): RaftGroup<T>;
 
-  /** Performs any operation of the REST API, by its `operationId`. The default limit is 10 s. */
+  /**
+   * Performs any operation of the REST API, by its `operationId`. The default limit is 10 s.
+   * Fields keep their names, such as `dry_run`; an unknown one is refused.
+   */
   ask<N extends OperationName>(
     operation: N,
     ...rest: {} extends Request<N> ? [request?: Request<N>, options?: AskOptions] : [request: Request<N>, options?: AskOptions]
@@ -247,7 +254,10 @@ export interface StreamOptions extends CallOptions {
   firstTimeoutMs?: number | undefined;
 }
 
-/** Returns the result or a promise of it. A generator or another async iterable streams its items. */
+/**
+ * Returns the result or a promise of it. A generator or another async iterable streams its items.
+ * `args` is undefined if the caller has passed nothing or null.
+ */
 export type Handler<A = any> = (args: A, call: IncomingCall) => unknown;
 
 export interface IncomingCall {
