@@ -101,17 +101,20 @@ export class Connection {
   writePortion(portion) {
     this.flush();
     this.#send(portion);
+    if (this.#unmarked.bytes >= this.#markBytes) this.ping();
   }
 
   flush() {
-    if (this.#outbox.length) this.#send(this.#outbox.take());
+    if (!this.#outbox.length) return;
+    if (this.#unmarked.bytes + this.#outbox.length >= this.#markBytes) this.ping(); // in one message with what waits
+    else this.#send(this.#outbox.take());
   }
 
   /** @param {() => void} [answered] is called when the gateway has read everything before. */
   ping(answered) {
     const number = ++this.#lastPing;
     this.#outbox.frame([PING, number]);
-    this.#send(this.#outbox.take(), false);
+    this.#send(this.#outbox.take());
     this.#pings.set(number, { ...this.#unmarked, answered });
     this.#unmarked = { bytes: 0, messages: 0 };
   }
@@ -147,7 +150,7 @@ export class Connection {
   }
 
   #added() {
-    if (this.#outbox.length >= PORTION_BYTES) this.flush();
+    if (this.#outbox.length >= PORTION_BYTES / 2) this.flush(); // the next large frame would move these bytes again
     else if (!this.#isFlushing) this.#flushWhenQuiet();
   }
 
@@ -163,7 +166,7 @@ export class Connection {
   }
 
   /** @param {ReturnType<Outbox["take"]>} portion */
-  #send({ bytes, messages }, mayPing = true) {
+  #send({ bytes, messages }) {
     // A browser logs an error for each message to a socket that is closing.
     for (let at = 0; at < bytes.length && this.#socket.readyState === this.#socket.OPEN; at += PORTION_BYTES) {
       this.#socket.send(bytes.subarray(at, at + PORTION_BYTES));
@@ -172,7 +175,6 @@ export class Connection {
     this.#unconfirmedMessages += messages;
     this.#unmarked.bytes += bytes.length;
     this.#unmarked.messages += messages;
-    if (mayPing && this.#unmarked.bytes >= this.#markBytes) this.ping();
   }
 
   /** @param {ArrayBuffer | string} data */
