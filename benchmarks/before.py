@@ -1,17 +1,17 @@
 """Has it become slower? `python -m benchmarks before REVISION`: an earlier commit beside this checkout, in turns, in one run.
 
 The earlier commit is unpacked into a private directory. There this checkout's benchmarks measure its SDK and nodes, so both sides
-get the same work and the same settings. The sides take turns right after one another, in a random order, so that all find the
-machine in one mood.
+get the same work and the same settings. In each round all sides start anew, and then take turns in short slices, in a random
+order, so that all find the machine in one mood. A round's figure is the mean of its slices. What counts is the median of the
+rounds' ratios.
 
 With `--rows`, both sides have default settings, and the peers take turns too. `gains` are the rows that must be faster than at
-04baf4e1, `kept` those that must not be slower; some of the latter need root. What counts is the ratio of the medians.
+04baf4e1, `kept` those that must not be slower; some of the latter need root.
 
 Without it, cases of `peers` are measured: the earlier commit without accounts, and this checkout with what an operator turns on:
 a token with scopes, rates, metrics, logs. By TCP, because on the Unix socket the node's own user may do everything, and nothing
-would be checked. What counts is the median of the ratios of the rounds. Everything that is started keeps its freed memory: a
-process that moves 64 KiB messages otherwise takes each from the kernel anew, or none of them, by the layout of its heap, which is
-a matter of luck, and costs up to four times as much.
+would be checked. Everything that is started keeps its freed memory: a process that moves 64 KiB messages otherwise takes each
+from the kernel anew, or none of them, by the layout of its heap, which is a matter of luck, and costs up to four times as much.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ from benchmarks.peers.command import names
 from benchmarks.peers.table import FEWEST_QUIET, QUIET_CORES
 from benchmarks.peers.variants import VARIANTS
 from benchmarks.rows import EARLIER, NOW, PEER, ROWS
-from benchmarks.scope import ROOT, Scope, StartFailed, python
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.scope import ROOT, Scope, StartFailed, Worker, python
+from benchmarks.turn import SLICE_S, Part, TurnOrder
 
 _USUAL = ("topic128", "topic64k", "fan100", "rpc")
 _OWN = ("link.py", "link_players.py")
@@ -98,7 +98,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="variant of this checkout (default majula-tcp-token: a token with scopes, rates, metrics and logs on)",
     )
     parser.add_argument(
-        "--patience", type=float, default=4.0, help="seconds to wait before a case for a quiet machine (default 4)"
+        "--patience", type=float, default=4.0, help="seconds to wait before a round for a quiet machine (default 4)"
     )
 
 
@@ -125,8 +125,7 @@ def run(arguments: argparse.Namespace) -> None:
         try:
             for number in range(arguments.rounds):
                 for sides in contests:
-                    for side in random.sample(sides, len(sides)):
-                        _take_turn(scope, record, side, number, arguments)
+                    _hold_contest(scope, record, sides, number, arguments)
         finally:  # what was measured until Ctrl-C is kept and shown
             report.write(record, path)
             print(f"\n{render(record)}\nRecord: {path}", flush=True)
@@ -155,40 +154,66 @@ def unpack(revision: str, directory: Path) -> None:
         archive.extractall(directory)
 
 
-def _take_turn(scope: Scope, record: BeforeRun, side: Side, number: int, arguments: argparse.Namespace) -> None:
+def _hold_contest(scope: Scope, record: BeforeRun, sides: list[Side], number: int, arguments: argparse.Namespace) -> None:
+    """One round of these sides."""
+    busy_cores = machine.wait_until_quiet(patience_s=arguments.patience)
+    workers = {side.name: _start(scope, side, number, arguments) for side in sides}
+    slices: dict[str, list[Part]] = {side.name: [] for side in sides}
+    try:
+        while workers:
+            for name in random.sample(list(workers), len(workers)):
+                try:
+                    parts = msgspec.json.decode(workers[name].next_line(_TURN_S), type=list[Part])
+                except StartFailed as failure:
+                    record.failures.append(str(failure))
+                    print(f"{number + 1}  {name:8} failed: {str(failure)[-300:]}", flush=True)
+                    parts = slices[name] = []
+                slices[name] += parts
+                if not parts:
+                    scope.end([workers.pop(name).process])
+    finally:
+        scope.end([worker.process for worker in workers.values()])
+    for side in sides:
+        for turn in turns_of(side, number, slices[side.name], busy_cores):
+            record.turns.append(turn)
+            print(_in_words(turn), flush=True)
+
+
+def _start(scope: Scope, side: Side, number: int, arguments: argparse.Namespace) -> Worker:
     order = TurnOrder(
         question=side.question,
         way=side.way,
         parts=list(dict.fromkeys(side.parts.values())),
-        seconds=arguments.secs,
-        patience_s=arguments.patience,
+        slices=max(1, round(arguments.secs / SLICE_S)),
         lasting=str(scope.directory),
     )
-    busy_cores = machine.wait_until_quiet(patience_s=arguments.patience)
-    worker = scope.worker(
+    return scope.worker(
         python("benchmarks.turn", msgspec.json.encode(order).decode()),
         name=f"{side.name}-{next(iter(side.parts))}-{number}",
         directory=scope.directory / EARLIER if side.name == EARLIER else ROOT,
-        environment=None if record.rows else _KEEP_FREED_MEMORY,
+        environment=None if arguments.rows else _KEEP_FREED_MEMORY,
     )
-    try:
-        found = {part.name: part for part in msgspec.json.decode(worker.line(_TURN_S), type=list[Part])}
-    except StartFailed as failure:
-        record.failures.append(str(failure))
-        print(f"{number + 1}  {side.name:8} failed: {str(failure)[-300:]}", flush=True)
-        return
-    finally:
-        scope.end([worker.process])
+
+
+def turns_of(side: Side, number: int, slices: list[Part], busy_cores: float) -> list[Turn]:
+    """The means of a side's slices in one round. busy_cores: in use before it, for parts that do not measure that."""
+    turns = []
     for case, name in side.parts.items():
-        part = found[name]
-        turn = Turn(side.name, case, number, part.figures, part.cpu_us, part.others_cores if part.cpu_us else busy_cores)
-        record.turns.append(turn)
-        told = "  ".join(f"{value:,.2f} {figure}" for figure, value in turn.figures.items())
-        cpu = " + ".join(f"{us:.2f}" for us in turn.cpu_us.values())
-        print(
-            f"{number + 1}  {side.name:8} {case:10} {told}{cpu and ' = '}{cpu}  (others {turn.others_cores:.2f} cores)",
-            flush=True,
-        )
+        if parts := [part for part in slices if part.name == name]:
+            figures, cpu_us = _means([part.figures for part in parts]), _means([part.cpu_us for part in parts])
+            others_cores = statistics.mean(part.others_cores for part in parts) if cpu_us else busy_cores
+            turns.append(Turn(side.name, case, number, figures, cpu_us, others_cores))
+    return turns
+
+
+def _means(slices: list[dict[str, float]]) -> dict[str, float]:
+    return {name: statistics.mean(figures[name] for figures in slices) for name in slices[0]}
+
+
+def _in_words(turn: Turn) -> str:
+    told = "  ".join(f"{value:,.2f} {figure}" for figure, value in turn.figures.items())
+    cpu = " + ".join(f"{us:.2f}" for us in turn.cpu_us.values())
+    return f"{turn.round + 1}  {turn.side:8} {turn.case:10} {told}{cpu and ' = '}{cpu}  (others {turn.others_cores:.2f} cores)"
 
 
 def render(record: BeforeRun) -> str:

@@ -22,7 +22,7 @@ from benchmarks import machine, report, targets
 from benchmarks.link import BareNode, settings_of_pair
 from benchmarks.link_players import GATEWAY, Order, Result, Tally, Trickle
 from benchmarks.scope import Scope, StartFailed
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.turn import Part, Slices, TurnOrder
 from tests.netns.needs import missing
 from tests.netns.network import Network
 from tests.netns.path import Impairment
@@ -106,7 +106,7 @@ def run(arguments: argparse.Namespace) -> None:
     print(f"\n{render(record)}\nRecord: {path}")
 
 
-def take_turn(order: TurnOrder) -> list[Part]:
+def take_turn(order: TurnOrder) -> Slices:
     """Cases with bulk, over one kind of link."""
     if reason := missing():
         raise StartFailed(reason)
@@ -116,7 +116,7 @@ def take_turn(order: TurnOrder) -> list[Part]:
             (sample,) = asyncio.run(_measure(network, name, (order.way,), CASES[name].seconds))
         assert sample.mbit_per_s is not None
         parts.append(Part(name, {"Mbit/s": sample.mbit_per_s}))
-    return parts
+    yield parts
 
 
 def render(record: KcpRun) -> str:

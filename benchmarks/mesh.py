@@ -10,7 +10,7 @@ from benchmarks.peers import command
 from benchmarks.peers.linked_servers import CASES, LINES, PAIRS, VARIANTS
 from benchmarks.peers.records import PeersRun
 from benchmarks.peers.table import render as render_shape
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.turn import Slices, TurnOrder
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -21,7 +21,7 @@ def run(arguments: argparse.Namespace) -> None:
     command.measure(arguments, VARIANTS, render, benchmark="mesh")
 
 
-def take_turn(order: TurnOrder) -> list[Part]:
+def take_turn(order: TurnOrder) -> Slices:
     """Cases of one variant."""
     return command.take_turn(order, VARIANTS)
 

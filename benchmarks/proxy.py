@@ -33,7 +33,7 @@ from aiohttp import web
 import majula
 from benchmarks import linked_nodes, machine, node, report, targets, tunnel
 from benchmarks.scope import Scope, StartFailed, python, wait_until
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.turn import SLICE_S, Part, Slices, TurnOrder
 from majula.proxy import operations
 from majula.proxy.operations import Proxy, ProxySetRequest, ProxyTarget, ProxyTargetLine
 from majula.testing.processes import is_alive
@@ -80,7 +80,7 @@ def run(arguments: argparse.Namespace) -> None:
     print(f"{render(record)}\nRecord: {path}")
 
 
-def take_turn(order: TurnOrder) -> list[Part]:
+def take_turn(order: TurnOrder) -> Slices:
     """The part `requests`: to a service at a linked node, or behind SSH."""
     _check_programs()
     with Scope() as scope:
@@ -94,7 +94,8 @@ def take_turn(order: TurnOrder) -> list[Part]:
             asyncio.run(_publish_at_linked_node(rig, service))
             port, processes = rig.port, [one.process.pid for one in rig.nodes]
         pids = {pid for process in processes for pid in scope.tree(process)}
-        return [Part("requests", _wrk(port, math.ceil(2 * order.seconds), pids))]  # wrk counts whole seconds
+        for _ in range(math.ceil(3 * order.slices * SLICE_S)):  # wrk counts whole seconds
+            yield [Part("requests", _wrk(port, 1, pids))]
 
 
 def _check_programs() -> None:

@@ -20,8 +20,8 @@ import msgspec
 
 from benchmarks import linked_nodes, machine, node, report, targets
 from benchmarks.raft_clients import GROUP, Figures
-from benchmarks.scope import Scope, StartFailed, python
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.scope import Scope, StartFailed, Worker, python
+from benchmarks.turn import SLICE_S, Part, Slices, TurnOrder
 
 _MEMBERS = 3
 _PATIENCE_S = 60.0
@@ -60,7 +60,8 @@ def run(arguments: argparse.Namespace) -> None:
             with Scope(pinned_cores=arguments.pin) as scope:
                 addresses = SYSTEMS[system](scope)
                 busy_cores = machine.wait_until_quiet(patience_s=arguments.patience)
-                figures = _measure(scope, system, addresses, arguments.secs)
+                client = _start_client(scope, system, addresses, arguments.secs)
+                figures = msgspec.json.decode(client.next_line(arguments.secs + _PATIENCE_S), type=Figures)
             record.samples.append(Sample(number, system, figures, busy_cores))
             print(
                 f"{number + 1}  {system:11} {figures.puts_per_s:6.0f} puts/s  "
@@ -72,20 +73,21 @@ def run(arguments: argparse.Namespace) -> None:
     print(f"\n{render(record)}\nRecord: {path}")
 
 
-def take_turn(order: TurnOrder) -> list[Part]:
+def take_turn(order: TurnOrder) -> Slices:
     """The parts `puts`, `put` and `get` of one system; its client always measures all three."""
     with Scope(grace_s=0.3) as scope:  # a leader would wait for seconds to hand over to members that end too
-        figures = _measure(scope, order.way, SYSTEMS[order.way](scope), 2 * order.seconds)
-    return [
-        Part("puts", {"puts/s": figures.puts_per_s}),
-        Part("put", {"p50 us": figures.put_us}),
-        Part("get", {"p50 us": figures.get_us}),
-    ]
+        client = _start_client(scope, order.way, SYSTEMS[order.way](scope), 4 * SLICE_S)
+        for _ in range(order.slices):
+            figures = msgspec.json.decode(client.next_line(_PATIENCE_S), type=Figures)
+            yield [
+                Part("puts", {"puts/s": figures.puts_per_s}),
+                Part("put", {"p50 us": figures.put_us}),
+                Part("get", {"p50 us": figures.get_us}),
+            ]
 
 
-def _measure(scope: Scope, system: str, addresses: list[str], seconds: float) -> Figures:
-    client = scope.worker(python("benchmarks.raft_clients", system, str(seconds), *addresses), name="client")
-    return msgspec.json.decode(client.line(seconds + _PATIENCE_S), type=Figures)
+def _start_client(scope: Scope, system: str, addresses: list[str], seconds: float) -> Worker:
+    return scope.worker(python("benchmarks.raft_clients", system, str(seconds), *addresses), name="client")
 
 
 def render(record: RaftRun) -> str:

@@ -1,7 +1,7 @@
 """The client of `benchmarks.raft`, in a process of its own: `python -m benchmarks.raft_clients SYSTEM SECONDS ADDRESS ...`.
 
-It connects to the member that leads, and prints what puts and gets have cost. A PySyncObj group has no clients: the program is a
-member, so this one joins as the last of the given addresses, and is elected.
+It connects to the member that leads. For each line on its standard input, it prints what puts and gets have cost. A PySyncObj
+group has no clients: the program is a member, so this one joins as the last of the given addresses, and is elected.
 """
 
 from __future__ import annotations
@@ -51,7 +51,6 @@ class Store(Protocol):
 
 async def measure(store: Store, seconds: float) -> Figures:
     """Half of the time for many puts at once, a quarter each for single puts and gets."""
-    await flood(store.put, _WARM_UP_S)
     term = await store.term()
     puts_per_s = await flood(store.put, seconds / 2)
     put_us = await _one_by_one(lambda key: store.put(key, VALUE), seconds / 4)
@@ -203,7 +202,9 @@ SYSTEMS: Mapping[str, Callable[..., AbstractAsyncContextManager[Store]]] = {
 async def _main(system: str, seconds: str, *addresses: str) -> None:
     if float(seconds):
         async with SYSTEMS[system](list(addresses)) as store:
-            print(msgspec.json.encode(await measure(store, float(seconds))).decode(), flush=True)
+            await flood(store.put, _WARM_UP_S)
+            while await asyncio.to_thread(sys.stdin.readline):
+                print(msgspec.json.encode(await measure(store, float(seconds))).decode(), flush=True)
     else:
         async with SYSTEMS[system](list(addresses), leads=False):
             await asyncio.Event().wait()  # a member that only takes part

@@ -81,7 +81,7 @@ Samples = Mapping[str, Mapping[int, float]]
 
 
 def render(revision: str, samples: Mapping[str, Samples], busy: Sequence[str]) -> str:
-    """Medians of each side, and their ratios with the targets. busy: rows that others have disturbed."""
+    """Medians of each side and of the rounds' ratios, with the targets. busy: rows that others have disturbed."""
     head = ["row", revision, "now", "better by", "in rounds", "must", "verdict", "peer", "its figure", "ratio", "goal", "verdict"]
     lines = []
     for name, found in samples.items():
@@ -96,17 +96,16 @@ def _beside_earlier(target: Target, found: Samples) -> list[str]:
     must = Target(title=target.title, must=target.better_by)
     gain, spread = None, "-"
     if rounds := found[EARLIER].keys() & found[NOW].keys():
-        gain = target.gain(statistics.median(found[EARLIER].values()), statistics.median(found[NOW].values()))
         gains = [target.gain(found[EARLIER][number], found[NOW][number]) for number in rounds]
-        spread = f"{min(gains):.2f}-{max(gains):.2f} ({len(rounds)})"
+        gain, spread = statistics.median(gains), f"{min(gains):.2f}-{max(gains):.2f} ({len(rounds)})"
     return [report.number(earlier), report.number(now), _ratio(gain), spread, f"{must.must:g}", must.verdict(gain)]
 
 
 def _beside_peer(row: Row, found: Samples) -> list[str]:
     if row.target.goal is None:
         return [""] * 5
-    now, peer = _median(found[NOW]), _median(found[PEER])
-    ratio = now / peer if now and peer else None
+    ratios = [found[NOW][number] / found[PEER][number] for number in found[NOW].keys() & found[PEER].keys()]
+    peer, ratio = _median(found[PEER]), statistics.median(ratios) if ratios else None
     return [row.source.peer, report.number(peer), _ratio(ratio), f"{row.target.goal:g}", row.target.verdict(ratio)]
 
 

@@ -67,6 +67,13 @@ class Worker:
         line, _, self._pending = self._pending.partition(b"\n")
         return line
 
+    def next_line(self, timeout_s: float) -> bytes:
+        """As `line`, of a process that measures once for each line on its standard input."""
+        assert self.process.stdin is not None
+        with contextlib.suppress(BrokenPipeError):  # `line` tells how it has ended
+            os.write(self.process.stdin.fileno(), b"\n")
+        return self.line(timeout_s)
+
 
 class Scope:
     """A private directory and the processes that work in it. Use it as a context manager.
@@ -145,8 +152,9 @@ class Scope:
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait(5)
-            if process.stdout is not None:
-                process.stdout.close()
+            for pipe in (process.stdin, process.stdout):
+                if pipe is not None:
+                    pipe.close()
             if process in self._processes:
                 self._processes.remove(process)
         left = [pid for pid in below if _is_alive(pid)]
@@ -182,7 +190,7 @@ class Scope:
     ) -> subprocess.Popen[bytes]:
         process: subprocess.Popen[bytes] = subprocess.Popen(
             list(command),
-            stdin=subprocess.DEVNULL,
+            stdin=subprocess.PIPE if stdout == subprocess.PIPE else subprocess.DEVNULL,
             stdout=stdout,
             stderr=stderr,
             cwd=directory,

@@ -25,7 +25,7 @@ import majula
 from benchmarks import machine, node, report, targets
 from benchmarks.jetstream import MAJULA, PLAIN, append_all
 from benchmarks.scope import Scope
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.turn import Part, Slices, TurnOrder
 
 _PAYLOAD = bytes(128)
 _BACKLOGS = (100_000, 1_000_000)
@@ -35,7 +35,7 @@ _FETCHES = 200
 _BATCH = 100
 _FILL = 250
 _PATIENCE_S = 60.0
-_TURN_APPENDS, _TURN_BACKLOG = 10_000, 25_000
+_TURN_APPENDS, _TURN_BACKLOG = 2_048, 25_000
 
 
 class Backlog(msgspec.Struct):
@@ -82,17 +82,15 @@ def run(arguments: argparse.Namespace) -> None:
     print(f"{render(record)}\nRecord: {path}")
 
 
-def take_turn(order: TurnOrder) -> list[Part]:
+def take_turn(order: TurnOrder) -> Slices:
     """The parts `append`, and `fetch` from a small backlog."""
-    parts = []
     with Scope() as scope:
         started = node.start(scope, more="stores: [{name: bench, kind: log}, {name: backlog}]\n")
-        if "append" in order.parts:
-            parts.append(Part("append", {"appends/s": majula.run(_appends_per_s(started.unix))}))
+        for _ in range(order.slices if "append" in order.parts else 0):
+            yield [Part("append", {"appends/s": majula.run(_appends_per_s(started.unix))})]
         if "fetch" in order.parts:
             (backlog,) = majula.run(_fetch_from_backlogs(started.unix, [], [_TURN_BACKLOG]))
-            parts.append(Part("fetch", {"p50 ms": backlog.fetch_ms + backlog.settle_ms}))
-    return parts
+            yield [Part("fetch", {"p50 ms": backlog.fetch_ms + backlog.settle_ms})]
 
 
 def render(record: StoreRun) -> str:

@@ -24,7 +24,7 @@ import msgspec
 import majula
 from benchmarks import machine, report, targets, tunnel
 from benchmarks.scope import Scope, StartFailed
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.turn import Part, Slices, TurnOrder
 from majula.transfer.operations import LIST, START, TransfersRequest, TransferStartRequest
 
 MAJULA, SCP, RSYNC = "majula", "scp", "rsync"
@@ -79,7 +79,7 @@ def run(arguments: argparse.Namespace) -> None:
     print(f"\n{render(record)}\nRecord: {path}")
 
 
-def take_turn(order: TurnOrder) -> list[Part]:
+def take_turn(order: TurnOrder) -> Slices:
     """The parts `folder` and `large` of one way."""
     # Folders stay until the last turn: a file system that has just deleted many files makes new ones more slowly.
     lasting = Path(order.lasting)
@@ -93,7 +93,7 @@ def take_turn(order: TurnOrder) -> list[Part]:
             (copies / large.name).unlink()
         if "folder" in order.parts:
             parts.append(Part("folder", {"s": _measure(copy, _make_folder(lasting, _FILES), copies)[0]}))
-    return parts
+    yield parts
 
 
 def render(record: TransferRun) -> str:

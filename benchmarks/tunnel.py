@@ -24,7 +24,7 @@ import msgspec
 
 from benchmarks import linked_nodes, machine, node, report, targets
 from benchmarks.scope import Scope, StartFailed, python, wait_until
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.turn import SLICE_S, Part, Slices, TurnOrder
 from tests import openssh
 
 SSH, TUNNEL, SHARED, COMPACT, SINGLE = "ssh -L", "tunnel", "tunnel with the links", "tunnel, compact", "tunnel, single"
@@ -32,6 +32,7 @@ _BLOCK_BYTES = 256 * 1024
 QUESTION_BYTES = 8
 _WARM_UP_BYTES = 32 << 20
 _DOWNLOAD_MB, _ECHOES = 400, 2_000
+_SLICE_MB, _SLICE_ECHOES = 100, 200
 _PATIENCE_S = 30.0
 
 
@@ -76,20 +77,18 @@ def run(arguments: argparse.Namespace) -> None:
     print(f"\n{render(record)}\nRecord: {path}")
 
 
-def take_turn(order: TurnOrder) -> list[Part]:
+def take_turn(order: TurnOrder) -> Slices:
     """The parts `echo` and `download` of one way."""
-    parts = []
     with Scope() as scope:
         port, _ = WAYS[order.way](scope, start_service(scope))
         download(port, _WARM_UP_BYTES)
-        if "download" in order.parts:
-            parts.append(Part("download", {"MB/s": _DOWNLOAD_MB / download(port, _DOWNLOAD_MB * 1_000_000)}))
-        if "echo" in order.parts:
+        for _ in range(order.slices if "echo" in order.parts else 0):
             times_s: list[float] = []
-            while sum(times_s) < order.seconds:
-                times_s += echo(port, _ECHOES)
-            parts.append(Part("echo", {"p50 us": statistics.median(times_s) * 1e6}))
-    return parts
+            while sum(times_s) < SLICE_S:
+                times_s += echo(port, _SLICE_ECHOES)
+            yield [Part("echo", {"p50 us": statistics.median(times_s) * 1e6})]
+        for _ in range(order.slices if "download" in order.parts else 0):
+            yield [Part("download", {"MB/s": _SLICE_MB / download(port, _SLICE_MB * 1_000_000)})]
 
 
 def render(record: TunnelRun) -> str:

@@ -25,7 +25,7 @@ from benchmarks import far_nodes, machine, report, targets
 from benchmarks.bulk import LOADS, Bulk
 from benchmarks.far_nodes import GROUP, OTHER_GROUP, SERVICE_PORT, End, Place
 from benchmarks.scope import Scope, StartFailed, wait_until
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.turn import Part, Slices, TurnOrder
 from tests import openssh
 from tests.netns.needs import missing
 from tests.netns.space import CommandFailed
@@ -111,7 +111,7 @@ def run(arguments: argparse.Namespace) -> None:
     print(f"\n{render(record)}\nRecord: {file}")
 
 
-def take_turn(order: TurnOrder) -> list[Part]:
+def take_turn(order: TurnOrder) -> Slices:
     """The part `slow`, beside a copy, and the parts `tunnel` and `copy` on the long path; all with CUBIC."""
     if reason := missing():
         raise StartFailed(reason)
@@ -123,7 +123,7 @@ def take_turn(order: TurnOrder) -> list[Part]:
     if names := [name for name in order.parts if name != "slow"]:
         with Scope() as scope, far_nodes.long_path(_ROUND_TRIP_MS, "cubic") as places:
             parts += asyncio.run(_ours_on_long_path(scope, places, names))
-    return parts
+    yield parts
 
 
 def render(record: PathsRun) -> str:

@@ -1,7 +1,7 @@
 """The process in which one side of a case runs: `python -m benchmarks.peers.child TASK`, TASK being JSON.
 
-It answers `ready` when the other side may begin; a publisher and a caller, which are started last, go on at once and answer
-their figures. Then it waits for its parent to end it.
+It answers `ready` when the other side may begin. A publisher and a caller then measure once for each line on their standard
+input, and answer their figures. Its parent ends it.
 """
 
 from __future__ import annotations
@@ -48,14 +48,11 @@ async def _run(task: Task) -> None:
         case "serve":
             await (await connected()).serve()
             _answer(Ready())
-        case "publish":
+        case "publish" | "call":
             client = await connected()
             _answer(Ready())
-            _answer(await publish(client, task))
-        case "call":
-            client = await connected()
-            _answer(Ready())
-            _answer(await call(client, task))
+            while await asyncio.to_thread(sys.stdin.readline):
+                _answer(await (publish(client, task) if task.role == "publish" else call(client, task)))
     await asyncio.Event().wait()
 
 

@@ -8,13 +8,13 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 from benchmarks import machine, report
 from benchmarks.peers.cases import CASES
-from benchmarks.peers.records import PeersRun
-from benchmarks.peers.rounds import run_rounds
+from benchmarks.peers.records import Outcome, PeersRun
+from benchmarks.peers.rounds import players, run_rounds
 from benchmarks.peers.table import render
 from benchmarks.peers.task import Failed, TopicFigures
 from benchmarks.peers.variants import VARIANTS, Variant
-from benchmarks.scope import StartFailed
-from benchmarks.turn import Part, TurnOrder
+from benchmarks.scope import Scope, StartFailed
+from benchmarks.turn import SLICE_S, Part, Slices, TurnOrder
 
 USUAL = [variant.name for variant in VARIANTS.values() if variant.is_usual]
 
@@ -57,24 +57,26 @@ def run(arguments: argparse.Namespace) -> None:
     measure(arguments, VARIANTS, render, benchmark="peers")
 
 
-def take_turn(order: TurnOrder, variants: Mapping[str, Variant] = VARIANTS) -> list[Part]:
+def take_turn(order: TurnOrder, variants: Mapping[str, Variant] = VARIANTS) -> Slices:
     """Cases of one variant. `CPU us` is for a message or call, in all processes."""
-    record = PeersRun(machine=machine.describe(), began=report.now(), seed=0, rounds=1, seconds=order.seconds)
-    run_rounds(record, [variants[order.way]], order.parts, patience_s=order.patience_s, pinned_cores=None, say=print)
-    if failure := record.servers[-1].failure:
-        raise StartFailed(failure)
-    parts = []
-    for case in record.cases:
-        outcome = case.outcome
-        if isinstance(outcome, Failed):
-            raise StartFailed(f"{case.case}: {outcome.reason}")
-        if isinstance(outcome, TopicFigures):
-            figures = {"deliveries/s": outcome.deliveries_per_s}
-        else:
-            figures = {"calls/s": outcome.calls_per_s, "p50 us": outcome.p50_us}
-        figures["CPU us"] = sum(outcome.cpu_us.values())
-        parts.append(Part(case.case, figures, outcome.cpu_us, outcome.others_cores))
-    return parts
+    variant = variants[order.way]
+    with Scope() as scope:
+        server = variant.start(scope)
+        for name in order.parts:
+            with players(scope, server, variant, CASES[name], SLICE_S) as play:
+                for _ in range(order.slices):
+                    yield [_part(name, play())]
+
+
+def _part(case: str, outcome: Outcome) -> Part:
+    if isinstance(outcome, Failed):
+        raise StartFailed(f"{case}: {outcome.reason}")
+    if isinstance(outcome, TopicFigures):
+        figures = {"deliveries/s": outcome.deliveries_per_s}
+    else:
+        figures = {"calls/s": outcome.calls_per_s, "p50 us": outcome.p50_us}
+    figures["CPU us"] = sum(outcome.cpu_us.values())
+    return Part(case, figures, outcome.cpu_us, outcome.others_cores)
 
 
 def measure(

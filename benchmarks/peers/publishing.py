@@ -46,9 +46,10 @@ async def _publish(client: Client, task: Task) -> TopicFigures:
             await asyncio.sleep(_LOOK_AGAIN_S)
 
     await _until_all_are_subscribed(client, counters)
-    warm = max(1, min(_WARM_UP, window) // batch) * batch
-    for _ in range(warm // batch):
+    warm = received_of()  # of earlier measurements
+    for _ in range(max(1, min(_WARM_UP, window) // batch)):
         await client.publish(payload, batch)
+        warm += batch
     await client.flush()
     await until_received(warm)
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import pairwise
 
 import msgspec
@@ -83,6 +84,20 @@ def _run_variant(
 
 
 def _run_case(scope: Scope, server: Server, variant: Variant, case: Case, seconds: float) -> Outcome:
+    try:
+        with players(scope, server, variant, case, seconds) as play:
+            return play()
+    except StartFailed as failure:
+        return Failed(str(failure))
+
+
+@contextmanager
+def players(scope: Scope, server: Server, variant: Variant, case: Case, seconds: float) -> Iterator[Callable[[], Outcome]]:
+    """The connected processes of a case, and a function that lets them measure once.
+
+    Raises:
+        StartFailed: one of them has ended, or says nothing.
+    """
     workers: list[Worker] = []
     counters = scope.directory / f"counters-{case.name}"
     common = Task(
@@ -96,7 +111,6 @@ def _run_case(scope: Scope, server: Server, variant: Variant, case: Case, second
         topic=f"{'bench/' if variant.system == 'zenoh' else 'bench.'}{case.name}.{time.monotonic_ns()}",
         seconds=seconds,
         counters=str(counters),
-        server_pids=server.tree(scope),
     )
 
     far = msgspec.structs.replace(common, address=server.far_address or server.address)
@@ -117,12 +131,11 @@ def _run_case(scope: Scope, server: Server, variant: Variant, case: Case, second
         for worker in workers:
             _expect_ready(worker)
         partners = [worker.pid for worker in workers]
-        measuring = begin(msgspec.structs.replace(common, role="publish" if case.is_stream else "call", partner_pids=partners))
+        role = "publish" if case.is_stream else "call"
+        # The server's processes are listed last: a node may start one for a link after it is ready.
+        measuring = begin(msgspec.structs.replace(common, role=role, partner_pids=partners, server_pids=server.tree(scope)))
         _expect_ready(measuring)
-        answer = _answer(measuring, 2 * seconds + _STUCK_S)
-        return Failed("the measuring process answered twice that it is ready") if isinstance(answer, Ready) else answer
-    except StartFailed as failure:
-        return Failed(str(failure))
+        yield lambda: msgspec.json.decode(measuring.next_line(2 * seconds + _STUCK_S), type=Outcome)
     finally:
         scope.end([worker.process for worker in workers])
 
@@ -133,13 +146,8 @@ def _subscriber_tasks(common: Task, case: Case) -> list[Task]:
     return [msgspec.structs.replace(common, role="subscribe", first=first, count=end - first) for first, end in pairwise(bounds)]
 
 
-def _answer(worker: Worker, timeout_s: float) -> Answer:
-    answer: Answer = msgspec.json.decode(worker.line(timeout_s), type=Answer)
-    return answer
-
-
 def _expect_ready(worker: Worker) -> None:
-    answer = _answer(worker, _START_S)
+    answer: Answer = msgspec.json.decode(worker.line(_START_S), type=Answer)
     if not isinstance(answer, Ready):
         raise StartFailed(f"{answer} came before ready")
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from benchmarks.before import BeforeRun, Turn, contests_of, render
+from benchmarks.before import BeforeRun, Turn, contests_of, render, turns_of
 from benchmarks.machine import Machine
 from benchmarks.peers.cases import CASES
 from benchmarks.rows import ROWS
+from benchmarks.turn import Part
 from majula.config.schema import SlowConsumer
 
 
@@ -53,8 +54,21 @@ def row_of(name: str, others_cores: float = 0.0, **sides: list[float]) -> str:
 
 
 def test_time_of_a_row_gains_by_being_shorter_and_is_compared_with_the_peer() -> None:
-    line = row_of("echo", earlier=[600, 900, 500], now=[400, 300, 500], peer=[100, 200, 900])
+    line = row_of("echo", earlier=[600, 900, 500], now=[400, 300, 500], peer=[200, 100, 900])
     assert line.endswith("600 400 1.50 1.00-3.00 (3) 1.3 reached ssh -L 200 2.00 1.5 goal missed by 33%")
+
+
+def test_row_compares_the_sides_within_each_round() -> None:
+    line = row_of("echo", earlier=[300, 600, 900], now=[200, 600, 600], peer=[100, 200, 300])
+    assert line.endswith("600 600 1.50 1.00-1.50 (3) 1.3 reached ssh -L 200 2.00 1.5 goal missed by 33%")
+
+
+def test_figure_of_a_round_is_the_mean_of_the_slices_of_its_part() -> None:
+    ((earlier, *_),) = contests_of(["echo", "download"])
+    echoes = [Part("echo", {"p50 us": us}) for us in (100, 100, 400)]
+    turns = turns_of(earlier, 0, [*echoes, Part("download", {"MB/s": 7})], busy_cores=0.0)
+    assert {turn.case: turn.figures for turn in turns} == {"echo": {"p50 us": 200}, "download": {"MB/s": 7}}
+    assert turns_of(earlier, 0, [], busy_cores=0.0) == []
 
 
 def test_rate_of_a_row_can_miss_its_must_and_reach_its_goal() -> None:
