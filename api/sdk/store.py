@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
+import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from functools import partial
@@ -92,7 +93,12 @@ def _prepared(message: NewMessage) -> NewMessage:
         message = msgspec.structs.replace(message, delay_s=float(delay_s) or _NO_DELAY)
     if isinstance(message.payload, bytes | bytearray | memoryview) and message.data is None:
         message = msgspec.structs.replace(message, payload=None, data=bytes(message.payload))
-    return message if message.id else msgspec.structs.replace(message, id=secrets.token_urlsafe(12))
+    return message if message.id else msgspec.structs.replace(message, id=_new_id())
+
+
+def _new_id() -> str:
+    """72 random bits after the clock's milliseconds. So the ids of one commit share a page of the store's index."""
+    return f"{time.time_ns() >> 20 & 0xFFFF:04x}{secrets.token_urlsafe(9)}"
 
 
 class Store:
@@ -122,7 +128,7 @@ class Store:
         *,
         id: str = "",
         headers: dict[str, str] | None = None,
-        delay_s: float = 0.0,
+        delay_s: float = _NO_DELAY,
         timeout_s: float = PATIENCE_S,
     ) -> int:
         """Store a message, and return its sequence number once the store has confirmed it.

@@ -506,3 +506,15 @@ async def test_a_worker_finds_out_that_its_store_was_upgraded_between_two_calls(
     await client.consume(print, fetched())
     await client.answer("fetch", unknown("worker"))
     assert [bool((await client.answer("fetch", fetched())).worker) for _ in range(2)] == [False, True]
+
+
+async def test_ids_of_one_moment_differ_and_sort_before_those_of_the_next(client, monkeypatch):
+    ids = []
+    for now_ns in (1 << 20, 2 << 20):
+        monkeypatch.setattr("time.time_ns", lambda now_ns=now_ns: now_ns)
+        appending = asyncio.create_task(client.store.append_many([NewMessage("t", 1)] * 50))
+        ids.append({message.id for message in (await client.answer("append", {"sequences": []})).messages})
+        await appending
+    earlier, later = ids
+    assert len(earlier) == len(later) == 50
+    assert max(earlier) < min(later)
