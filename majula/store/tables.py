@@ -57,8 +57,6 @@ class Tables:
         self._waiting = Waiting(connection)
         self._changed: set[str] = set()
         self._new_ids = 0
-        self._mark = _random()
-        """Of new messages. A sequence is given out again only after the file was opened again."""
         rows = {name: checked_row(name, 0, data, crc) for name, data, crc in self._run("SELECT name, data, crc FROM about")}
         self.totals = msgspec.msgpack.decode(rows.pop(TOTALS, b""), type=Totals)
         self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
@@ -92,7 +90,7 @@ class Tables:
     # --- appends
 
     def append(self, records: Sequence[Record]) -> list[int]:
-        totals, now, mark = self.totals, self._now, self._mark
+        totals, now, mark = self.totals, self._now, _random()
         sequences: list[int] = []
         rows: list[tuple[int, float, bytes, int, int | None]] = []
         delayed: list[tuple[int, Lease]] = []
