@@ -518,3 +518,4 @@ async def test_ids_of_one_moment_differ_and_sort_before_those_of_the_next(client
     earlier, later = ids
     assert len(earlier) == len(later) == 50
     assert max(earlier) < min(later)
+    assert sum(len(set(letters)) > 10 for letters in zip(*earlier, strict=True)) == 12  # six random bits each
