@@ -56,26 +56,23 @@ class StoreFunctions:
 
     async def append(self, request: AppendRequest) -> AppendAnswer:
         """Nothing is stored if one message is invalid."""
-        if delay_s := max(message.delay_s for message in request.messages):
-            self._settings.check_delay(delay_s)
+        for message in request.messages:
+            if message.delay_s:
+                self._settings.check_delay(message.delay_s)
         sequences = await self.store([records.record_of(message, self.record_bytes) for message in request.messages])
         self.appended += len(sequences)
         return AppendAnswer(sequences)
 
     async def store(self, batch: Sequence[Record]) -> list[int]:
         """See `Engine.append`."""
-        with self._watched(APPENDS, batch):
-            return await self._engine.append(batch)
-
-    @contextmanager
-    def _watched(self, consumer: str, batch: Sequence[Record] = ()) -> Iterator[None]:
         try:
-            yield
+            sequences = await self._engine.append(batch)
         except MajulaError as error:
             size_bytes = sum(len(record.data) + len(record.topic) for record in batch)
-            self.health.failed(consumer, error, asyncio.get_running_loop().time(), size_bytes=size_bytes)
+            self.health.failed(APPENDS, error, asyncio.get_running_loop().time(), size_bytes=size_bytes)
             raise
-        self.health.succeeded(consumer)
+        self.health.succeeded(APPENDS)
+        return sequences
 
     async def fetch(self, request: FetchRequest) -> FetchAnswer:
         if request.peek:
@@ -88,7 +85,7 @@ class StoreFunctions:
         with self._callable(request.worker) as calls:
             while True:
                 wait_s = max(0.0, deadline - loop.time())
-                with self._watched(request.consumer):
+                try:
                     found = await self._engine.fetch(
                         request.consumer,
                         limit=limit,
@@ -97,6 +94,10 @@ class StoreFunctions:
                         start=request.start,
                         worker_calls=calls,
                     )
+                except MajulaError as error:
+                    self.health.failed(request.consumer, error, loop.time())
+                    raise
+                self.health.succeeded(request.consumer)
                 messages = await self._sort_out(request.consumer, found)
                 if messages or not found or (self.problem and not wait_s) or (calls is not None and calls.is_set()):
                     self.delivered += len(messages)

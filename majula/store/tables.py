@@ -57,6 +57,8 @@ class Tables:
         self._waiting = Waiting(connection)
         self._changed: set[str] = set()
         self._new_ids = 0
+        self._mark = _random()
+        """Of the messages of one commit."""
         rows = {name: checked_row(name, 0, data, crc) for name, data, crc in self._run("SELECT name, data, crc FROM about")}
         self.totals = msgspec.msgpack.decode(rows.pop(TOTALS, b""), type=Totals)
         self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
@@ -86,11 +88,12 @@ class Tables:
         if abs(offset_s - totals.offset_s) > _STEP_S:
             self._changed.add(TOTALS)
         self._now, self._offset_s = now, offset_s
+        self._mark = _random()
 
     # --- appends
 
     def append(self, records: Sequence[Record]) -> list[int]:
-        totals, now, mark = self.totals, self._now, _random()
+        totals, now, mark = self.totals, self._now, self._mark
         sequences: list[int] = []
         rows: list[tuple[int, float, bytes, int, int | None]] = []
         delayed: list[tuple[int, Lease]] = []
