@@ -32,7 +32,8 @@ class TurnOrder(msgspec.Struct, frozen=True, kw_only=True):
         question: a module of `benchmarks`.
         way: Majula or a peer, by the question's name for it.
         parts: which pieces of the question's work.
-        slices: into how many a piece of work is cut, unless it has a size of its own. Each lasts `SLICE_S`.
+        slices: into how many a piece of work is cut, unless it has a size of its own. Each lasts `SLICE_S` or a few
+            times that.
         lasting: a directory that stays until all turns are over.
     """
 
