@@ -128,7 +128,7 @@ class Store:
         *,
         id: str = "",
         headers: dict[str, str] | None = None,
-        delay_s: float = _NO_DELAY,
+        delay_s: float = 0.0,
         timeout_s: float = PATIENCE_S,
     ) -> int:
         """Store a message, and return its sequence number once the store has confirmed it.
