@@ -1,4 +1,4 @@
-"""By default, no process that clients talk to has the node's key in its memory."""
+"""By default, a gateway does not have the node's key in its memory."""
 
 from __future__ import annotations
 
