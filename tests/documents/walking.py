@@ -8,6 +8,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.documents.blocks import Block, blocks_of, replaced
 from tests.documents.terminal import PATIENCE_S, Terminal
@@ -16,6 +17,13 @@ from tests.named import REPOSITORY
 _END = Block("", "", "")
 _PROMPTS = ("", "shell")
 """Terminals whose commands all end by themselves: as a reader does, the walk waits for that before it goes on."""
+
+
+class Place(NamedTuple):
+    """Where commands run."""
+
+    folder: Path
+    environment: Mapping[str, str]
 
 
 def document(name: str) -> list[Block]:
@@ -45,30 +53,35 @@ async def walk(
     environment: Mapping[str, str],
     replace: Mapping[str, str],
     *,
+    machines: Mapping[str, Place] | None = None,
     patience_s: float = PATIENCE_S,
 ) -> None:
     """Save each file in the folder, run each command there, and each program whose output stands below it.
 
     Args:
         replace: what stands in the document, and what is run and expected instead.
+        machines: by name. A block with `terminal=NAME` runs there, and its commands end by themselves. `terminal=NAME-ANY` is a
+            further terminal of that machine, for a command that stays.
         patience_s: guard against a hang.
 
     Raises:
         AssertionError: a line is not what the document says.
     """
+    machines = machines or {}
     terminals: dict[str, Terminal] = {}
     try:
         for block, after in pairwise([*blocks, _END]):
+            place = machines.get(block.terminal.partition("-")[0], Place(folder, environment))
             if block.file_name:
-                (folder / block.file_name).write_text(replaced(block.text, replace))
+                (place.folder / block.file_name).write_text(replaced(block.text, replace))
             elif block.language == "console":
                 if block.terminal not in terminals:
-                    terminals[block.terminal] = Terminal(folder, environment, replace, patience_s=patience_s)
+                    terminals[block.terminal] = Terminal(*place, replace, patience_s=patience_s)
                 await terminals[block.terminal].play(block.text)
-                if block.terminal in _PROMPTS:
+                if block.terminal in _PROMPTS or block.terminal in machines:
                     await terminals[block.terminal].until_prompt()
             elif block.language == "python":
-                said = await said_by(folder, environment, "-c", replaced(block.text, replace))
+                said = await said_by(*place, "-c", replaced(block.text, replace))
                 assert said == (0, after.text), f"{block.text}{said}"
     finally:
         for terminal in reversed(terminals.values()):
