@@ -106,12 +106,16 @@ class CrashCheck:
                 _provoked.clear()
 
 
-def _judge() -> None:
+def take_crashes() -> list[str]:
+    """The crashes since the last call that nobody has provoked, in words."""
     for path in list(_read_bytes):
         _read_log(path)
     found = [crash for crash in dict.fromkeys(_crashes) if not any(re.search(pattern, crash[1]) for pattern in _provoked)]
     _crashes.clear()
-    if found:
-        lines = [f"node {node}, {what}\n{traceback}".strip() for node, what, traceback in found]
+    return [f"node {node}, {what}\n{traceback}".strip() for node, what, traceback in found]
+
+
+def _judge() -> None:
+    if lines := take_crashes():
         advice = "If the test causes this on purpose, it says so by tests.crashes.provokes."
         pytest.fail("\n".join(["A role has ended by an exception:", *lines, advice]), pytrace=False)

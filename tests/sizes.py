@@ -32,13 +32,18 @@ def sizes_of(*roots: object) -> Counter[str]:
 def sizes_of_process() -> Counter[str]:
     """Of all modules and objects, also those that only a timer or a task holds. Call it on the event loop."""
     gc.collect()
-    modules = [module for name, module in list(sys.modules.items()) if _is_ours(name)]
-    objects = [one for one in gc.get_objects() if type(one) in (CoroutineType, AsyncGeneratorType) or _is_our_class(type(one))]
-    sizes = _walk(("", root) for root in (*modules, *objects))
+    sizes = sizes_of_tables()
     sizes["tasks"] = len(asyncio.all_tasks())
     sizes["threads"] = sum(not thread.name.startswith(_POOLS) for thread in threading.enumerate())
     sizes["descriptors"] = len(os.listdir("/proc/self/fd"))
     return sizes
+
+
+def sizes_of_tables() -> Counter[str]:
+    """Those of `sizes_of_process`, without tasks, threads and descriptors. It needs no event loop."""
+    modules = [module for name, module in list(sys.modules.items()) if _is_ours(name)]
+    objects = [one for one in gc.get_objects() if type(one) in (CoroutineType, AsyncGeneratorType) or _is_our_class(type(one))]
+    return _walk(("", root) for root in (*modules, *objects))
 
 
 def grown(before: Counter[K], after: Counter[K], *, by: int) -> dict[K, tuple[int, int]]:

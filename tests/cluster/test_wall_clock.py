@@ -1,16 +1,11 @@
-"""The wall clock jumps by an hour while a node serves: nobody notices, but what expires by it.
-
-libfaketime (Debian: faketime) shows every process of the node another wall clock; the monotonic one is left alone.
-"""
+"""The wall clock jumps by an hour while a node serves: nobody notices, but what expires by it."""
 
 from __future__ import annotations
 
 import asyncio
-import ctypes.util
 import time
 from collections.abc import AsyncIterator
 from datetime import datetime
-from pathlib import Path
 
 import pytest
 import pytest_asyncio
@@ -22,43 +17,12 @@ from majula.errors import Unauthorized
 from tests.cluster.findings_rig import eventually
 from tests.cluster.node_clients import Clients, Load, running_node
 from tests.cluster.node_rig import record_recovery
+from tests.wall_clock import Clock, library
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 HOUR_S = 3_600
 YEAR_S = 365 * 24 * HOUR_S
-
-
-def library() -> str:
-    """Path of the library that fakes the clock; empty: it is not installed."""
-    found = ctypes.util.find_library("faketimeMT")
-    beside = sorted(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
-    return found or (str(beside[0]) if beside else "")
-
-
-class Clock:
-    """Of all processes that were started with `environment`."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self.set(0)
-
-    @property
-    def environment(self) -> dict[str, str]:
-        return {
-            "LD_PRELOAD": library(),
-            "FAKETIME_TIMESTAMP_FILE": str(self._path),
-            "FAKETIME_NO_CACHE": "1",
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-            "FAKETIME_FORCE_MONOTONIC_FIX": "0",  # it would make Python's threads spin while they wait for each other
-            "NO_FAKE_STAT": "1",
-        }
-
-    def set(self, by_s: int) -> None:
-        """How far the clock is off from now on."""
-        new = self._path.with_suffix(".new")
-        new.write_text(f"{by_s:+d}s\n")
-        new.replace(self._path)
 
 
 @pytest.fixture(scope="module")

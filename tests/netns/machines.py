@@ -4,7 +4,7 @@
                          |
                         vps
 
-Each has its own host name, processes, /tmp and /home, and a user without privileges. Its processes end with ours.
+Each has its own host name, processes, /tmp, /dev/shm and /home, and a user without privileges. Its processes end with ours.
 """
 
 from __future__ import annotations
@@ -165,8 +165,8 @@ def _boot_script(name: str) -> str:
     closed = {parent for path in needed for parent in path.parents if not parent.stat().st_mode & stat.S_IXOTH}
     lines = ["umask 022", "mount -n -t tmpfs -o mode=755 none /run", "mkdir /run/sshd"]
     lines += [f"mkdir /run/{at}; mount -n --rbind {quote(str(path))} /run/{at}" for at, path in enumerate(needed)]
-    for folder in sorted({"/tmp", "/home", *map(str, closed)}, reverse=True):
-        lines.append(f"mount -n -t tmpfs -o mode={1777 if folder == '/tmp' else 755} none {quote(folder)}")
+    for folder in sorted({"/tmp", "/dev/shm", "/home", *map(str, closed)}, reverse=True):
+        lines.append(f"mount -n -t tmpfs -o mode={1777 if folder in ('/tmp', '/dev/shm') else 755} none {quote(folder)}")
     lines += [f"mkdir -p {quote(str(path))}; mount -n --rbind /run/{at} {quote(str(path))}" for at, path in enumerate(needed)]
     lines += [f"echo {quote(text)} >/run/{file}; mount -n --bind /run/{file} /etc/{file}" for file, text in _ETC.items()]
     if SYSCTL_FOLDER.is_dir():

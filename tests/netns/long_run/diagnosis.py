@@ -1,81 +1,108 @@
-"""Reads what `majula status` and `majula nodes` print for people, and decides whether that names a cause."""
+"""Reads the codes in the answers of `majula status` and `majula nodes`, and decides whether they explain why a feature fails.
+
+A sign explains a failure if both hold: an injected fault may have caused the sign, and the feature needs what the sign is about.
+"""
 
 from __future__ import annotations
 
-import re
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 
-_GONE = ("unreachable", "silent", "down", "starting", "draining", "stopping")
-_ISOLATED = "all other machines are unreachable"
-_FROZEN = "supervisor:root does not answer"  # a node says so of itself while it wakes up
-_WARNING = re.compile(r"  (?:problem: |warning: (?!.*nginx run as root)|raft_group:)")  # the long run needs root
-_UNREACHABLE = re.compile(r"  mesh .* unreachable: ([\w ]+?) \(")
+from majula import findings
+from tests.netns.long_run.features import BY_MAJORITY, FAR_ENDS
+
+NO_ANSWER = "no_answer"
+"""The code for a machine whose own node does not answer `majula status`. All other codes are the product's."""
+ABSENT = ("unreachable", "silent")
+"""The health of a machine in `majula nodes`, where it has no findings to show."""
+ROLE_TROUBLE = ("role_down", "role_silent", "role_quarantined")
+DISK_TROUBLE = ("disk_full", "disk_nearly_full")
+_RELAY = "vps"
+
+_ON_DISK = ("store", "delayed", "files", *BY_MAJORITY)
+_NEEDED_ONLY_BY = {
+    "telemetry": (),
+    "transfer": ("files",),
+    "store": ("store", "delayed"),
+    "stores": ("store", "delayed"),
+    "raft_group": BY_MAJORITY,
+    "election_group": ("election",),
+    "nats": ("nats_topics", "nats_calls"),
+    "tunnel": ("tcp", "udp", "proxy"),
+    "proxy_manager": ("proxy",),
+    "tunnel_failing": ("tcp", "udp"),
+    **dict.fromkeys(DISK_TROUBLE, _ON_DISK),
+}
+"""The features that need a kind of role, or that a code concerns. Every feature needs all other roles."""
 
 
 @dataclass(frozen=True)
-class Complaint:
-    """Something that is not green. health: the word of the command; `down`: the machine's own node does not answer it."""
+class Sign:
+    """Something that is not green."""
 
-    machine: str
-    health: str
-    reason: str = ""
+    machine: str  # of which it is said
+    code: str
+    role: str = ""
+    text: str = ""  # for people; no check reads it
 
     def __str__(self) -> str:
-        return f"{self.machine} is {self.health}" + (f": {self.reason}" if self.reason else "")
+        return f"{self.machine}: {self.code}" + (f" ({self.text})" if self.text else "")
+
+    @property
+    def features(self) -> Collection[str]:
+        """Those that may fail because of it."""
+        return _NEEDED_ONLY_BY.get(self.code, _NEEDED_ONLY_BY.get(self.role.partition(":")[0], FAR_ENDS))
 
 
 @dataclass(frozen=True)
 class Cause:
-    """What a fault has hit. parts: words for the roles or services; none: these machines as a whole."""
+    """An injected fault, and the signs that it may cause."""
 
-    machines: tuple[str, ...] = ()
-    parts: tuple[str, ...] = ()
+    words: str
+    machines: tuple[str, ...]  # that it has hit
+    codes: tuple[str, ...]  # of the signs at those machines
+    roles: tuple[str, ...] = ()  # that it has hit; none: any
+
+    def may_cause(self, sign: Sign, seen_at: str) -> bool:
+        if sign.code not in self.codes:
+            return False
+        if sign.code in ABSENT:
+            # A machine that is cut off misses all others, and without the relay any machine may miss any other.
+            return not {sign.machine, seen_at, _RELAY}.isdisjoint(self.machines)
+        return sign.machine in self.machines and (not self.roles or sign.role in self.roles)
 
 
 @dataclass(frozen=True)
 class Diagnosis:
-    """What the two commands say at a machine. others: all other machines of the mesh."""
+    """What an operator learns at a machine: its own findings, the absent machines, and the findings of the degraded ones."""
 
     machine: str
-    others: frozenset[str]
-    complaints: tuple[Complaint, ...]
-    text: str = ""
+    signs: tuple[Sign, ...]
+    voters: tuple[str, ...]  # of the Raft group at that time
 
-    def naming(self, cause: Cause, *, before: str = "") -> str:
-        """The words that lead an operator to the cause; empty: there are none. before: those of an earlier diagnosis."""
-        for one in self.complaints:
-            is_there = one.machine in cause.machines
-            mentions_machine = any(_has_word(one.reason, name) for name in cause.machines)
-            mentions_part = any(_has_word(one.reason, part) for part in cause.parts)
-            is_gone = one.health in _GONE or (not cause.parts and _FROZEN in one.reason)
-            if (is_there and is_gone) or (mentions_part and (is_there or mentions_machine)):
-                return str(one)
-        gone = {one.machine for one in self.complaints if one.health in _GONE}
-        if before == _ISOLATED and gone:  # after a cut, the others return one by one
-            return f"still unreachable: {' '.join(sorted(gone))}"
-        return _ISOLATED if self.machine in cause.machines and gone >= self.others else ""
+    def explanation(self, feature: str, causes: Collection[Cause]) -> list[Sign]:
+        """The signs that explain why the feature fails at this machine; empty: there are none."""
+        caused = [sign for sign in self.signs if any(cause.may_cause(sign, self.machine) for cause in causes)]
+        relevant = [sign for sign in caused if feature in sign.features]
+        if feature not in BY_MAJORITY:
+            return [sign for sign in relevant if sign.machine in (self.machine, *FAR_ENDS[feature])]
+        # The trouble of one voter with its copy of the group explains nothing: the other two have to go on.
+        here = [sign for sign in relevant if sign.machine == self.machine and sign.code not in DISK_TROUBLE]
+        at_voters = [sign for sign in relevant if sign.machine in self.voters]
+        is_majority = len({sign.machine for sign in at_voters}) > len(self.voters) / 2
+        return here or (at_voters if is_majority else [])
 
 
-def read_status(machine: str, code: int, text: str) -> list[Complaint]:
-    if code:
-        return [Complaint(machine, "down", text.strip())] if re.search("no node .*runs|does not answer", text) else []
-    state = re.match(r"node \w+: (\w+)", text)[1]
-    found = [Complaint(machine, state, line.strip()) for line in text.splitlines() if _WARNING.match(line)]
-    if state != "serving" and not found:
-        found.append(Complaint(machine, state))
-    return found + [Complaint(name, "unreachable") for names in _UNREACHABLE.findall(text) for name in names.split()]
+def signs_of_status(machine: str, status: dict | None) -> list[Sign]:
+    """status: what `majula status --json` has printed; None: it has failed."""
+    if status is None:
+        return [Sign(machine, NO_ANSWER)]
+    signs = [Sign(machine, finding["code"], finding["role"], finding["text"]) for finding in status["findings"]]
+    return [sign for sign in signs if sign.code != findings.NGINX_AS_ROOT.name]  # the long run needs root
 
 
-def read_nodes(code: int, text: str) -> list[Complaint]:
-    if code:
-        return []
-    table = text[re.search("^node  ", text, re.MULTILINE).start() :]  # it may first say that it waits for the node
-    head, *lines = table.partition("\n\n")[0].splitlines()
-    titles = list(re.finditer(r"\S+(?: \S+)*", head))
-    ends = [title.start() for title in titles[1:]] + [None]
-    rows = [{title[0]: line[title.start() : end].strip() for title, end in zip(titles, ends, strict=True)} for line in lines]
-    return [Complaint(row["node"], row["health"], row["reason"]) for row in rows if row["health"] != "healthy"]
-
-
-def _has_word(text: str, word: str) -> bool:
-    return bool(re.search(rf"(?<![\w/]){re.escape(word)}(?!\w)", text))
+def signs_of_nodes(lines: Iterable[dict]) -> Iterator[Sign]:
+    """Of the other machines in `majula nodes --json`. Each has its health as the code."""
+    for line in lines:
+        if line["health"] != "healthy" and not line["is_self"]:
+            yield Sign(line["node"], line["health"], text=line["reason"])

@@ -14,16 +14,25 @@ from random import Random
 from tests.netns.long_run.records import Broken, Confirmed, Duty, Found, report
 
 ATTEMPT_S = 3.0
-GROUP, STORE, SITE = "orders", "jobs", "photos.example.org"
+GROUP, SITE = "orders", "photos.example.org"
+STORE, DELAYED_STORE = "jobs", "reminders"
 TUNNEL_PORT, PROXY_PORT = 7001, 8080
 BACKLOG_S = 20.0
-"""How long a message stays in the store, so that each fault meets some that exist only there."""
+"""How long a message stays in a store, so that each fault meets some that exist only there."""
 
-_AT_HOME = ("topics", "calls", "messages", "tcp", "udp", "store")
-_EVERYWHERE = ("raft", "election", "nats_topics", "nats_calls")
+_AT_HOME = ("topics", "calls", "streams", "messages", "tcp", "udp", "store", "delayed")
+_AT_VPS = ("nats_topics", "nats_calls")
+BY_MAJORITY = ("raft", "election")
+_EVERYWHERE = (*BY_MAJORITY, *_AT_VPS)
 USES = {"vps": (*_AT_HOME, *_EVERYWHERE, "proxy"), "home": _EVERYWHERE, "laptop": (*_AT_HOME, *_EVERYWHERE, "files")}
 """The methods of `Features` that each machine repeats."""
+FAR_ENDS = (
+    dict.fromkeys((*_AT_HOME, "proxy", "files"), ("home",)) | dict.fromkeys(_AT_VPS, ("vps",)) | dict.fromkeys(BY_MAJORITY, ())
+)
+"""By feature, the machines that it cannot do without."""
 
+_ITEMS_OF_STREAM = 20
+_EARLY_S = 0.1  # across a restart of its store, a delay counts by the wall clock
 _ECHOES_OF_CONNECTION = 30
 _FILE_BYTES = (30_000, 300_000, 1_200_000)  # the last has a journal
 _FILE_BYTES_PER_S = 50_000
@@ -42,6 +51,7 @@ class Features:
         self._has_echo = asyncio.Condition()
         self._connection = None
         self._revision = 0
+        self.is_hurried = False  # no use waits for a fault to meet it
 
     async def subscribe(self):
         for topic in ("pong", "down"):
@@ -69,6 +79,17 @@ class Features:
     async def calls(self, number):
         _expect("calls", await self._client.call("double", {"number": number}, timeout_s=ATTEMPT_S), 2 * number)
 
+    async def streams(self, number):
+        """A stream may fail, but never end early, skip an item or repeat one."""
+        expected, items = list(range(number, number + _ITEMS_OF_STREAM)), []
+        arguments = {"first": number, "pause_s": 0 if self.is_hurried else 0.05}
+        try:
+            async for item in self._client.stream("count", arguments, timeout_s=ATTEMPT_S):
+                items.append(item)  # noqa: PERF401 - those before a failure count too
+        finally:
+            _expect("streams", items, expected[: len(items)])
+        _expect("streams", items, expected)
+
     async def nats_calls(self, number):
         _expect("nats_calls", await self._client.call("@nats.echo", {"n": number}, timeout_s=ATTEMPT_S), {"n": number})
 
@@ -77,9 +98,22 @@ class Features:
         report(Confirmed("messages", f"{self._machine}/{number}"))
 
     async def store(self, number):
+        """The worker keeps each job until it is due."""
+        await self._append("store", STORE, number)
+
+    async def delayed(self, number):
+        """The store keeps each job until it is due."""
+        await self._append("delayed", DELAYED_STORE, number, delay_s=self._backlog_s)
+
+    @property
+    def _backlog_s(self):
+        return 0.5 if self.is_hurried else BACKLOG_S
+
+    async def _append(self, feature, store, number, **options):
         item = f"{self._machine}/{number}"
-        await self._client.store(STORE).append("job", {"item": item, "at": time.monotonic()}, timeout_s=ATTEMPT_S)
-        report(Confirmed("store", item, time.monotonic()))
+        job = {"item": item, "due_at": time.monotonic() + self._backlog_s}
+        await self._client.store(store).append("job", job, timeout_s=ATTEMPT_S, **options)
+        report(Confirmed(feature, item, time.monotonic()))
 
     async def raft(self, number):
         key = f"writes/{self._machine}/{number}"
@@ -138,8 +172,8 @@ class Features:
 
     async def files(self, number):
         """To `home`, and back through its slow uplink."""
-        random, name = Random(number), f"{number}.bin"
-        content = random.randbytes(random.choice(_FILE_BYTES))
+        name = f"{number}.bin"
+        content = Random(number).randbytes(_FILE_BYTES[number % len(_FILE_BYTES)])
         source, copy = Path.home() / name, Path.home() / f"{name}.back"
         source.write_bytes(content)
         await self._follow(self._client.upload("home", source, name))
@@ -148,6 +182,8 @@ class Features:
         _expect("files", _digest(copy.read_bytes()), _digest(content))
         source.unlink()
         copy.unlink()
+        if self.is_hurried:
+            return
         for _ in range(len(content) // _FILE_BYTES_PER_S):  # leaves the uplink to others
             await asyncio.sleep(1)
             await self._client.list_files("home", name)
@@ -173,18 +209,29 @@ async def answer_at_home(client):
     def double(number: int) -> int:
         return 2 * number
 
+    async def count(first: int, pause_s: float):
+        for number in range(first, first + _ITEMS_OF_STREAM):
+            yield number
+            await asyncio.sleep(pause_s)
+
     client.on_message(received)
+    await client.register("count", count)
     await client.register("double", double)
     await client.subscribe("ping.*", lambda message: client.publish(message.topic.replace("ping", "pong"), message.payload))
 
 
 async def answer_at_vps(client):
-    """The worker of the store, and a plain client of NATS."""
+    """The workers of the stores, and a plain client of NATS."""
     import nats  # noqa: PLC0415 - an extra, which the checks' own tests do not need
 
     async def work(message):
-        await asyncio.sleep(message.payload["at"] + BACKLOG_S - time.monotonic())
+        await asyncio.sleep(message.payload["due_at"] - time.monotonic())
         report(Found("store", message.payload["item"]))
+
+    async def remind(message):
+        if (early_s := message.payload["due_at"] - time.monotonic()) > _EARLY_S:
+            report(Broken(f"delayed: {message.payload['item']} came {early_s:.1f} s before its time"))
+        report(Found("delayed", message.payload["item"]))
 
     async def echo(message):
         await plain.publish(message.reply or message.subject.replace("up", "down", 1), message.data)
@@ -193,6 +240,7 @@ async def answer_at_vps(client):
         """It reconnects."""
 
     await client.store(STORE).consume("workers", work, concurrency=4)
+    await client.store(DELAYED_STORE).consume("workers", remind, concurrency=4)
     plain = await nats.connect("nats://127.0.0.1:4222", max_reconnect_attempts=-1, reconnect_time_wait=0.5, error_cb=ignore)
     for subject in ("up.*", "echo"):
         await plain.subscribe(subject, cb=echo)

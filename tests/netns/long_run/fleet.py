@@ -1,10 +1,15 @@
-"""The four machines, set up by the commands of the guides. Only the lifetime of certificates is not the default."""
+"""The four machines, set up by the commands of the guides.
+
+All settings are the defaults, except for the lifetime of certificates, the layouts, and the histories that `census` shortens.
+"""
 
 from __future__ import annotations
 
 import json
 import re
 import shutil
+import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -14,30 +19,51 @@ from shlex import quote
 import psutil
 
 from tests.named import REPOSITORY
-from tests.netns.long_run.features import GROUP, PROXY_PORT, SITE, STORE, TUNNEL_PORT
+from tests.netns.long_run import census
+from tests.netns.long_run.features import DELAYED_STORE, GROUP, PROXY_PORT, SITE, STORE, TUNNEL_PORT
 from tests.netns.long_run.services import ECHO_PORT, WEB_PORT
 from tests.netns.machines import HOME, Machine
+from tests.wall_clock import Clock
 
 BEHIND_ROUTERS = ("home", "laptop", "spare")
 NAMES = ("vps", *BEHIND_ROUTERS)
 CERTIFICATE_S = 120
-FILE, DATA, LOG = ".config/majula/majula.yaml", ".local/share/majula", ".local/state/majula/node.log"
+FILE, LOG = ".config/majula/majula.yaml", ".local/state/majula/node.log"
+DISK = ".local/share"
+"""A disk of its own, so that the log still reports a crash while it is full."""
+DATA = f"{DISK}/majula"
+SINGLE = "laptop"
+"""The node of one process."""
 NATS_SERVER = shutil.which("nats-server") or shutil.which("nats-server", path="/usr/sbin")
 
 _UPLINK = "tbf rate 4mbit burst 16kb latency 200ms"  # a block of a copy, its unit of progress, takes 2 s
 _BRIDGE = {"servers": ["nats://127.0.0.1:4222"], "site": "long", "export": ["up.>"], "import": ["down.>"]}
 _COMMAND_S = 120
+_LAYOUTS = {SINGLE: "--single", "spare": "--compact"}
+_CLOCK, _CENSUS = "clock", "census"
 
 
 class Fleet:
-    """voters: the present members of the Raft group. services, nats: their processes; the former by port."""
+    """leaks: a leak is planted in each gateway."""
 
-    def __init__(self, machines: dict[str, Machine]) -> None:
+    def __init__(self, machines: dict[str, Machine], *, leaks: bool = False) -> None:
         self.machines = machines
-        self.voters = ["vps", "home", "laptop"]
-        self.services: dict[int, psutil.Process] = {}
+        self.voters = ["vps", "home", "laptop"]  # the present members of the Raft group
+        self.services: dict[int, psutil.Process] = {}  # by port
+        self.clocks = {name: Clock(machine.path(_CLOCK)) for name, machine in machines.items()}
+        variables = self.clocks["vps"].environment | {
+            "FAKETIME_TIMESTAMP_FILE": f"{HOME}/{_CLOCK}",
+            "PYTHONPATH": f"{REPOSITORY}:{Path(__file__).parent / 'probe'}",
+            census.FOLDER_VARIABLE: f"{HOME}/{_CENSUS}",
+            census.LEAK_VARIABLE: "yes" if leaks else "",
+        }
+        self._env = "env " + " ".join(quote(f"{name}={value}") for name, value in variables.items())
 
     def set_up(self) -> None:
+        for machine in self.machines.values():
+            machine.run(f"mkdir -p {DISK} {_CENSUS}")
+            mount = f"mount -n -t tmpfs -o size=256m,mode=700,uid=$(id -u ada) none {DISK}"
+            assert machine.start(mount, as_root=True).wait() == 0
         self.machines["home"].router.run("tc", "qdisc", "add", "dev", "wan", "root", *_UPLINK.split())
         self.start_service(ECHO_PORT)
         self.start_service(WEB_PORT)
@@ -50,7 +76,7 @@ class Fleet:
 
     def _join(self, name: str) -> None:
         (invite,) = re.findall(r"mjj_\w+\n", self.run("vps", f"majula invite {name}"))
-        self.machines[name].run("majula join", typed=invite)
+        self.machines[name].run(self._prepared(f"majula join {_LAYOUTS.get(name, '')}"), typed=invite)
         self.run(name, "majula allow vps admin:raft")
         if name == "home":
             self.run(name, f"majula expose {ECHO_PORT} --to vps --to laptop")
@@ -61,7 +87,7 @@ class Fleet:
             self.run(name, f"majula proxies enable --http 127.0.0.1:{PROXY_PORT} --https 127.0.0.1:{PROXY_PORT + 1}")
             self.run(name, f"majula allow home serve:{SITE}")
         if name == "home":
-            self.run(name, f"majula store create {STORE}")
+            self.run(name, f"majula store create {STORE} && majula store create {DELAYED_STORE}")
             self.run(name, "mkdir inbox && majula share inbox --to laptop --write")
         if name in ("vps", "laptop"):
             for protocol in ("tcp", "udp"):
@@ -69,17 +95,25 @@ class Fleet:
 
     def run(self, name: str, line: str) -> str:
         """What the command line says. It must succeed."""
-        return self.machines[name].run(_bounded(line))
+        return self.machines[name].run(self._prepared(line))
 
     def ask(self, name: str, line: str) -> tuple[int, str]:
         """The exit code of a command line, and what it says."""
-        process = self.machines[name].start(_bounded(line))
+        process = self.machines[name].start(self._prepared(line))
         said = process.communicate()[0]
         return process.returncode, said
 
+    def ask_json(self, name: str, line: str) -> dict | None:
+        """What a command prints with `--json`; None: it has failed. It may also say on standard error that it waits."""
+        _, said = self.ask(name, f"{line} --json 2>/dev/null")
+        return json.loads(said) if said else None
+
+    def _prepared(self, line: str) -> str:
+        return f"timeout --foreground {_COMMAND_S} {self._env} sh -c {quote(line)}"
+
     def start_module(self, name: str, words: str):
         """Run a module of this package."""
-        return self.machines[name].start(f"PYTHONPATH={quote(str(REPOSITORY))} exec python -m {__package__}.{words}")
+        return self.machines[name].start(f"exec {self._env} python -m {__package__}.{words}")
 
     def start_service(self, port: int) -> None:
         started = self.start_module("home", f"services {port}")
@@ -104,9 +138,20 @@ class Fleet:
                     found.append(process)
         return found
 
-    def path(self, name: str, below_home: str) -> Path:
-        """How we reach a file of a machine."""
-        return Path(f"/proc/{self.machines[name].init}/root{HOME}/{below_home}")
+    def count(self, name: str, process: psutil.Process) -> Counter[str] | None:
+        """Ask a process for its `census`. None: it has none, as nginx and the watchdog."""
+        status = dict(line.split(":", 1) for line in Path(f"/proc/{process.pid}/status").read_text().splitlines())
+        if not int(status["SigCgt"], 16) & 1 << census.SIGNAL - 1:
+            return None
+        answer = self.machines[name].path(f"{_CENSUS}/{status['NSpid'].split()[-1]}")
+        process.send_signal(census.SIGNAL)
+        deadline = time.monotonic() + _COMMAND_S
+        while not answer.exists():
+            assert time.monotonic() < deadline, f"{process} of {name} has not counted"
+            time.sleep(0.05)
+        counts = Counter(json.loads(answer.read_text()))
+        answer.unlink()
+        return counts
 
 
 def each(job: Callable[[str], object], names: Sequence[str]) -> None:
@@ -119,7 +164,3 @@ def inner_process(started) -> psutil.Process:
     """The process within the machine, of one that `Machine.start` has returned."""
     (process,) = psutil.Process(started.pid).children()
     return process
-
-
-def _bounded(line: str) -> str:
-    return f"timeout --foreground {_COMMAND_S} sh -c {quote(line)}"

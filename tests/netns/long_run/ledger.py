@@ -10,7 +10,7 @@ from itertools import pairwise
 
 from tests.netns.long_run.records import Broken, Confirmed, Duty, Found
 
-FEATURES = ("raft", "store", "files", "messages")
+FEATURES = ("raft", "store", "delayed", "files", "messages")
 
 
 class Ledger:

@@ -17,28 +17,30 @@ _ASK_AGAIN_S = 15.0
 
 @dataclass
 class Outage:
-    """Failed attempts in a row. named: by the first diagnosis that did. unexplained: the last one, if it did not."""
+    """Failed attempts in a row."""
 
     machine: str
     feature: str
-    fault: str
+    fault: str  # the words for what was injected when it began
     began_at: float
     ended_at: float = inf
-    answered_at: float = -inf
-    named: str = ""
-    unexplained: Diagnosis | None = None
+    answered_at: float = -inf  # when the commands last answered
+    named: str = ""  # the first explanation
+    unexplained: Diagnosis | None = None  # the last answer, if it had no explanation
     is_violation: bool = False
 
 
 class Outages:
-    """long: all that were long enough to ask. worked_at: by machine and feature, the begin of the last success."""
-
     def __init__(self) -> None:
-        self.fault, self.cause = "no fault", Cause()
-        self.long: list[Outage] = []
+        self.causes: list[Cause] = []  # the faults since all was last well
+        self.long: list[Outage] = []  # all that were long enough to ask
         self.violations: list[str] = []
-        self.worked_at: dict[tuple[str, str], float] = {}
+        self.worked_at: dict[tuple[str, str], float] = {}  # by machine and feature, the begin of the last success
         self._open: dict[tuple[str, str], Outage] = {}
+
+    @property
+    def fault(self) -> str:
+        return ", and ".join(cause.words for cause in self.causes) or "no fault"
 
     def attempted(self, attempt: Attempt, now: float) -> None:
         key = attempt.machine, attempt.feature
@@ -50,22 +52,27 @@ class Outages:
         outage = self._open.setdefault(key, Outage(*key, self.fault, attempt.began_at))
         if outage.unexplained and attempt.began_at > outage.answered_at and not outage.is_violation:
             outage.is_violation = True
-            said = "; ".join(map(str, outage.unexplained.complaints)) or "all is well"
+            said = "; ".join(map(str, outage.unexplained.signs)) or "all is well"
             self.violations.append(
                 f"{outage.feature} fails at {outage.machine} for {now - outage.began_at:.0f} s ({attempt.error})"
                 f" by {self.fault}, and the commands say only: {said}"
             )
 
+    def paused(self, machine: str, now: float) -> None:
+        """The program of this machine makes no attempts for a while, so nothing fails there."""
+        for key in [key for key in self._open if key[0] == machine]:
+            self._open.pop(key).ended_at = now
+
     def due(self, machine: str, now: float) -> list[Outage]:
         """The outages for which the commands have to be asked now."""
-        here = [one for one in self._open.values() if one.machine == machine and now - one.began_at > TOLERATED_S]
-        return [one for one in here if now - one.answered_at > _ASK_AGAIN_S]
+        here = [outage for outage in self._open.values() if outage.machine == machine]
+        return [outage for outage in here if now - outage.began_at > TOLERATED_S and now - outage.answered_at > _ASK_AGAIN_S]
 
     def diagnosed(self, due: list[Outage], diagnosis: Diagnosis, now: float) -> None:
         for outage in due:
-            naming = diagnosis.naming(self.cause, before=outage.named)
+            signs = diagnosis.explanation(outage.feature, self.causes)
             if outage.answered_at == -inf:
                 self.long.append(outage)
             outage.answered_at = now
-            outage.named = outage.named or naming
-            outage.unexplained = None if naming else diagnosis
+            outage.named = outage.named or "; ".join(map(str, signs))
+            outage.unexplained = None if signs else diagnosis

@@ -6,12 +6,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from random import Random
 
-ENDING_NODES = ("kill_node", "restore_node", "restore_group", "replace_member")
+ENDING_NODES = ("kill_node", "restore_node", "restore_group", "replace_member", "two_at_once")
 SPARING_NODES = (
     "kill_actor",
     "freeze_actor",
     "quarantine",
     "freeze_node",
+    "stall",
+    "full_disk",
+    "clock_step",
     "cut",
     "long_cut",
     "cut_between",

@@ -43,7 +43,13 @@ class Broken(msgspec.Struct, frozen=True, tag=True):
     what: str
 
 
-Record = Attempt | Confirmed | Found | Duty | Broken
+class Idle(msgspec.Struct, frozen=True, tag=True):
+    """The program has no use under way, and waits for an order."""
+
+    machine: str
+
+
+Record = Attempt | Confirmed | Found | Duty | Broken | Idle
 decode = msgspec.json.Decoder(Record).decode
 
 

@@ -16,19 +16,22 @@ from pathlib import Path
 from random import Random
 
 import msgspec
+import psutil
 
-from tests.netns.long_run import records
-from tests.netns.long_run.diagnosis import Cause, Diagnosis, read_nodes, read_status
+from tests.crashes import take_crashes
+from tests.netns.long_run import counts, records
+from tests.netns.long_run.diagnosis import Cause, Diagnosis, Sign, signs_of_nodes, signs_of_status
 from tests.netns.long_run.faults import Faults
 from tests.netns.long_run.features import GROUP, USES
 from tests.netns.long_run.fleet import BEHIND_ROUTERS, CERTIFICATE_S, LOG, NAMES, Fleet, each, inner_process
-from tests.netns.long_run.growth import JUDGED_S, WARM_UP_S, Growth
 from tests.netns.long_run.ledger import FEATURES, Ledger
+from tests.netns.long_run.memory import JUDGED_S, WARM_UP_S, Memory, title_of
 from tests.netns.long_run.outages import Outages
 from tests.netns.long_run.plan import KINDS, draw
 from tests.netns.machines import open_machines
 
 _PATIENCE_S = 90.0
+_ROUND_S = 300.0
 _CALM_S = 3.0
 _SAMPLE_S = 5.0
 _AGED_S = 3 * (WARM_UP_S + JUDGED_S)
@@ -36,19 +39,26 @@ _AGED_S = 3 * (WARM_UP_S + JUDGED_S)
 
 
 class Run:
-    """folder: gets the journal of the run and the logs of the nodes. say: is called with each step.
-
-    attempts: by feature and success. faults: by kind. certificates: the ends of those that each machine has had.
-    """
+    """folder: gets the journal of the run and the logs of the nodes. say: is called with each step. leaks: plant a leak."""
 
     def __init__(
-        self, folder: Path, *, seed: int, seconds: float, kinds: Sequence[str] = KINDS, say: Callable[[str], None] = print
+        self,
+        folder: Path,
+        *,
+        seed: int,
+        seconds: float,
+        kinds: Sequence[str] = KINDS,
+        leaks: bool = False,
+        say: Callable[[str], None] = print,
     ) -> None:
-        self.folder, self.seed, self._seconds, self._kinds, self._say = folder, seed, seconds, kinds, say
-        self.ledger, self.outages, self.growth = Ledger(), Outages(), Growth()
-        self.attempts: Counter[tuple[str, bool]] = Counter()
-        self.faults: Counter[str] = Counter()
-        self.certificates: defaultdict[str, set[str]] = defaultdict(set)
+        self.folder, self.seed, self._seconds, self._kinds, self._leaks, self._say = folder, seed, seconds, kinds, leaks, say
+        self.ledger, self.outages, self.memory = Ledger(), Outages(), Memory()
+        self.attempts: Counter[tuple[str, bool]] = Counter()  # by feature and success
+        self.faults: Counter[str] = Counter()  # by kind
+        self.certificates: defaultdict[str, set[str]] = defaultdict(set)  # the ends of those that each machine has had
+        self.censuses: list[counts.Census] = []
+        self._idle: set[str] = set()
+        self._has_rounds = False
         self.violations: list[str] = []
         self.began_at = time.monotonic()
         self._changed = threading.Condition()
@@ -63,7 +73,7 @@ class Run:
             ThreadPoolExecutor(2 * len(USES) + 1) as self._threads,
             open_machines(BEHIND_ROUTERS) as machines,
         ):
-            self._fleet = Fleet(machines)
+            self._fleet = Fleet(machines, leaks=self._leaks)
             self._watchers = []
             try:
                 self._guarded(self._run)
@@ -74,6 +84,7 @@ class Run:
                 for watcher in self._watchers:
                     watcher.result()
                 self._keep_logs()
+                self._check_crashes()
         return self.violations + self.outages.violations
 
     def _guarded(self, job: Callable[[], None]) -> None:
@@ -92,13 +103,16 @@ class Run:
         self._watchers = [self._threads.submit(self._guarded, job) for job in jobs]
         self._until_well()
         self.began_at = time.monotonic()
-        faults = Faults(self._fleet, self.ledger, self._announce, self._until_working)
+        faults = Faults(self._fleet, self.ledger, self._announce, self._until_well)
         for fault in draw(self.seed, self._kinds, iter(lambda: (time.monotonic() - self.began_at) / self._seconds, None)):
             time.sleep(_CALM_S)
             getattr(faults, fault.kind)(Random(fault.seed))
             self.faults[fault.kind] += 1
-            self._until_well()
-        self._settle()
+            if self.outages.causes:
+                self._until_well()
+        lasted_s = time.monotonic() - self.began_at
+        self._count_in_rounds(faults)
+        self._judge(lasted_s)
 
     # --- watching
 
@@ -114,10 +128,14 @@ class Run:
         self._note(f"VIOLATION {words}")
         self.violations.append(words)
 
-    def _announce(self, words: str, cause: Cause) -> None:
-        self._note(words)
+    def _announce(self, cause: Cause) -> None:
+        self._note(cause.words)
         with self._changed:
-            self.outages.fault, self.outages.cause = words, cause
+            self.outages.causes.append(cause)
+
+    def _check_crashes(self) -> None:
+        for crash in take_crashes():
+            self._violated(f"a role has ended by an exception: {crash}")
 
     def _read(self, name: str, program) -> None:
         for line in program.stdout:
@@ -127,7 +145,10 @@ class Run:
                 if isinstance(record, records.Attempt):
                     self.attempts[record.feature, not record.error] += 1
                     self.outages.attempted(record, time.monotonic())
-                elif not self.is_settled:
+                elif isinstance(record, records.Idle):
+                    self._idle.add(name)
+                    self.outages.paused(name, time.monotonic())
+                else:
                     self.ledger.add(record)
                 self._changed.notify_all()
 
@@ -141,17 +162,30 @@ class Run:
                     self.outages.diagnosed(due, diagnosis, time.monotonic())
 
     def _diagnose(self, name: str) -> Diagnosis:
-        status, nodes = (self._fleet.ask(name, f"majula {command} --timeout 3") for command in ("status", "nodes"))
-        text = f"{name}$ majula status\n{status[1]}{name}$ majula nodes\n{nodes[1]}"
-        self._write(text)
-        return Diagnosis(name, frozenset(NAMES) - {name}, (*read_status(name, *status), *read_nodes(*nodes)), text)
+        """As an operator would: `majula nodes` leads to the status of each degraded machine."""
+
+        def signs_at(machine: str) -> list[Sign]:
+            return signs_of_status(machine, self._fleet.ask_json(machine, "majula status --timeout 3"))
+
+        signs = signs_at(name)
+        lines = (self._fleet.ask_json(name, "majula nodes --timeout 3") or {"nodes": []})["nodes"]
+        for sign in signs_of_nodes(lines):
+            signs += [sign, *signs_at(sign.machine)] if sign.code == "degraded" else [sign]
+        listed = {line["node"] for line in lines}
+        signs += [Sign(machine, "not listed") for machine in NAMES if machine not in listed]
+        self._write(f"{name} shows: {'; '.join(map(str, signs))}")
+        return Diagnosis(name, tuple(signs), tuple(self._fleet.voters))
+
+    def _processes(self, name: str) -> list[psutil.Process]:
+        programs = [inner_process(self._programs[name])] if name in USES else []
+        return self._fleet.node_processes(name) + programs
 
     def _measure(self) -> None:
-        while not self._is_over.wait(_SAMPLE_S):
+        """Only under the faults: the rounds have more connections at a time."""
+        while not self._is_over.wait(_SAMPLE_S) and not self._has_rounds:
             for name in NAMES:
-                programs = [inner_process(self._programs[name])] if name in USES else []
-                for process in self._fleet.node_processes(name) + programs:
-                    self.growth.measure(name, process, time.monotonic())
+                for process in self._processes(name):
+                    self.memory.measure(name, process, time.monotonic())
 
     # --- after a fault
 
@@ -170,35 +204,78 @@ class Run:
         since = time.monotonic()
         self._until_working()
         working_s = time.monotonic() - since
+        self._until_clean()
+        self._note(f"  all works after {working_s:.0f} s, and the status is clean after {time.monotonic() - since:.0f} s")
+
+    def _until_clean(self) -> None:
+        deadline = time.monotonic() + _PATIENCE_S
 
         def until_clean(name: str) -> None:
-            while (diagnosis := self._diagnose(name)).complaints or diagnosis.text.count(" healthy ") != len(NAMES):
-                assert time.monotonic() < since + working_s + _PATIENCE_S, f"the status stays unclean:\n{diagnosis.text}"
+            while signs := self._diagnose(name).signs:
+                assert time.monotonic() < deadline, f"{name} goes on showing {[*map(str, signs)]}"
                 time.sleep(2)
 
         each(until_clean, NAMES)
-        self._note(f"  all works after {working_s:.0f} s, and the status is clean after {time.monotonic() - since:.0f} s")
+        with self._changed:
+            self.outages.causes.clear()
+        self._check_crashes()
         for line in json.loads(self._fleet.run("vps", "majula nodes --json"))["nodes"]:
             self.certificates[line["node"]].add(line["certificate_expires"])
 
     # --- at the end
 
-    def _settle(self) -> None:
-        self._is_over.set()
+    def _order_programs(self, meanwhile: Callable[[], None] = lambda: None) -> None:
+        """Give each program its next order, and wait until they are idle and the workers have done all jobs."""
+        self._idle.clear()
         for program in self._programs.values():
-            print("stop", file=program.stdin, flush=True)
+            print(file=program.stdin, flush=True)
+        meanwhile()
         with self._changed:
-            self._changed.wait_for(lambda: not self.ledger.lost("store") and not self.ledger.lost("messages"), _PATIENCE_S)
-            self.is_settled = True  # the following lists could lack what is confirmed from now on
-        ledger = self.ledger
-        for line in self._fleet.run("home", "cd inbox && sha256sum *.bin").splitlines():
-            ledger.add(records.Found("files", line))
-        for line in map(json.loads, self._fleet.run("vps", f"majula raft scan {GROUP} writes/ --json").splitlines()):
-            ledger.add(records.Found("raft", f"{line['key']}={line['value']}@{line['revision']}"))
-        trends = self.growth.trends()
-        self.violations += ledger.violations() + [leak for trend in trends for leak in trend.leaks()]
+            assert self._changed.wait_for(lambda: self._idle == set(USES), _ROUND_S), f"only {self._idle} have finished"
+            self._changed.wait_for(lambda: not any(map(self.ledger.lost, ("store", "delayed", "messages"))), _PATIENCE_S)
+
+    def _collect(self) -> None:
+        """Note the files and keys that are there, and delete them: they are no leak."""
+        sums = self._fleet.run("home", "cd inbox && sha256sum *.bin && rm *.bin")
+        rows = self._fleet.run("vps", f"majula raft scan {GROUP} writes/ --json")
+        self._fleet.run("vps", f"majula raft delete {GROUP} writes/ --prefix")
+        with self._changed:
+            for line in sums.splitlines():
+                self.ledger.add(records.Found("files", line))
+            for row in map(json.loads, rows.splitlines()):
+                self.ledger.add(records.Found("raft", f"{row['key']}={row['value']}@{row['revision']}"))
+
+    def _count_in_rounds(self, faults: Faults) -> None:
+        self._has_rounds = True
+        self._order_programs()
+        self._collect()
+        while not counts.is_decided(self.censuses):
+            number = len(self.censuses)
+            self._note(f"round {number} of equal work")
+            self._order_programs(meanwhile=faults.short_cut)
+            self._collect()
+            self._until_clean()
+            self.censuses.append(self._take_census())
+            (self.folder / f"census{number}.json").write_text(json.dumps(self.censuses[-1]))
+            if changed := self.censuses[-1].keys() ^ self.censuses[0].keys():
+                raise AssertionError(f"processes have ended or begun without a cause: {sorted(changed)}")
+        self.is_settled = True
+
+    def _take_census(self) -> counts.Census:
+        census = {}
+        for name in NAMES:
+            counted = {process: numbers for process in self._processes(name) if (numbers := self._fleet.count(name, process))}
+            assert len(counted) >= len({line["pid"] for line in self._fleet.roles(name)}), f"only {counted} of {name} count"
+            census |= {f"{title_of(name, process)} ({process.pid})": numbers for process, numbers in counted.items()}
+        return census
+
+    def _judge(self, lasted_s: float) -> None:
+        """lasted_s: the time under faults."""
+        ledger, trends = self.ledger, self.memory.trends()
+        self.violations += ledger.violations()
         self.violations += [f"nothing was confirmed by {feature}" for feature in FEATURES if not ledger.confirmed[feature]]
-        lasted_s = time.monotonic() - self.began_at
+        self.violations += map(str, counts.leaks(self.censuses))
+        self.violations += [leak for trend in trends for leak in trend.leaks()]
         for name in NAMES:
             if lasted_s > 2 * CERTIFICATE_S and len(self.certificates[name]) < 2:
                 self.violations.append(f"{name} has never renewed its certificate")
@@ -208,4 +285,4 @@ class Run:
     def _keep_logs(self) -> None:
         for name in NAMES:
             with suppress(FileNotFoundError):
-                shutil.copyfile(self._fleet.path(name, LOG), self.folder / f"{name}.log")
+                shutil.copyfile(self._fleet.machines[name].path(LOG), self.folder / f"{name}.log")

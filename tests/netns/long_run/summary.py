@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from math import isfinite
 
+from tests.netns.long_run.census import BLOCKS, HEAP_BYTES
 from tests.netns.long_run.ledger import FEATURES
 from tests.netns.long_run.outages import TOLERATED_S
 from tests.netns.long_run.run import Run
@@ -15,7 +16,9 @@ _TRENDS = 6
 
 def summary(run: Run, violations: list[str]) -> str:
     verdict = [f"FAILED: {one}" for one in violations] or ["passed"]
-    return "\n".join([*_uses(run), "", *_faults(run), "", *_outages(run), "", *_growth(run), "", *verdict, _repeat(run)])
+    return "\n".join(
+        [*_uses(run), "", *_faults(run), "", *_outages(run), "", *_memory(run), "", *_counts(run), "", *verdict, _repeat(run)]
+    )
 
 
 def _repeat(run: Run) -> str:
@@ -49,9 +52,20 @@ def _outages(run: Run) -> Iterator[str]:
         yield f"      {named[:150]}"
 
 
-def _growth(run: Run) -> Iterator[str]:
-    trends = run.growth.trends()
+def _memory(run: Run) -> Iterator[str]:
+    trends = run.memory.trends()
     yield f"{len(trends)} processes lived long enough to be judged. Those that grew most, by thirds of their life:"
     for unit in ("KiB", "descriptors"):
         for trend in sorted(trends, key=lambda trend: trend.thirds[unit][0] - trend.thirds[unit][-1])[:_TRENDS]:
             yield f"  {' '.join(f'{value:6.0f}' for value in trend.thirds[unit])} {unit:11} {trend.life_s:5.0f} s  {trend.name}"
+
+
+def _counts(run: Run) -> Iterator[str]:
+    if len(run.censuses) < 2:
+        return
+    first, last, rounds = run.censuses[0], run.censuses[-1], len(run.censuses) - 1
+    numbers = sum(map(len, last.values()))
+    yield f"{numbers} counts of {len(last)} processes were compared over {rounds} equal rounds. Most added, for each round:"
+    for name in (BLOCKS, HEAP_BYTES):
+        added, process = max((last[process][name] - first[process][name], process) for process in last.keys() & first.keys())
+        yield f"  {added / rounds:8.0f} {name:28}  {process}"

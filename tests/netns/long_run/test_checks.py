@@ -2,23 +2,52 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
+from collections import Counter
 from itertools import count
 
 import pytest
 
-from tests.netns.long_run.diagnosis import Cause, Complaint, Diagnosis, read_nodes, read_status
+from tests.named import REPOSITORY
+from tests.netns.long_run import census, counts
+from tests.netns.long_run.diagnosis import (
+    ABSENT,
+    NO_ANSWER,
+    ROLE_TROUBLE,
+    Cause,
+    Diagnosis,
+    Sign,
+    signs_of_nodes,
+    signs_of_status,
+)
 from tests.netns.long_run.faults import Faults
-from tests.netns.long_run.growth import Growth
 from tests.netns.long_run.ledger import Ledger
+from tests.netns.long_run.memory import Memory
 from tests.netns.long_run.outages import Outages
 from tests.netns.long_run.plan import ENDING_NODES, KINDS, draw
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found
 
-HOME_IS_GONE = Complaint("home", "unreachable", "no path leads to it")
+
+def gone(machine):
+    return Sign(machine, "unreachable")
 
 
-def at_laptop(*complaints):
-    return Diagnosis("laptop", frozenset({"vps", "home"}), complaints, "the output")
+def cut(machine):
+    return Cause(f"cut off {machine}", (machine,), ABSENT)
+
+
+def kill(role, machine="home"):
+    return Cause(f"kill {role}", (machine,), ROLE_TROUBLE, (role,))
+
+
+def full_disk(machine):
+    return Cause("fill the disk", (machine,), ("disk_full",))
+
+
+def at_laptop(*signs):
+    return Diagnosis("laptop", signs, voters=("vps", "home", "laptop"))
 
 
 def test_each_fault_happens_also_without_time_and_a_seed_repeats_them():
@@ -58,71 +87,124 @@ def test_duties_must_follow_each_other_in_the_order_of_their_tokens(later, viola
 
 
 @pytest.mark.parametrize(
-    ("complaints", "next_attempt", "violations"),
+    ("signs", "next_attempt", "violations"),
     [
-        ((HOME_IS_GONE,), (13, "timeout"), 0),
+        ((gone("home"),), (13, "timeout"), 0),
         ((), (13, "timeout"), 1),
-        ((Complaint("vps", "unreachable"),), (13, "timeout"), 1),
+        ((gone("vps"),), (13, "timeout"), 1),
         ((), (13, ""), 0),
         ((), (11, "timeout"), 0),
     ],
     ids=["named", "green", "another cause", "recovered meanwhile", "began before the answer"],
 )
-def test_failure_of_more_than_ten_seconds_needs_its_cause(complaints, next_attempt, violations):
+def test_failure_of_more_than_ten_seconds_needs_its_cause(signs, next_attempt, violations):
     outages = Outages()
-    outages.cause = Cause(("home",))
+    outages.causes.append(cut("home"))
     outages.attempted(Attempt("laptop", "calls", 0, "timeout"), 3)
     assert outages.due("laptop", 9) == outages.due("vps", 11) == []
-    outages.diagnosed(outages.due("laptop", 11), at_laptop(*complaints), 12)
+    outages.diagnosed(outages.due("laptop", 11), at_laptop(*signs), 12)
     outages.attempted(Attempt("laptop", "calls", *next_attempt), 16)
     assert len(outages.violations) == violations
 
 
 def test_cause_must_stay_named_while_the_feature_fails():
     outages = Outages()
-    outages.cause = Cause(("home",))
+    outages.causes.append(cut("home"))
     outages.attempted(Attempt("laptop", "calls", 0, "timeout"), 3)
-    outages.diagnosed(outages.due("laptop", 11), at_laptop(HOME_IS_GONE), 12)
+    outages.diagnosed(outages.due("laptop", 11), at_laptop(gone("home")), 12)
     outages.diagnosed(outages.due("laptop", 70), at_laptop(), 71)
     outages.attempted(Attempt("laptop", "calls", 72, "timeout"), 75)
     assert len(outages.violations) == 1
 
 
+def test_outage_ends_when_its_program_pauses():
+    outages = Outages()
+    outages.attempted(Attempt("laptop", "calls", 0, "timeout"), 3)
+    outages.paused("laptop", 4)
+    assert outages.due("laptop", 60) == []
+
+
+DOWN = Sign("home", "role_down", "tunnel")
+CASES = {
+    "its far end is cut off": ("calls", [cut("home")], [gone("home")], True),
+    "it is cut off itself": ("calls", [cut("laptop")], [gone("home")], True),
+    "the relay is cut off, and so its far end": ("calls", [cut("vps")], [gone("vps"), gone("home")], True),
+    "the relay is cut off, but its far end is reached": ("calls", [cut("vps")], [gone("vps")], False),
+    "a machine is absent that it does not need": ("calls", [cut("laptop")], [gone("spare")], False),
+    "no fault has hit the absent machine": ("calls", [cut("spare")], [gone("home")], False),
+    "nothing was injected": ("calls", [], [gone("home")], False),
+    "the fault cuts nobody off": ("tcp", [kill("tunnel")], [gone("home")], False),
+    "its role is down": ("tcp", [kill("tunnel")], [DOWN], True),
+    "a role is down that it does not need": ("calls", [kill("tunnel")], [DOWN], False),
+    "another role was killed": ("tcp", [kill("router")], [DOWN], False),
+    "the role was killed elsewhere": ("tcp", [kill("tunnel", "vps")], [DOWN], False),
+    "the second of two faults": ("tcp", [cut("spare"), kill("tunnel")], [gone("spare"), DOWN], True),
+    "a full disk, and a store": ("store", [full_disk("home")], [Sign("home", "disk_full", "runner")], True),
+    "a full disk, and a call": ("calls", [full_disk("home")], [Sign("home", "disk_full", "runner")], False),
+    "a full disk, and another code": ("store", [full_disk("home")], [Sign("home", "file_damaged", "runner")], False),
+    "one voter of three is absent": ("raft", [cut("home")], [gone("home")], False),
+    "its own voter has no room": ("raft", [full_disk("laptop")], [Sign("laptop", "disk_full")], False),
+    "two voters are hit": ("raft", [cut("home"), full_disk("laptop")], [gone("home"), Sign("laptop", "disk_full")], True),
+    "a voter and the spare are absent": ("raft", [cut("laptop")], [gone("home"), gone("spare")], False),
+    "its own node is down": ("raft", [Cause("kill", ("laptop",), (NO_ANSWER,))], [Sign("laptop", NO_ANSWER)], True),
+}
+
+
+@pytest.mark.parametrize(("feature", "causes", "signs", "is_explained"), CASES.values(), ids=CASES)
+def test_sign_explains_only_if_a_fault_may_have_caused_it_and_the_feature_needs_its_part(feature, causes, signs, is_explained):
+    assert bool(at_laptop(*signs).explanation(feature, causes)) == is_explained
+
+
+def test_answers_of_the_commands_are_read():
+    status = {"findings": [{"code": code, "role": "nats", "text": "away"} for code in ("bridge_failing", "nginx_as_root")]}
+    assert signs_of_status("vps", status) == [Sign("vps", "bridge_failing", "nats", "away")]
+    assert signs_of_status("vps", None) == [Sign("vps", NO_ANSWER)]
+    healths = {"vps": "degraded", "home": "unreachable", "spare": "healthy"}
+    lines = [{"node": name, "health": health, "reason": "", "is_self": name == "vps"} for name, health in healths.items()]
+    assert list(signs_of_nodes(lines)) == [gone("home")]
+
+
 @pytest.mark.parametrize(
-    ("cause", "complaints", "is_named"),
+    ("name", "sizes", "is_leak", "is_decided"),
     [
-        (Cause(("home",), ("tunnel",)), [Complaint("home", "degraded", "tunnel is quarantined")], True),
-        (Cause(("home",), ("tunnel",)), [Complaint("home", "degraded", "transfer is quarantined")], False),
-        (Cause(("home",), ("tunnel",)), [Complaint("vps", "degraded", "tunnel is quarantined: see /home/ada")], False),
-        (Cause(("home",), ("7000",)), [Complaint("laptop", "degraded", "node home cannot connect to 127.0.0.1:7000")], True),
-        (Cause(("home",)), [Complaint("home", "degraded", "a stored file is damaged")], False),
-        (Cause(("home",)), [Complaint("home", "degraded", "supervisor:root does not answer")], True),
-        (Cause(("home",), ("7000",)), [Complaint("home", "degraded", "supervisor:root does not answer")], False),
-        (Cause(("laptop",)), [HOME_IS_GONE], False),
-        (Cause(("laptop",)), [HOME_IS_GONE, Complaint("vps", "unreachable")], True),
-        (Cause(), [HOME_IS_GONE], False),
+        ("table", range(5), True, False),
+        ("table", range(13), True, True),
+        ("table", [0, 900, 900, 900, 900], False, True),
+        ("table", [0, 300, 600, 900, 1_200, 100], False, True),
+        ("table", [7, 7, 7], False, False),
+        (census.HEAP_BYTES, range(0, 13_000, 1_000), False, True),
+        (census.HEAP_BYTES, range(0, 260_000, 20_000), True, True),
     ],
+    ids=["suspect", "one a round", "a step", "compacted", "too few rounds", "noise of bytes", "bytes"],
 )
-def test_only_the_machine_or_part_that_was_hit_counts_as_the_cause(cause, complaints, is_named):
-    assert bool(at_laptop(*complaints).naming(cause)) == is_named
+def test_count_that_rises_in_every_round_is_a_leak(name, sizes, is_leak, is_decided):
+    censuses = [{"gateway": Counter({name: size})} for size in sizes]
+    assert (bool(counts.leaks(censuses)), counts.is_decided(censuses)) == (is_leak, is_decided)
 
 
-def test_machine_that_has_not_returned_yet_explains_only_the_outage_of_one_that_was_shown_as_cut_off():
-    cause = Cause(("laptop",))
-    before = at_laptop(HOME_IS_GONE, Complaint("vps", "unreachable")).naming(cause)
-    assert at_laptop(HOME_IS_GONE).naming(cause, before=before) == "still unreachable: home"
-    assert at_laptop(HOME_IS_GONE).naming(cause) == at_laptop().naming(cause, before=before) == ""
+COUNTED = """
+import json, os, signal, time
+from pathlib import Path
+from tests.netns.long_run import census
+
+census.install()
+from majula.rpc.pending import PendingCalls
+
+calls, answer = PendingCalls(), Path(os.environ[census.FOLDER_VARIABLE], str(os.getpid()))
+for number in range(3):
+    calls.take(calls.add("caller", number, "provider", 1.0).id)
+    signal.raise_signal(census.SIGNAL)
+    while not answer.exists():
+        time.sleep(0.01)
+    print(json.loads(answer.read_text()).get("majula.rpc.pending.planted"))
+    answer.unlink()
+"""
 
 
-def test_output_of_the_commands_is_read():
-    mesh = "  mesh 1 other nodes reachable, 1 unreachable: home (see `majula nodes` and `majula links`)\n"
-    assert read_status("vps", 0, "node vps: serving (pid 7)\n") == []
-    assert read_status("vps", 0, f"node vps: degraded (pid 7)\n  problem: nats: away\n{mesh}") == [
-        Complaint("vps", "degraded", "problem: nats: away"),
-        Complaint("home", "unreachable"),
-    ]
-    table = "node  health       last seen  reason\nhome  unreachable  never      no path leads to it\nvps   healthy\n"
-    assert read_nodes(0, table) == [HOME_IS_GONE]
+def test_census_counts_each_object_of_the_planted_leak(tmp_path):
+    environment = os.environ | {census.FOLDER_VARIABLE: str(tmp_path), census.LEAK_VARIABLE: "yes"}
+    said = subprocess.check_output([sys.executable, "-c", COUNTED], env=environment, cwd=REPOSITORY, text=True)
+    assert said.split() == ["1", "2", "3"]
 
 
 @pytest.mark.parametrize(
@@ -135,8 +217,8 @@ def test_output_of_the_commands_is_read():
     ids=["memory", "descriptors", "a step and peaks"],
 )
 def test_steady_growth_is_a_leak(kib, descriptors, leaks):
-    growth = Growth()
+    memory = Memory()
     for at in range(0, 600, 5):
-        growth.add(1, "router", at, kib(at), descriptors(at))
-    (trend,) = growth.trends()
+        memory.add(1, "router", at, kib(at), descriptors(at))
+    (trend,) = memory.trends()
     assert [leak.split()[-1] for leak in trend.leaks()] == leaks

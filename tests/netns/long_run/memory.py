@@ -1,4 +1,4 @@
-"""Memory and descriptors level off.
+"""The resident memory and the descriptors of all processes level off under the faults. `counts` has the finer check.
 
 The life of a process, after its warm-up, is cut into thirds. It leaks if the median rises from each third to the next. So a
 single step, as from a lazy import, and the peak of a fault do not count.
@@ -18,8 +18,8 @@ WARM_UP_S, JUDGED_S = 60.0, 180.0
 """A process is judged if it has lived for both."""
 _RISE = {"KiB": 3_072, "descriptors": 3}
 """What one third may add. Telemetry takes up to 3 MiB at once when it writes the recording of a crash."""
-_GROUPS, _GROUPS_KIB_PER_S = "host:groups", 10
-"""A Raft member keeps its keys and its last 100,000 writes. The run makes up to ten a second, and each may take 1 KiB."""
+_GROUPS, _GROUPS_KIB_PER_S = "host:groups", 3
+"""A Raft member keeps its keys. The run writes up to three a second, and each may take 1 KiB."""
 
 
 @dataclass(frozen=True)
@@ -40,15 +40,19 @@ class Trend:
         ]
 
 
-class Growth:
+def title_of(machine: str, process: psutil.Process) -> str:
+    return f"{machine}: {' '.join(process.cmdline()).strip()[-50:]}"
+
+
+class Memory:
     def __init__(self) -> None:
         self._samples: defaultdict[object, list[tuple[float, int, int]]] = defaultdict(list)
         self._names: dict[object, str] = {}
 
     def measure(self, machine: str, process: psutil.Process, now: float) -> None:
         with suppress(psutil.NoSuchProcess):
-            memory, title = process.memory_info(), " ".join(process.cmdline()).strip()[-50:]
-            self.add(process, f"{machine}: {title}", now, (memory.rss - memory.shared) >> 10, process.num_fds())
+            memory = process.memory_info()
+            self.add(process, title_of(machine, process), now, (memory.rss - memory.shared) >> 10, process.num_fds())
 
     def add(self, process: object, name: str, now: float, kib: int, descriptors: int) -> None:
         self._names[process] = name
