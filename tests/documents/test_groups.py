@@ -1,27 +1,87 @@
-"""The guides to Raft groups and elections are true."""
+"""The guides to Raft groups and elections are true. They share the three machines, and the group that the first one makes."""
 
 from __future__ import annotations
 
 import shutil
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.node_rig import free_ports
-from tests.documents.blocks import replaced
-from tests.documents.walking import document, environment_of, put_commands, walk
-from tests.named import REPOSITORY
+from tests.documents.blocks import blocks_of
+from tests.documents.machines import linked_machines
+from tests.documents.walking import Place, document, walk
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the documents is curl")
 
+WRITE_HEADER = blocks_of("""
+```console terminal=home
+$ echo "Authorization: Bearer $(majula token create --scope raft:orders --scope 'elect:*' 2> /dev/null)" > auth.header
+```
+""")
 
-@pytest.mark.parametrize("guides", [("raft", "raft-operations", "raft-backups"), ("elections",)], ids=["raft", "elections"])
-async def test_the_guide_to_groups_is_true(tmp_path: Path, here: Path, guides: tuple[str, ...]) -> None:
-    layout = here / "cluster_configs" / "raft"
-    shutil.copytree(REPOSITORY / "cluster_configs" / "raft", layout)
-    used = ["18181", "18182", "18183", "29181", "29182"]
-    replace = dict(zip(used, map(str, free_ports(len(used))), strict=True))
-    for path in layout.iterdir():
-        path.write_text(replaced(path.read_text(), replace))
-    blocks = [block for guide in guides for block in document(f"docs/guides/{guide}.md")]
-    await walk(blocks, here, environment_of(put_commands(tmp_path / "bin")), replace)
+AFTER_ELECTIONS = blocks_of("""
+Calls have followed the duty, and the former holder stands by.
+
+```console terminal=vps
+$ majula call door.open
+opened through laptop
+```
+
+```console terminal=home-2
+backup
+^C
+```
+
+A second scheduler takes over, and runs only the new task.
+
+```console terminal=laptop-2
+^C
+$ python scheduler.py
+```
+
+```console terminal=home-3
+^C
+$ majula raft put orders tasks/2 reminders > /dev/null
+```
+
+```console terminal=laptop-2
+on duty
+running reminders
+^C
+```
+
+A lock is joined by HTTP, and the leadership moves on request.
+
+```console terminal=home
+$ curl -s -H @auth.header 127.0.0.1:18080/majula/v1/elections/orders.lock.http --json '{"candidate": "me", "backed_by": "orders"}'
+{"group":"orders.lock.http",…}
+$ majula raft lead orders laptop
+members  home laptop vps
+leader   laptop
+state    laptop is leader
+```
+""")
+"""What the guides only say in words. The laptop leads at the end, so the next guide stops a leader."""
+
+
+@pytest.fixture
+def machines(tmp_path: Path, here: Path) -> Iterator[Mapping[str, Place]]:
+    """With one working directory, so that each has the programs of the guides."""
+    with linked_machines(tmp_path, "home", "laptop") as places:
+        yield {name: Place(here, place.environment) for name, place in places.items()}
+
+
+async def test_the_guides_to_groups_are_true(machines: Mapping[str, Place]) -> None:
+    home = machines["home"]
+    replace = {"18080": home.environment["PORT"], "18181": str(free_ports(1)[0])}
+    blocks = [
+        *WRITE_HEADER,
+        *document("docs/guides/raft.md"),
+        *document("docs/guides/elections.md"),
+        *AFTER_ELECTIONS,
+        *document("docs/guides/raft-operations.md"),
+        *document("docs/guides/raft-backups.md"),
+    ]
+    await walk(blocks, *home, replace, machines=machines)
