@@ -22,6 +22,14 @@ PATIENCE_S = 60
 TOLD_S = 15  # less than `tunnel.no_path_s`, after which a connection ends anyway
 
 
+def pattern_of(line: str) -> str:
+    """Of a line of output in a guide. `…` stands for any text, or alone for any lines. Columns may have any width."""
+    if line == "…":
+        return "(?:.*\n)*"
+    columns = [re.escape(column).replace("…", ".*") for column in re.split(" {2,}", line)]
+    return " {2,}".join(columns) + " *\n"
+
+
 class Reader:
     """Types the commands of the guide, and carries invites from one machine to the other.
 
@@ -43,8 +51,7 @@ class Reader:
                 command, *expected = step.splitlines()
                 more = "".join(text for start, text in self._options.items() if command.startswith(start))
                 said = self._machines[block.terminal].run(command + more, typed=self._invite)
-                lines = ("(?:.*\n)*" if line == "…" else re.escape(line).replace("…", ".*") + " *\n" for line in expected)
-                assert re.fullmatch("".join(lines), said), f"{command}:\n{said}"
+                assert re.fullmatch("".join(map(pattern_of, expected)), said), f"{command}:\n{said}"
                 self._invite = "".join(re.findall(r"mjj_\w+\n", said))
                 commands.append(command)
         return commands
