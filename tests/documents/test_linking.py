@@ -1,17 +1,22 @@
-"""The guides to linking nodes are true."""
+"""What the guides to a mesh do by hand is true. tests/netns/test_machines.py types their commands for whole machines."""
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
-
-import pytest
 
 from tests.documents.walking import document, environment_of, put_commands, walk
 
-pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the documents is curl")
+MACHINES = ("vps", "home", "laptop")
 
 
-@pytest.mark.parametrize("guide", ["identity", "mesh"])
-async def test_the_guide_is_true(tmp_path: Path, here: Path, ports: dict[str, str], guide: str) -> None:
-    await walk(document(f"docs/guides/{guide}.md"), here, environment_of(put_commands(tmp_path / "bin")), ports)
+async def test_two_nodes_link_by_a_token_and_then_get_an_authority(tmp_path: Path, here: Path, ports: dict[str, str]) -> None:
+    blocks = [*document("docs/guides/mesh.md"), *document("docs/guides/identity.md")]
+    by_hand = [block for block in blocks if block.terminal not in MACHINES]
+    await walk(by_hand, here, environment_of(put_commands(tmp_path / "bin")), ports)
+
+
+def test_the_other_guides_to_a_mesh_have_commands_only_for_the_machines() -> None:
+    """Nothing would run a block of another terminal."""
+    for guide in ("machines", "links", "signaling", "systems"):
+        terminals = {block.terminal for block in document(f"docs/guides/{guide}.md") if block.language == "console"}
+        assert terminals <= set(MACHINES), guide

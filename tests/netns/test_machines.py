@@ -1,4 +1,4 @@
-"""docs/guides/machines.md, typed on three machines."""
+"""docs/guides/machines.md and the guides that go on from it, typed on three machines."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.documents.blocks import blocks_of
+from tests.documents.blocks import Block, blocks_of
 from tests.named import REPOSITORY
 from tests.netns.machines import HOME, Machine, open_machines
 from tests.netns.needs import missing
@@ -41,7 +41,16 @@ class Reader:
         self._options = options or {}
         self._invite = ""
         parts = (REPOSITORY / f"docs/guides/{guide}.md").read_text().split("\n## ")
-        self.unread = {part.partition("\n")[0]: blocks for part in parts if (blocks := blocks_of(part))}
+        self.unread: dict[str, list[Block]] = {}
+        for part in parts:
+            if blocks := [block for block in blocks_of(part) if block.terminal in machines]:
+                self.unread[part.partition("\n")[0]] = blocks
+
+    def follow_all(self) -> None:
+        """Run every section that has commands for these machines."""
+        assert self.unread
+        for heading in list(self.unread):
+            self.follow(heading)
 
     def follow(self, heading: str) -> list[str]:
         """Run a section, compare the output, and return its commands."""
@@ -109,6 +118,11 @@ def test_three_machines_link_in_five_commands_and_a_stolen_one_is_removed_in_one
     until_listed(laptop, "routes", lambda route: route["path"] == ["laptop", "home"])
     assert echoes(session)
 
+    for guide in ("signaling", "mesh", "identity", "links"):
+        Reader(machines, guide=guide).follow_all()
+    assert re.search(r"^public +home +up +from ", home.run("majula links --node vps"), re.MULTILINE)
+    assert re.search(r"^authority +vps$", home.run("majula node identity"), re.MULTILINE)
+
     reader.follow("A sensor that only publishes")
     rule = json.loads(home.run("majula deny cellar --json"))["rules"][0]
     assert (rule["allow"], rule["deny"]) == (["publish:cellar.>"], ["register:*", "send:*", "raft:*"])
@@ -120,6 +134,7 @@ def test_three_machines_link_in_five_commands_and_a_stolen_one_is_removed_in_one
         machine.run("majula down")
     vps.run("majula up")
     reader.follow("Stop and start")
+    Reader(machines, guide="systems").follow_all()
     assert "laptop is not linked" in laptop.run("majula up")
     assert list(reader.unread) == [SITE]  # test_serve.py follows it
 
