@@ -152,6 +152,17 @@ def test_change_that_leaves_no_living_majority_is_refused():
         change(group, "b", is_voter=False)
 
 
+def test_member_with_a_new_disk_does_not_count_for_a_living_majority():
+    group = Group(*"abc")
+    group.run(2.0)
+    group.start("c", is_new_disk=True)
+    group["c"].sync_s = 0.9  # it answers, but gets its copy too slowly to be readmitted
+    leader = group["a"].core
+    group.run_until(lambda: leader.durable(1) == 2)  # the leader has heard c, and knows that the disk is new
+    with pytest.raises(Conflict, match=r"no living majority.* c$"):
+        leader.change_members("b", group.now, is_voter=False)
+
+
 def test_last_member_stays():
     with pytest.raises(Conflict, match="last member"):
         change(Group("a"), "a", is_voter=False)
