@@ -1,5 +1,5 @@
 # Each target is one line that can be pasted.
-.PHONY: setup test test-all test-systemd test-macos wine test-wine node javascript javascript-types test-long test-oldest test-newest lint types layers sim fault fault-layouts bench docs demo
+.PHONY: setup test test-all test-systemd test-macos wine test-wine node javascript javascript-types test-long test-oldest test-newest lint types layers sim fault fault-layouts bench docs site demo
 setup: ; python3 -m venv .venv && .venv/bin/pip install -q -e '.[dev,bench]'
 demo: ; .venv/bin/majula demo
 test: ; .venv/bin/python -m pytest
@@ -23,3 +23,5 @@ fault: ; .venv/bin/python -m pytest tests/actors tests/cluster
 fault-layouts: ; .venv/bin/python -m pytest tests/cluster/test_layout_faults.py -m long
 bench: ; .venv/bin/python -m benchmarks peers
 docs: ; .venv/bin/python -m tests.documents.pages
+	$(MAKE) site
+site: ; .venv/bin/python packaging/build_site.py

@@ -1,0 +1,105 @@
+# The manual as a site: Zensical's configuration. `make site` runs build_site.py, which reads this file.
+site_name: Majula
+docs_dir: pages
+site_dir: html
+use_directory_urls: false
+
+theme:
+  font: false # web fonts would come from another host
+  features: [content.code.copy, navigation.footer, navigation.prune, search.highlight]
+  palette:
+    - { media: "(prefers-color-scheme: light)", scheme: default }
+    - { media: "(prefers-color-scheme: dark)", scheme: slate }
+extra_css: [site.css]
+
+# Only what GitHub has too. With the default list, `^`, `==` or `{…}` in a sentence would be markup.
+markdown_extensions:
+  - tables
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      toc_depth: 3
+      slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } } # the anchors of GitHub
+
+# In reading order. An entry is a path from the top of the repository, or a pattern; a page's first heading is its title.
+nav:
+  - README.md
+  - Start:
+      - docs/tutorial/README.md
+      - docs/guides/machines.md
+      - docs/guides/cli.md
+      - docs/guides/console.md
+      - docs/coming-from.md
+      - docs/README.md
+  - More: [docs/tour.md, docs/guides/clusters.md, docs/guides/removing.md]
+  - Python programs:
+      - docs/guides/sdk.md
+      - docs/guides/sync.md
+      - docs/guides/topics.md
+      - docs/guides/rpc.md
+      - docs/guides/types.md
+      - docs/guides/streams.md
+      - docs/guides/messages.md
+      - docs/guides/presence.md
+      - docs/guides/middleware.md
+      - docs/guides/web-services.md
+      - docs/guides/testing.md
+      - Examples: [examples/*/README.md]
+  - Other languages:
+      - docs/guides/javascript.md
+      - docs/guides/http.md
+      - docs/guides/websocket.md
+      - docs/protocol.md
+      - docs/migration.md
+  - Stores, keys and locks:
+      - docs/guides/stores.md
+      - docs/guides/jetstream.md
+      - docs/guides/raft.md
+      - docs/guides/raft-operations.md
+      - docs/guides/raft-backups.md
+      - docs/guides/elections.md
+  - Tunnels, proxies and files:
+      - docs/guides/tunnels.md
+      - docs/guides/proxies.md
+      - docs/guides/files.md
+  - The mesh:
+      - docs/guides/mesh.md
+      - docs/guides/identity.md
+      - docs/guides/links.md
+      - docs/guides/signaling.md
+      - docs/operations/mesh.md
+      - cluster_configs/README.md
+      - docs/guides/nats.md
+      - cluster_configs/nats/README.md
+  - Operation:
+      - docs/guides/operations.md
+      - docs/guides/configuration.md
+      - docs/guides/security.md
+      - docs/guides/insight.md
+      - docs/guides/backups.md
+      - docs/guides/systems.md
+  - Reference:
+      - docs/reference/cli.md
+      - docs/reference/configuration.md
+      - docs/reference/signaling-server.md
+      - docs/reference/sdk.md
+      - docs/reference/http.md
+      - docs/reference/websocket.md
+      - docs/reference/errors.md
+      - docs/reference/exit-codes.md
+      - docs/reference/findings.md
+      - docs/reference/events.md
+      - docs/reference/metrics.md
+      - docs/reference/bounds.md
+  - Guarantees and speed:
+      - docs/promises.md
+      - docs/concepts/security.md
+      - docs/operations/faults.md
+      - docs/benchmarks.md
+  - Development:
+      - ARCHITECTURE.md
+      - Decisions: [docs/decisions/*.md]
+      - docs/conformance.md
+      - CONTRIBUTING.md
+  - CHANGELOG.md
