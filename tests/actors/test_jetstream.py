@@ -518,15 +518,16 @@ async def test_append_that_the_server_forbids_is_a_problem(tmp_path):
 
 async def test_request_that_is_cancelled_as_its_answer_arrives_ends_its_task(connection):
     """Else the loop that watches a stream goes on, and closing its store never ends."""
-    client = connection.client()
-    asking = asyncio.create_task(client.request("$JS.API.INFO", timeout=PATIENCE_S))
-    build = client._build_message
 
-    def cancelling(*message):
-        for answer in client._resp_map.values():
+    class CancellingAnswers(dict):
+        def __setitem__(self, token, answer):
+            # Before the request awaits the answer: since Python 3.12 a later callback runs only when the request has returned.
             answer.add_done_callback(lambda _: asking.cancel())
-        return build(*message)
+            super().__setitem__(token, answer)
 
-    client._build_message = cancelling
+    client = connection.client()
+    await client.request("$JS.API.INFO", timeout=PATIENCE_S)  # the first request replaces the map
+    client._resp_map = CancellingAnswers()
+    asking = asyncio.create_task(client.request("$JS.API.INFO", timeout=PATIENCE_S))
     await asyncio.wait([asking])
     assert asking.cancelled()
