@@ -31,12 +31,20 @@ _MESH = f"mesh: {{max_nodes: {_MOST_NODES}, dead_after_s: 60}}"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def rig(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
+async def mesh(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
     folder = tmp_path_factory.mktemp("floods")
-    # A router that checks thousands of signatures on a busy machine is late for its pings.
+    # A router that checks thousands of signatures on a busy machine is late for its pings, so these nodes judge by CPU time.
     async with MeshRig(folder, HUB, relays=[BA], more={"*": _MESH}, module="tests.cluster.patient_node") as started:
         yield started
-        assert [event for node in started.nodes.values() for event in node.said("child.died")] == []
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def rig(mesh: MeshRig) -> AsyncIterator[MeshRig]:
+    """The mesh of all tests here. A test fails if a process has died during it, as one does that a flood keeps from its pings."""
+    lines_before = {node: len(node.events) for node in mesh.nodes.values()}
+    yield mesh
+    for node, lines in lines_before.items():
+        assert node.said("child.died", after=lines) == [], "\n".join(node.errors)
 
 
 async def _until_router(node: NodeRig, figure: str, at_least: int) -> dict[str, Any]:
