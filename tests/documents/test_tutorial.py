@@ -4,47 +4,61 @@ from __future__ import annotations
 
 import shutil
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.cluster.homes import Home
+from tests.documents.blocks import Block
 from tests.documents.walking import document, environment_of, put_commands, walk
 from tests.named import REPOSITORY
 
-PORTS = ("18080", "18081", "29090", "18088", "18090", "18091", "18092")
+PORT = "18080"
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the documents is curl")
 
 
-async def test_the_tour_is_true(here: Path, ports: dict[str, str]) -> None:
-    commands = put_commands(here / ".venv" / "bin")
-    shutil.copytree(REPOSITORY / "cluster_configs", here / "cluster_configs")
-    config = here / "cluster_configs" / "single.yaml"
-    config.write_text(config.read_text().replace(PORTS[0], ports[PORTS[0]]))
-    await walk(document("docs/tour.md"), here, environment_of(commands), ports)
+@pytest.fixture
+def home(tmp_path: Path) -> Iterator[Home]:
+    """The reader's folders. The node of `majula up` outlives its terminal, so it is stopped here if the walk fails."""
+    home = Home(tmp_path)
+    yield home
+    home.close()
 
 
-def on_another_port(ports: dict[str, str]) -> dict[str, str]:
-    """Somebody may have the tutorial's: it is changed in the file that `init` has written."""
-    moved = f"sed s/{PORTS[0]}/{ports[PORTS[0]]}/"
-    return ports | {"majula init": f"majula init | {moved}; {moved} -i majula.yaml"}
+def tutorial() -> list[Block]:
+    """Somebody may use the default port, so `majula up` names it, and the walk replaces it."""
+    blocks = document("docs/tutorial/README.md")
+    return [block._replace(text=block.text.replace("$ majula up\n", f"$ majula up --port {PORT}\n")) for block in blocks]
 
 
-async def test_the_tutorial_is_true(tmp_path: Path, here: Path, ports: dict[str, str]) -> None:
+def environment_in(home: Home) -> dict[str, str]:
+    """`majula` is not on the path until the tutorial has installed it."""
+    folders = {name: value for name, value in home.variables.items() if name != "PATH"}
+    return environment_of(home.folder / "nothing", **folders)
+
+
+async def test_the_tutorial_is_true(tmp_path: Path, here: Path, home: Home) -> None:
     commands = put_commands(tmp_path / "bin")
-    installed = {
+    replace = {
+        PORT: str(home.port),
         "python3 -m venv .venv": f"{sys.executable} -m venv --without-pip .venv",
         ".venv/bin/pip install -q ~/majula": f"cp --remove-destination {commands}/* .venv/bin",
     }
-    await walk(document("docs/tutorial/README.md"), here, environment_of(commands), installed | on_another_port(ports))
+    await walk(tutorial(), here, environment_in(home), replace)
+    assert home.file.exists()
+    assert home.pid is None
 
 
 @pytest.mark.long  # it asks a package registry
-async def test_the_tutorial_is_true_with_the_packages_that_it_installs(tmp_path: Path, here: Path, ports: dict[str, str]) -> None:
+async def test_the_tutorial_is_true_with_the_packages_that_it_installs(tmp_path: Path, here: Path, home: Home) -> None:
     ignore = shutil.ignore_patterns(".*", "build", "*.egg-info", "__pycache__", "node_modules", "tests")
     clone = shutil.copytree(REPOSITORY, tmp_path / "majula", symlinks=True, ignore=ignore)  # to install leaves a folder there
     # pip warns of the machine's own settings, too; only errors matter.
-    replace = {"~/majula": str(clone), "pip install -q": "pip install -qqq"} | on_another_port(ports)
-    environment = environment_of(tmp_path / "bin")
+    replace = {PORT: str(home.port), "~/majula": str(clone), "pip install -q": "pip install -qqq"}
+    environment = environment_in(home)
     del environment["PYTHONPATH"]
-    await walk(document("docs/tutorial/README.md"), here, environment, replace, patience_s=600.0)
+    # pip would look for the user's settings below the new XDG_CONFIG_HOME.
+    environment.setdefault("PIP_CONFIG_FILE", str(Path.home() / ".config/pip/pip.conf"))
+    await walk(tutorial(), here, environment, replace, patience_s=600.0)
