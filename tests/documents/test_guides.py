@@ -1,4 +1,4 @@
-"""Guides to a node that runs are true. One node serves them all, one after the other: a start costs more than most pages."""
+"""Guides to a node that runs are true. They share two nodes, and run one after the other: a start costs more than most pages."""
 
 from __future__ import annotations
 
@@ -8,12 +8,16 @@ import shutil
 import signal
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
 
+import aiohttp
 import pytest
 
 import majula
+from majula.api.sdk.address import find_address
 from majula.testing import SyncNode
+from tests.cluster.homes import Home
 from tests.cluster.node_rig import NodeRig, free_ports
 from tests.cluster.shared_node import until_deserted
 from tests.documents.blocks import Block, replaced
@@ -23,9 +27,12 @@ from tests.named import REPOSITORY
 PORT = "18080"
 GUIDES = (
     "cli",  # the first: it shows all topics that have a retained value
-    *("http", "insight", "operations", "websocket"),
+    *("insight", "operations"),
+    "../../README",
+)
+GUIDES_AFTER_UP = (
     *("sdk", "sync", "topics", "rpc", "types", "streams", "messages", "middleware", "presence"),
-    *("../coming-from", "../../README"),
+    *("http", "websocket", "../coming-from"),
 )
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the guides is curl")
@@ -47,6 +54,53 @@ def environment(node: SyncNode, tmp_path: Path) -> dict[str, str]:
 async def test_the_guide_is_true(node: SyncNode, environment: dict[str, str], tmp_path: Path, guide: str) -> None:
     await until_deserted(node)
     await walk(document(f"docs/guides/{guide}.md"), tmp_path, environment, {PORT: str(node.ports[0])})
+
+
+class NodeOfUp:
+    """A user's node after `majula up`: its gateway asks for tokens."""
+
+    def __init__(self, home: Home) -> None:
+        self.port = home.port
+        self.environment = environment_of(put_commands(home.folder / "bin"))
+        self.environment |= home.variables | {"PATH": self.environment["PATH"]}
+        home.variables = self.environment
+        home.run("majula up --port $PORT")
+
+    def address(self) -> str:
+        return find_address(self.environment, uid=os.getuid()).text
+
+    async def walk(self, blocks: Sequence[Block], folder: Path) -> None:
+        await until_deserted(self)
+        await walk(blocks, folder, self.environment, {PORT: str(self.port)})
+
+
+@pytest.fixture(scope="module")
+def node_of_up(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeOfUp]:
+    with closing(Home(tmp_path_factory.mktemp("h"))) as home:
+        yield NodeOfUp(home)
+
+
+@pytest.mark.parametrize("guide", GUIDES_AFTER_UP)
+async def test_the_guide_is_true_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path, guide: str) -> None:
+    await node_of_up.walk(document(f"docs/guides/{guide}.md"), tmp_path)
+
+
+async def test_an_event_stream_begins_with_the_retained_values_if_it_asks(node_of_up: NodeOfUp) -> None:
+    url = f"http://127.0.0.1:{node_of_up.port}/majula/v1/topics/garage.door/messages"
+    async with majula.connect(node_of_up.address()) as owner, aiohttp.ClientSession() as http:
+        http.headers["Authorization"] = f"Bearer {(await owner.create_token(['*:*'])).secret}"
+        await http.post(url, json={"message": "open", "retain": True, "ack": True})
+        async with http.get(f"{url}?retained=true") as stream:
+            first = await anext(line async for line in stream.content if line.startswith(b"data: "))
+    assert first == b'data: {"method":"PUBLISH","topic":"garage.door","retained":true,"args":"open"}\n'
+
+
+async def test_a_result_is_streamed_over_a_websocket_with_json(node_of_up: NodeOfUp) -> None:
+    async with majula.connect(node_of_up.address()) as owner:
+        await owner.register("count", lambda: iter(range(100)))  # more than the first batch holds
+        token = (await owner.create_token(["call:count"])).secret
+        async with majula.connect(f"ws://127.0.0.1:{node_of_up.port}", encoding="json", token=token) as reader:
+            assert [item async for item in reader.stream("count")] == list(range(100))
 
 
 async def test_the_program_of_the_guide_to_insight_names_the_role_that_dies(

@@ -1,4 +1,4 @@
-"""The guide to JavaScript, from its text: the programs in Node.js, the page in Chromium."""
+"""The guide to JavaScript, from its text: the program in Node.js, the page in Chromium."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.javascript.runtimes import PACKAGE, ROOT, new_node_js, old_node_js
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
-LAMP, INSTALL_AND_RUN, PAGE, SERVING, WORK, RUN_WORK = (block.text for block in document("docs/guides/javascript.md"))
+LAMP, INSTALL_AND_RUN, PAGE, SERVING = (block.text for block in document("docs/guides/javascript.md"))
 INSTALL, _, RUN_LAMP = INSTALL_AND_RUN.partition("$ MAJULA_TOKEN")
 RUN_LAMP = f"$ MAJULA_TOKEN{RUN_LAMP}"
 PATIENCE_S = 60
@@ -34,7 +34,7 @@ async def guide(tmp_path_factory):
     async with Node(root / "n", node_id="node1", entry="auth: token", extra="processes: compact") as node:
         replace = {"18080": str(node.ports[0]), "8000": str(free_ports(1)[0])}
         replace = {f"{before}{old}": f"{before}{new}" for old, new in replace.items() for before in ":. "}
-        for name, text in {"lamp.mjs": LAMP, "work.mjs": WORK, "site/index.html": PAGE, "package.json": "{}"}.items():
+        for name, text in {"lamp.mjs": LAMP, "site/index.html": PAGE, "package.json": "{}"}.items():
             (folder / name).write_text(replaced(text, replace))
         environment = environment_of(put_commands(root / "bin"), MAJULA_ADDRESS=node.address())
         environment["PATH"] = os.pathsep.join([str(program.parent), environment["PATH"]])
@@ -59,8 +59,8 @@ async def play(guide, text):
         await terminal.play(f"{text}$ true\n")
 
 
-async def test_the_programs_print_what_the_guide_shows(guide):
-    await play(guide, RUN_LAMP + RUN_WORK)
+async def test_the_program_prints_what_the_guide_shows(guide):
+    await play(guide, RUN_LAMP)
 
 
 async def test_an_older_node_js_is_told_to_pass_in_the_package_ws_and_runs_with_it(guide):
