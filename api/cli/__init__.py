@@ -3,7 +3,8 @@
 Read `main` first: it names the module of each command. `start` runs it, and ends the process on Ctrl-C and write errors.
 `lazy` loads that module, or has `operations` make the command from the declaration of its operation; `commands`, written by
 `make docs`, says where that is. A command gets its common options from `requests`, which also connects to the node and asks
-it. `values` reads arguments, `output` prints answers, `exits` ends the command after an error or a signal.
+it. `values` and `numbers` read arguments, `output` prints answers, `exits` ends the command after an error or a signal.
+`help_page` gives `--help` its form.
 
 - `traffic`: pub, sub, call, send, receive. `reply`: a function that a command answers.
 - `monitoring`: clients, topics, services, events, metrics, audit.

@@ -15,6 +15,7 @@ import click
 import msgspec
 
 from majula.api.cli.config import DRY_RUN, print_warnings, show_changes
+from majula.api.cli.help_page import Command
 from majula.api.cli.output import print_table
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options, print_answer, show
 from majula.auth.operations import REMOTE_SCOPES
@@ -33,15 +34,15 @@ _TO = click.option(
     default=_ALL_NODES,
     metavar="NODE",
     shell_complete=complete_node,
-    help="Only this node, or garage-*. May be repeated. Default: every node of the mesh.",
+    help="Only for this node, or for a pattern such as 'garage-*'. May be repeated. Default: every node of the mesh.",
 )
-_REMOVE = click.option("--remove", is_flag=True, help="Withdraw it: from all nodes, or from those of --to.")
+_REMOVE = click.option("--remove", is_flag=True, help="Withdraw the access of all nodes, or of those of --to.")
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("target", metavar="[PORT]", required=False)
 @_TO
-@click.option("--add", is_flag=True, help="The nodes that have it keep it; else those of --to replace them.")
+@click.option("--add", is_flag=True, help="Add the nodes of --to to those that have access. Without it they replace them.")
 @_REMOVE
 @click.option("--yes", is_flag=True, help="Do not ask if nodes lose access.")
 @DRY_RUN
@@ -49,10 +50,10 @@ _REMOVE = click.option("--remove", is_flag=True, help="Withdraw it: from all nod
 def expose(
     options: NodeOptions, target: str | None, *, to: tuple[str, ...], add: bool, remove: bool, yes: bool, dry_run: bool
 ) -> None:
-    """Let tunnels of other nodes reach a service through this node. The node's file is changed, too.
+    """Let other nodes reach a port here, by a tunnel or `majula ssh`. The node's file is changed, too.
 
-    PORT is one of 127.0.0.1, or HOST:PORT; also a network and a range of ports, as 10.0.0.0/8:8000-8100. NODE:PORT exposes the
-    port of that node. Without --to, every node of the mesh may reach it. Without PORT: list the exposed services.
+    PORT is a port of 127.0.0.1, or HOST:PORT, or a network with a range of ports, such as 10.0.0.0/8:8000-8100. NODE:PORT exposes
+    a port of that node. Without --to, every node of the mesh may reach the port. Without PORT, it lists the exposed services.
     """
     if target is None:
         _refuse_change("PORT", to != _ALL_NODES, add, remove, dry_run)
@@ -124,7 +125,7 @@ def _matches(node: str, patterns: Sequence[str]) -> bool:
     return any(fnmatchcase(node, pattern) for pattern in patterns)
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("folder", metavar="[DIR]", required=False, type=click.Path(readable=False))
 @_TO
 @click.option("--write", is_flag=True, help="Files may also be copied into it.")
@@ -146,8 +147,8 @@ def share(
 ) -> None:
     """Let other nodes use a folder with `majula cp`. The node's file is changed, too.
 
-    Without --to, every node of the mesh may use it. Nodes that have the folder already keep it. Without DIR: list the shared
-    folders.
+    Without --to, every node of the mesh may use it. Nodes that have the folder already keep it. Without DIR, it lists the
+    shared folders.
     """
     if folder is not None:
         is_here = folder and not options.node  # an empty variable of a script must not share the working directory
@@ -163,17 +164,18 @@ def share(
     _print_entries(options, "shared", ("path", "nodes", "write", "limit_bytes", *rare), entries)
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("to", metavar="[NODE]", required=False, shell_complete=complete_node)
 @click.argument("scopes", metavar="[SCOPE]...", nargs=-1)
 @click.option("--remove", is_flag=True, help="Withdraw these scopes.")
 @DRY_RUN
 @mesh_options
 def allow(options: NodeOptions, to: str | None, scopes: tuple[str, ...], remove: bool, dry_run: bool) -> None:
-    """Give the clients of another node more scopes here. The node's file is changed, too.
+    """Give the clients of another node more rights here. The node's file is changed, too.
 
-    NODE may be a pattern such as garage-*. SCOPE is one as of tokens, such as admin:tunnels. NODE keeps its other scopes, and
-    other nodes keep theirs. Without SCOPE: list the rules, or the one for NODE. The first rule that matches a node applies.
+    NODE may be a pattern such as 'garage-*'. A SCOPE is a right, written as for tokens, such as admin:tunnels. NODE keeps its
+    other scopes, and other nodes keep theirs. Without SCOPE, it lists the rules, or the one for NODE. The first rule that matches
+    a node applies.
     """
     _refuse_scope_as_node(to)
     if to is not None and scopes:
@@ -185,7 +187,7 @@ def allow(options: NodeOptions, to: str | None, scopes: tuple[str, ...], remove:
     _print_rules(options, "" if scopes else to or "")
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("to", metavar="[NODE]", required=False, shell_complete=complete_node)
 @click.argument("scopes", metavar="[SCOPE]...", nargs=-1)
 @click.option("--remove", is_flag=True, help="Lift these denials.")
@@ -193,10 +195,11 @@ def allow(options: NodeOptions, to: str | None, scopes: tuple[str, ...], remove:
 @DRY_RUN
 @mesh_options
 def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remove: bool, yes: bool, dry_run: bool) -> None:
-    """Deny another node scopes here, whatever is allowed to it. The node's file is changed, too.
+    """Deny another node rights here, whatever is allowed to it. The node's file is changed, too.
 
-    A denial also stops what NODE offers to this node: register:* its functions, send:* its client ids, raft:* its groups. *:*
-    shuts it out, also from exposed ports and shared folders. It binds only this node. Without SCOPE: list the rules.
+    NODE and SCOPE are as for `majula allow`. A denial also stops what NODE offers to this node: 'register:*' its functions,
+    'send:*' its client ids, 'raft:*' its groups. '*:*' shuts it out, also from exposed ports and shared folders. A denial binds
+    only this node. Without SCOPE, it lists the rules.
     """
     _refuse_scope_as_node(to)
     if to is not None and scopes:

@@ -8,19 +8,28 @@ import click
 
 from majula.api.cli.config import DRY_RUN, show_changes
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.numbers import Integer, Real
 from majula.api.cli.output import print_table
 from majula.api.cli.requests import NodeOptions, mesh_options, node_options, show
 from majula.api.cli.values import read_change
 from majula.config import operations as config
 
 _SET = click.option(
-    "--set", "-s", "keys", multiple=True, metavar="KEY=VALUE", help="One key as in the file, as tcp.tls=off. May be repeated."
+    "--set",
+    "-s",
+    "keys",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Set a key of the channel, such as tcp.tls=off. May be repeated.",
 )
 
 
 @click.group(cls=LazyGroup, words="channels")
 def channels() -> None:
-    """List and change the configured channels to other nodes. `majula links` shows their state."""
+    """List and change where a node listens and which nodes it dials.
+
+    Usually `majula up --public` and `majula join` link the nodes. `majula links` shows the state of each channel.
+    """
 
 
 @channels.command("list")
@@ -53,18 +62,26 @@ def _print_channels(answer: config.ChannelsAnswer) -> None:
 @channels.command("add")
 @click.argument("type", type=click.Choice(["server", "client"]))
 @click.argument("where", metavar="ADDRESS")
-@click.option("--name", default="", help="Name of the channel. Default: made from its address.")
+@click.option("--name", default="", metavar="NAME", help="Name of the channel. Default: made from its address.")
 @click.option(
     "--protocol",
     type=click.Choice(["tcp", "kcp"], case_sensitive=False),
     help="kcp is over UDP, for paths that lose packets. Both ends need the same. Default: tcp.",
 )
-@click.option("--peer", "peer_id", default="", help="The only node accepted there. Default: any.")
-@click.option("--weight", type=click.FloatRange(0.01, 1_000), default=1.0, help="Factor for the cost of paths over this channel.")
+@click.option("--peer", "peer_id", default="", metavar="NODE", help="The only node accepted there. Default: any.")
+@click.option(
+    "--weight",
+    type=Real(0.01, 1_000),
+    metavar="FACTOR",
+    default=1.0,
+    show_default=True,
+    help="Factor for the cost of paths over this channel.",
+)
 @click.option(
     "--connections",
-    type=click.IntRange(1, 16),
+    type=Integer(1, 16),
     default=1,
+    show_default=True,
     help="Connections to one peer. Those after the first carry bulk traffic.",
 )
 @_SET
@@ -79,7 +96,10 @@ def add_channel(
     keys: tuple[str, ...],
     **more: Any,
 ) -> None:
-    """Listen for other nodes (server), or dial one (client). ADDRESS is HOST:PORT. The node's file is changed, too."""
+    """Listen for other nodes (server), or dial one (client). ADDRESS is HOST:PORT. The node's file is changed, too.
+
+    Usually `majula join` links a node to its mesh.
+    """
     entry = read_change(keys)
     if protocol and entry.setdefault("protocol", protocol) != protocol:
         raise click.UsageError("--protocol and --set name different protocols: give one of them")
@@ -96,7 +116,7 @@ def add_channel(
     multiple=True,
     required=True,
     metavar="KEY=VALUE",
-    help="One key as in the file, as weight=5; null removes it. May be repeated.",
+    help="Set a key of the channel, such as weight=5; null removes it. May be repeated.",
 )
 @DRY_RUN
 @node_options

@@ -1,4 +1,4 @@
-"""`majula cluster`: the authority of a cluster, its invites, and many nodes on one machine."""
+"""`majula cluster`: the authority of a mesh, its invites, and many nodes on one machine."""
 
 from __future__ import annotations
 
@@ -23,21 +23,27 @@ EXPIRES = click.option(
     type=Duration(lasts=True, at_least_s=60, at_most_s=31_536_000),
     default=3_600.0,
     show_default="1h",
-    help="Validity, as 2d: between one minute and one year.",
+    help="How long the invite is valid, such as 2d. From one minute to one year.",
 )
 
 
 @click.group(cls=LazyGroup, words="cluster")
 def cluster() -> None:
-    """Make a cluster, invite nodes, or run one on this machine."""
+    """Make a mesh from files, or run a whole mesh on this machine.
+
+    Usually `majula up --public HOST` begins a mesh, and `majula invite` invites a machine.
+    """
 
 
 @cluster.command("init")
 @click.argument("config", required=False, type=click.Path(path_type=Path))
 def init_cluster(config: Path | None) -> NoReturn:
-    """Make the node of the file CONFIG the authority of a new cluster. The node must not run meanwhile.
+    """Make the node of the file CONFIG the authority of a new mesh.
 
-    Default for CONFIG: ./majula.yaml, else the built-in configuration.
+    Usually `majula up --public HOST` does this.
+
+    The authority is the node that admits the others. It must not run meanwhile. Default for CONFIG: ./majula.yaml, else the
+    built-in configuration.
     """
     run_runner("authority", *file_argument(config))
 
@@ -47,10 +53,12 @@ def init_cluster(config: Path | None) -> NoReturn:
 @click.option(
     "--data",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Directory for the data of the nodes. Default: ./majula-clusters/NAME. A new directory makes a new cluster.",
+    help="Directory for the data of the nodes. Default: ./majula-clusters/NAME. A new directory makes a new mesh.",
 )
 def up(folder: Path, data: Path | None) -> NoReturn:
     """Run a node for each file *.yaml in FOLDER on this machine. Ctrl-C drains them all.
+
+    Usually a machine has one node, which `majula up` starts.
 
     The first start makes the secrets, keys and certificates that the files name. Each node uses a copy of its file below --data:
     changes at run time go to the copy, and are lost when the file in FOLDER changes. FOLDER itself is never changed. When a node
@@ -61,10 +69,15 @@ def up(folder: Path, data: Path | None) -> NoReturn:
 
 @cluster.command()
 @EXPIRES
-@click.option("--node", "node_id", default="", metavar="ID", help="Only the node with this id, or pattern, may use the invite.")
+@click.option("--node", "node_id", default="", metavar="NAME", help="Only a node with this name, or pattern, may use the invite.")
 @node_options
 def invite(options: NodeOptions, expires_in_s: float, node_id: str) -> None:
-    """Make an invite for one node, at the authority. Standard output has only the invite, which is shown once."""
+    """Make an invite for `majula node join`, at the authority.
+
+    Usually `majula invite` makes an invite, for `majula join`.
+
+    It admits one node. Standard output has only the invite, which is shown once.
+    """
     answer: identity.InviteAnswer = ask(options, identity.INVITE, identity.InviteRequest(expires_in_s, node_id))
     if options.as_json:
         print_json(answer)
@@ -87,7 +100,7 @@ def confirm(options: NodeOptions, nodes: tuple[str, ...], *, unexpired: bool) ->
     try:
         show(options, identity.CONFIRM, identity.ConfirmRequest(nodes, unexpired), _print_confirmed)
     except Conflict:
-        # A member that still runs 0.2.0 advises `cluster init`, which would begin another cluster.
+        # A member that still runs 0.2.0 advises `cluster init`, which would begin another mesh.
         with suppress(PermissionDenied):
             own: identity.IdentityAnswer = ask(options, identity.IDENTITY, identity.IdentityRequest())
             if own.mode == "authority" and not own.is_authority:

@@ -10,6 +10,7 @@ import click
 
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.node import given_or_found, run_runner
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import print_table, printable
 from majula.api.cli.requests import NodeOptions, node_options, show
 from majula.api.cli.values import read_change
@@ -30,11 +31,11 @@ def config() -> None:
 
 @config.command()
 @click.argument("file", required=False, callback=given_or_found, type=click.Path(dir_okay=False, path_type=Path))
-@click.option("--json", "as_json", is_flag=True, help="One JSON object.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
 def check(file: Path, as_json: bool) -> NoReturn:
     """Check FILE without starting a node. Prints errors, warnings, and which ports will be reachable from where.
 
-    Default: ./majula.yaml, else the file of `majula up`.
+    Default for FILE: ./majula.yaml, else the file of `majula up`.
     """
     run_runner("check", str(file), *(["--json"] if as_json else []))
 
@@ -47,7 +48,9 @@ def template(kind: str) -> NoReturn:
 
 
 @config.command("show")
-@click.option("--revision", type=click.IntRange(0), default=0, help="An earlier revision. Default: the one in force.")
+@click.option(
+    "--revision", type=Integer(0), metavar="REVISION", default=0, help="Show this earlier revision. Default: the one in force."
+)
 @click.option("--given", is_flag=True, help="Only the keys in the file, without the defaults.")
 @node_options
 def show_config(options: NodeOptions, revision: int, given: bool) -> None:
@@ -68,7 +71,7 @@ def _print_document(answer: config_operations.ConfigDocument) -> None:
 @click.argument("file", required=False, type=click.Path(dir_okay=False, path_type=Path))
 @node_options
 def diff(options: NodeOptions, file: Path | None) -> None:
-    """Show what would change if FILE were applied. Also shows what needs a restart. Without FILE: the node's own file."""
+    """Show what would change if FILE were applied. It also shows what needs a restart. Default: the node's own file."""
     if file is None:
         show(options, config_operations.RELOAD, config_operations.ReloadRequest(dry_run=True), show_changes)
     else:
@@ -78,8 +81,10 @@ def diff(options: NodeOptions, file: Path | None) -> None:
 
 @config.command()
 @click.argument("file", required=False, type=click.Path(dir_okay=False, path_type=Path))
-@click.option("--set", "-s", "keys", multiple=True, metavar="KEY=VALUE", help="One key, as log.level=debug. May be repeated.")
-@click.option("--revision", type=click.IntRange(0), default=0, help="Apply only if this revision is in force.")
+@click.option(
+    "--set", "-s", "keys", multiple=True, metavar="KEY=VALUE", help="Set one key, such as log.level=debug. May be repeated."
+)
+@click.option("--revision", type=Integer(0), metavar="REVISION", default=0, help="Apply only if this revision is in force.")
 @DRY_RUN
 @node_options
 def apply(options: NodeOptions, file: Path | None, keys: tuple[str, ...], revision: int, dry_run: bool) -> None:
@@ -104,7 +109,7 @@ def reload_file(options: NodeOptions, dry_run: bool) -> None:
 
 
 @config.command()
-@click.argument("revision", type=click.IntRange(0), default=0)
+@click.argument("revision", type=Integer(0), default=0)
 @DRY_RUN
 @node_options
 def rollback(options: NodeOptions, revision: int, dry_run: bool) -> None:

@@ -24,6 +24,7 @@ import click
 
 import majula
 from majula import findings, roles
+from majula.api.cli.help_page import Command
 from majula.api.cli.output import print_json, printable
 from majula.api.cli.requests import NodeOptions, connect, node_options, run_stoppable
 from majula.api.console_address import console_url
@@ -44,7 +45,7 @@ _POLL_S = 0.1
 _FORWARDED_PORT = 28080  # not 18080: the other machine's own node may have that
 
 
-@click.command()
+@click.command(cls=Command)
 @click.option("--no-browser", is_flag=True, help="Only print the address.")
 @node_options
 def console(options: NodeOptions, no_browser: bool) -> None:

@@ -9,6 +9,7 @@ import click
 from majula.api.cli.exits import FAILED
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.monitoring import print_events
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import print_table, printable, size
 from majula.api.cli.requests import NodeOptions, ask, mesh_options, print_answer, show
 from majula.api.cli.values import Duration
@@ -17,7 +18,10 @@ from majula.telemetry import operations as telemetry
 
 @click.group(cls=LazyGroup, words="debug")
 def debug() -> None:
-    """Inspect a role: stacks, tasks, queues, messages."""
+    """Look into a part of a node: stacks, tasks, queues, messages.
+
+    The parts of a node are its roles, such as router. `majula status` lists them.
+    """
 
 
 @debug.command()
@@ -73,7 +77,7 @@ def _print_queues(answer: telemetry.QueuesAnswer) -> None:
     show_default="5s",
     help="How long to listen, at most 60s.",
 )
-@click.option("--limit", type=click.IntRange(1, 1_024), default=256, show_default=True, help="Maximum number of messages.")
+@click.option("--limit", type=Integer(1, 1_024), default=256, show_default=True, help="Maximum number of messages.")
 @mesh_options
 def tap(options: NodeOptions, role: str, for_s: float, limit: int) -> None:
     """Record the messages of ROLE for some seconds. Payloads are never shown."""
@@ -104,7 +108,7 @@ def flight(options: NodeOptions) -> None:
 
 @click.group(cls=LazyGroup, words="log")
 def log() -> None:
-    """Change how much the roles log."""
+    """Change how much a node logs."""
 
 
 @log.command()
@@ -115,10 +119,13 @@ def log() -> None:
     "for_s",
     type=Duration(lasts=True),
     default=0.0,
-    show_default="for good",
-    help="Restore the former level after this time, as 10m.",
+    show_default="never",
+    help="Restore the former level after this time, such as 10m.",
 )
 @mesh_options
 def level(options: NodeOptions, role: str, level: telemetry.Level, for_s: float) -> None:
-    """Log messages of ROLE from LEVEL up, without a restart. The role * means every role."""
+    """Log messages of ROLE from LEVEL up, without a restart.
+
+    `majula status` lists the roles of a node. '*' means every role.
+    """
     ask(options, telemetry.LEVEL, telemetry.LevelRequest(role, level, for_s))

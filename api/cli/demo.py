@@ -25,6 +25,7 @@ import majula
 from majula import roles, system
 from majula.api.cli.control import CONTROL, ask
 from majula.api.cli.exits import Stopped, exit_on_error, unfinished
+from majula.api.cli.help_page import Command
 from majula.api.cli.requests import on_stop_signals
 from majula.errors import CallRefused, ConnectionLost, DeadlineExceeded, InternalError, InvalidRequest, Unavailable
 from majula.system import programs
@@ -39,7 +40,7 @@ _POLL_S = 0.05
 _GROUP = "settings"
 
 
-@click.command()
+@click.command(cls=Command)
 @click.option("--keep", is_flag=True, help="Keep the directory of the demo.")
 def demo(keep: bool) -> None:
     """Link two private nodes, show what they do, and stop."""

@@ -17,7 +17,9 @@ import click
 
 from majula import system
 from majula.api.cli.exits import FAILED, OK, Stopped, unfinished
+from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import print_json, print_table, printable
 from majula.api.cli.requests import (
     Ending,
@@ -47,7 +49,7 @@ _JOB = Path(programs.__file__).with_name("job.py")
 
 @click.group(cls=LazyGroup, words="elect")
 def elect() -> None:
-    """Let one of several programs be on duty."""
+    """Elect one of several programs to be on duty."""
 
 
 @elect.command("status")
@@ -74,7 +76,7 @@ def _print_candidates(answer: ElectionsAnswer) -> None:
 @click.argument("group")
 @node_options
 def give_up(options: NodeOptions, group: str) -> None:
-    """End the present duty in GROUP, at whichever node.
+    """End the present duty in GROUP, whichever node holds it.
 
     The next candidate takes over.
     """
@@ -100,7 +102,7 @@ def leave(options: NodeOptions, group: str, candidate: str) -> None:
     print_answer(options, {"group": group, "candidate": candidate}, lambda _: click.echo(text))
 
 
-class JobCommand(click.Command):
+class JobCommand(Command):
     """A command whose last argument, `command`, is a job. It refuses lines that would end with 0 and never run the job."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -118,7 +120,7 @@ class JobCommand(click.Command):
 
 
 WAIT = click.option(
-    "--wait", "wait_s", type=Duration(), help="Give up after this time, with exit code 7 if another one has it. 0 only tries."
+    "--wait", "wait_s", type=Duration(), help="Give up after this time, with exit code 7 if another still holds it. 0 tries once."
 )
 
 
@@ -128,7 +130,8 @@ WAIT = click.option(
 @click.option("--candidate", default="", metavar="NAME", help="Name in the group. Default: the client id.")
 @click.option(
     "--base-overtime-ms",
-    type=int,
+    type=Integer(),
+    metavar="MILLISECONDS",
     default=election.OVERTIME_MS,
     show_default=True,
     help="Silence after which a candidate is removed; the same for the whole group.",

@@ -11,7 +11,9 @@ from click.core import ParameterSource
 
 from majula import roles
 from majula.api.cli.cluster import EXPIRES
+from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import print_json, print_table, printable
 from majula.api.cli.requests import NodeOptions, ask, mesh_options, node_options, print_answer
 from majula.config import operations as config
@@ -22,16 +24,18 @@ from majula.operations import Operation
 _BEGIN = "begin a mesh with `majula up --public HOST`"
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("name", default="")
-@click.option("--uses", type=click.IntRange(1, 10_000), default=1, show_default=True, help="How many machines may join.")
+@click.option("--uses", type=Integer(1, 10_000), default=1, show_default=True, help="How many machines may join.")
 @EXPIRES
 @node_options
 def invite(options: NodeOptions, name: str, uses: int, expires_in_s: float) -> None:
-    """Invite a machine to the mesh of this public node.
+    """Print an invite, with which another machine joins the mesh.
 
-    NAME may be a pattern, such as 'garage-*'. Without NAME the machine chooses its name, but none that has rights of its own at
-    this node. Standard output has only the invite, which is shown once.
+    Run it where `majula up --public` began the mesh. Then run `majula join` on the other machine, and paste the invite.
+
+    NAME is the name that the machine gets, or a pattern such as 'garage-*'. Without NAME the machine chooses its name, but none
+    that has rights of its own at this node. Standard output has only the invite, which is shown once.
     """
     try:
         msgspec.convert(name, identity.InvitedNames)
@@ -81,10 +85,10 @@ def _warn_of_patterns(rules: list[dict[str, Any]], uses: int) -> None:
 
 
 @click.group(cls=LazyGroup, words="invites", invoke_without_command=True)
-@click.option("--offset", type=click.IntRange(0), default=0, help="Number of lines to skip first.")
+@click.option("--offset", type=Integer(0), default=0, help="Number of lines to skip first.")
 @mesh_options
 def invites(options: NodeOptions, offset: int) -> None:
-    """List the open invites, or revoke one. Run it at the authority."""
+    """List the open invites, or revoke one. Run it at the authority, the node that began the mesh."""
     context = click.get_current_context()
     if context.invoked_subcommand is None:
         print_answer(options, _ask_authority(options, identity.INVITES, identity.InvitesRequest(offset)), _print_invites)

@@ -14,9 +14,10 @@ import click
 
 from majula.api.cli.commands import DECLARED
 from majula.api.cli.exits import Stopped
+from majula.api.cli.help_page import Group
 
 
-class LazyGroup(click.Group):
+class LazyGroup(Group):
     """A group of commands.
 
     Args:

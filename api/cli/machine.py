@@ -9,14 +9,21 @@ from typing import Any, NoReturn
 
 import click
 
+from majula.api.cli.help_page import Command
 from majula.api.cli.node import INVITE_SOURCE, run_runner
+from majula.api.cli.numbers import PORT, Integer
 
-_SERVICE_HELP = "Install and enable a systemd unit; without root, a user's unit. On macOS and Windows: start at each login."
+_SERVICE_HELP = "Start the node at boot, by a systemd unit; without root, a user's unit. On macOS and Windows: at each login."
 
 
 def _start_options(command: Callable[..., None]) -> Callable[..., None]:
     @click.option("--name", metavar="NAME", help="Name of the node, unique in its mesh. Default: the host's name.")
-    @click.option("--port", type=click.IntRange(1, 65_535), help="Port of the gateway, on 127.0.0.1. At first 18080.")
+    @click.option(
+        "--port",
+        type=PORT,
+        metavar="PORT",
+        help="Port of 127.0.0.1 for programs and the console. Default: the present one, at first 18080.",
+    )
     @click.option("--compact", is_flag=True, help="Use fewer processes, for a small machine: sets `processes: compact`.")
     @click.option("--single", is_flag=True, help="Use one process, as always on Windows and macOS: sets `processes: single`.")
     @click.option("--service", is_flag=True, help=_SERVICE_HELP)
@@ -32,7 +39,7 @@ def _start_options(command: Callable[..., None]) -> Callable[..., None]:
     return run
 
 
-@click.command()
+@click.command(cls=Command)
 @click.option(
     "--public",
     metavar="HOST[:PORT]",
@@ -40,7 +47,9 @@ def _start_options(command: Callable[..., None]) -> Callable[..., None]:
 )
 @_start_options
 def up(**options: object) -> NoReturn:
-    """Start this machine's node in the background. The first time, write its file.
+    """Start this machine's node in the background. The first time, write its configuration file.
+
+    Without options the node stands alone. With --public it begins a mesh, and `majula invite` invites other machines.
 
     The command names the file, on Linux ~/.config/majula/majula.yaml, and returns when the node is ready. It restarts a running
     node only if an option changes something, and takes the change back if the node does not come up with it.
@@ -48,7 +57,7 @@ def up(**options: object) -> NoReturn:
     run_runner("machine", "up", json.dumps(options))
 
 
-@click.command()
+@click.command(cls=Command)
 def restart() -> NoReturn:
     """Restart the node of `up` or `join`, as after an update.
 
@@ -58,32 +67,35 @@ def restart() -> NoReturn:
     run_runner("machine", "restart", "{}")
 
 
-@click.command()
+@click.command(cls=Command)
 @click.option("--disable", is_flag=True, help="Also remove the unit of --service, so that the node does not start at boot.")
 def down(**options: object) -> NoReturn:
     """Stop the node of `up` or `join`. It keeps its files, and its place in the mesh."""
     run_runner("machine", "down", json.dumps(options))
 
 
-@click.command(context_settings={"allow_extra_args": True})
+@click.command(cls=Command, context_settings={"allow_extra_args": True})
 @INVITE_SOURCE
 @_start_options
 def join(**options: object) -> NoReturn:
     """Join a mesh with an invite, and start this machine's node.
 
-    The node has the name in the invite, if there is one. The command returns when the node is linked.
+    The command asks for the invite, which `majula invite` prints at the mesh's first node. The node gets the name in the invite,
+    if there is one. The command returns when the node is linked.
     """
     if click.get_current_context().args:  # click's own message would repeat the invite
         raise click.UsageError("other users could read an invite in an argument: run `majula join`, which asks for it")
     run_runner("machine", "join", json.dumps(options))
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("file", type=click.Path(allow_dash=True, readable=False))
 @click.option(
-    "--config", type=click.Path(exists=True, dir_okay=False), help="The file of another node than that of `up` or `join`."
+    "--config",
+    type=click.Path(exists=True, dir_okay=False),
+    help="Back up the node of this configuration file. Default: the node of `up` or `join`.",
 )
-@click.option("--without", multiple=True, metavar="NAME", help="Leave out this store or Raft group. Can be repeated.")
+@click.option("--without", multiple=True, metavar="NAME", help="Leave out this store or Raft group. May be repeated.")
 def backup(**options: object) -> NoReturn:
     """Write this machine's node into one private archive.
 
@@ -93,11 +105,13 @@ def backup(**options: object) -> NoReturn:
     run_runner("archive", "backup", json.dumps(options))
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
-@click.option("--port", type=click.IntRange(1, 65_535), help="Port of the gateway. Default: that in the archive.")
+@click.option("--port", type=PORT, metavar="PORT", help="Port of the gateway. Default: that in the archive.")
 @click.option("--service", is_flag=True, help=_SERVICE_HELP)
-@click.option("--above", type=click.IntRange(0), metavar="REVISION", help="As for `raft restore`, if a clock is or was wrong.")
+@click.option(
+    "--above", type=Integer(0), metavar="REVISION", help="Let Raft groups begin above this revision, if a clock is or was wrong."
+)
 def restore(**options: object) -> NoReturn:
     """Bring a machine back from an archive of `backup`.
 

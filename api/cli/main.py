@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 import click
 
 import majula
@@ -67,26 +69,28 @@ _MODULES = {
 """The module of this package that has a function named after the command."""
 
 _SECTIONS = {
-    "First steps": ("up", "invite", "invites", "join", "nodes", "status", "console", "restart", "down", "demo"),
+    "First steps": ("up", "invite", "join", "nodes", "status", "console", "demo"),
     "Daily jobs": ("ssh", "serve", "expose", "tunnels", "share", "ls", "cp", "transfers", "allow", "deny", "proxies"),
-    "Backups": ("backup", "restore"),
-    "Messages and calls": ("pub", "sub", "call", "reply", "send", "receive", "store", "topics", "services", "clients"),
+    "Messages and calls": ("pub", "sub", "call", "reply", "send", "receive", "store", "topics", "services", "clients", "nats"),
     "Agreement between nodes": ("raft", "elect"),
-    "The mesh": ("links", "routes", "ping", "trace", "why", "connect", "netcheck"),
+    "The mesh": ("invites", "links", "routes", "ping", "trace", "why", "connect", "netcheck"),
     "Monitoring": ("top", "events", "metrics", "audit", "log", "debug"),
+    "This machine": ("restart", "down", "backup", "restore", "config", "token", "completion"),
+    "By hand (up, invite and join do this for you)": ("init", "node", "cluster", "channels", "signaling"),
 }
-"""The headings of `--help`. All other commands follow under `_LAST_SECTION`."""
+"""The headings of `--help`, and the commands under each."""
 
-_LAST_SECTION = "Setup"
+_LAST_SECTION = "Other commands"
+"""For a command that an operation declares and `_SECTIONS` does not name yet."""
 
-_LISTS = {
-    **{words: words for words in ("allow", "audit", "clients", "events", "expose", "links", "metrics", "nodes", "routes")},
-    **{
-        words: words
-        for words in ("deny", "services", "share", "topics", "config revisions", "proxies certificates", "signaling nodes")
-    },
+_LISTING = (
+    *("allow", "audit", "clients", "deny", "events", "expose", "invites", "links", "metrics", "nodes", "routes", "services"),
+    *("share", "topics", "config revisions", "proxies certificates", "signaling nodes"),
+)
+"""Commands that list by themselves."""
+
+_LISTS = {words: words for words in _LISTING} | {
     "elect": "elect status",
-    "invites": "invites",
     "node": "nodes",
     "raft": "raft status",
     "raft members": "raft status",
@@ -97,19 +101,26 @@ _LISTS = {
 
 class _Root(LazyGroup):
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
-        at = args.index("list") if "list" in args else 0
-        if meant := _LISTS.get(" ".join(args[:at])):
-            args = [*meant.split(), *args[at + 1 :]]
+        if "list" in args:
+            at = args.index("list")
+            if listing_command := _LISTS.get(" ".join(args[:at])):
+                args = [*listing_command.split(), *args[at + 1 :]]
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        left = {name: command for name in self.list_commands(ctx) if (command := self.get_command(ctx, name))}
-        width = max(map(len, left))
-        limit = formatter.width - width - 4  # the indent and the gap
-        for heading, names in (*_SECTIONS.items(), (_LAST_SECTION, tuple(left))):
-            rows = [(name.ljust(width), left.pop(name).get_short_help_str(limit)) for name in names if name in left]
-            with formatter.section(heading):
-                formatter.write_dl(rows)
+        names = self.list_commands(ctx)
+        width = max(map(len, names))  # one column for all sections
+        placed = set(chain.from_iterable(_SECTIONS.values()))
+        others = [name for name in names if name not in placed]
+        for heading, section in (*_SECTIONS.items(), (_LAST_SECTION, others)):
+            if section:
+                with formatter.section(heading):
+                    formatter.write_dl([(name.ljust(width), self._summary(ctx, name)) for name in section])
+
+    def _summary(self, ctx: click.Context, name: str) -> str:
+        command = self.get_command(ctx, name)
+        assert command is not None, f"`_SECTIONS` names {name}, which is no command"
+        return command.get_short_help_str()
 
 
 @click.group(cls=_Root, modules=_MODULES, context_settings={"help_option_names": ["-h", "--help"]})
@@ -121,6 +132,8 @@ def main() -> None:
     server$ majula up --public HOST   # starts the first node
     server$ majula invite home        # prints an invite
     home$   majula join               # asks for it, and starts the node
+
+    A machine on its own needs only `majula up`. `majula COMMAND --help` explains a command.
     """
 
 
@@ -128,12 +141,12 @@ def main() -> None:
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(context: click.Context, shell: str) -> None:
-    """Print the completion script for SHELL. Use it so: `source <(majula completion bash)`."""
+    """Print the completion script for SHELL. Load it with `source <(majula completion bash)`."""
     from click.shell_completion import get_completion_class  # noqa: PLC0415  # for this command alone
 
-    found = get_completion_class(shell)
-    assert found is not None, "click has a class for each of the choices above"
-    click.echo(found(context.find_root().command, {}, "majula", "_MAJULA_COMPLETE").source())
+    completer = get_completion_class(shell)
+    assert completer is not None, "click has a class for each of the choices above"
+    click.echo(completer(context.find_root().command, {}, "majula", "_MAJULA_COMPLETE").source())
 
 
 if __name__ == "__main__":

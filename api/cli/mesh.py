@@ -8,6 +8,7 @@ from functools import partial
 import click
 
 from majula.api.cli.exits import NO_NODE, unfinished
+from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import (
     draw,
@@ -27,14 +28,14 @@ _WATCH = click.option("--watch", is_flag=True, help="Repeat each second until Ct
 
 
 @click.group(cls=LazyGroup, words="nodes", modules={"remove": "removing"}, invoke_without_command=True)
-@click.option("--all", "with_absent", is_flag=True, help="Also absent members, and when they were last seen.")
+@click.option("--all", "with_absent", is_flag=True, help="Also list absent members, and when they were last seen.")
 @click.option("--wide", is_flag=True, help="On a terminal too, show all columns: also version, certificate and load.")
 @_WATCH
 @mesh_options
 def nodes(options: NodeOptions, with_absent: bool, wide: bool, watch: bool) -> None:
-    """List the machines of the mesh with their health. Also the way to each, its round trip, and why it is not healthy.
+    """List the machines of the mesh with their health.
 
-    A pipe gets all columns, as with --wide.
+    It also shows the way to each, its round trip, and why it is not healthy. A pipe gets all columns, as with --wide.
     """
     if click.get_current_context().invoked_subcommand is not None:
         return
@@ -99,11 +100,14 @@ def node_row(line: routing.NodeLine) -> tuple[object, ...]:
 
 
 @click.group(cls=LazyGroup, words="links", invoke_without_command=True)
-@click.option("--peer", default="", shell_complete=complete_node, help="Only links to this node.")
+@click.option("--peer", default="", metavar="NODE", shell_complete=complete_node, help="Only links to this node.")
 @_WATCH
 @mesh_options
 def links(options: NodeOptions, peer: str, watch: bool) -> None:
-    """List the links to other nodes with their state and rates. Also round trip, loss and queue, and channels without a link."""
+    """List the links to other nodes with their state and rates.
+
+    It also shows round trip, loss and queue, and the channels that have no link.
+    """
     if click.get_current_context().invoked_subcommand is not None:
         return
     show(options, routing.LINKS, routing.LinksRequest(peer), _print_links, watch=watch)
@@ -166,7 +170,7 @@ def disconnect_link(options: NodeOptions, peer: str) -> None:
     ask(options, routing.UNLINK, routing.UnlinkRequest(peer))
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("destination", required=False, default="", shell_complete=complete_node)
 @_WATCH
 @mesh_options
@@ -193,13 +197,13 @@ def _print_routes(answer: routing.RoutesAnswer) -> None:
     )
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("names", nargs=-1, required=True, metavar="[SOURCE] TARGET", shell_complete=complete_node)
 @mesh_options
 def why(options: NodeOptions, names: tuple[str, ...]) -> None:
-    """Explain how SOURCE reaches TARGET, or what is missing. Also how to repair it. Default for SOURCE: the node that answers.
+    """Explain how SOURCE reaches TARGET, or what is missing.
 
-    The exit code is 3 if there is no path.
+    It also says how to repair that. Default for SOURCE: the node that answers. The exit code is 3 if there is no path.
     """
     if len(names) > 2:
         raise click.UsageError("give one node or two")

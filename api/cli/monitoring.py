@@ -7,7 +7,9 @@ import sys
 
 import click
 
+from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import named_values, print_json, print_table, rate, size
 from majula.api.cli.requests import (
     Ending,
@@ -25,12 +27,12 @@ from majula.rpc import operations as rpc
 from majula.telemetry import operations as telemetry
 from majula.topics import operations as topics_operations
 
-_LIMIT = click.option("--limit", type=click.IntRange(1, 1_024), default=1_024, help="Maximum number of lines.")
-_OFFSET = click.option("--offset", type=click.IntRange(0), default=0, help="Number of lines to skip first.")
+_LIMIT = click.option("--limit", type=Integer(1, 1_024), default=1_024, help="Maximum number of lines.")
+_OFFSET = click.option("--offset", type=Integer(0), default=0, help="Number of lines to skip first.")
 
 
 @click.group(cls=LazyGroup, words="clients", invoke_without_command=True)
-@click.option("--client", default="", help="Only this client.")
+@click.option("--client", default="", metavar="ID", help="Only this client.")
 @_LIMIT
 @_OFFSET
 @click.option("--watch", is_flag=True, help="Repeat each second until Ctrl-C.")
@@ -64,7 +66,7 @@ def _print_clients(answer: routing.ClientsAnswer) -> None:
     _print_rest(len(answer.clients), answer.of)
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("pattern", required=False, default="")
 @_LIMIT
 @_OFFSET
@@ -98,10 +100,10 @@ def _print_rest(shown: int, of: int) -> None:
         click.echo(f"{shown} of {of}; go on with --offset")
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("function", required=False, default="")
-@click.option("--provider", default="", help="Only functions of this client; init: of the node itself.")
-@click.option("--limit", type=click.IntRange(0), default=0, show_default="all", help="Maximum number of lines.")
+@click.option("--provider", default="", metavar="ID", help="Only functions of this client; init means the node itself.")
+@click.option("--limit", type=Integer(0), default=0, show_default="all", help="Maximum number of lines.")
 @_OFFSET
 @mesh_options
 def services(options: NodeOptions, function: str, provider: str, limit: int, offset: int) -> None:
@@ -125,10 +127,10 @@ def _print_services(answer: rpc.ServicesAnswer) -> None:
     _print_rest(len(answer.services), answer.of)
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("name", required=False, default="")
 @click.option("--follow", "-f", is_flag=True, help="Go on with new events until Ctrl-C.")
-@click.option("--limit", type=click.IntRange(1, 1_024), default=64, show_default=True, help="Maximum number of past events.")
+@click.option("--limit", type=Integer(1, 1_024), default=64, show_default=True, help="Maximum number of past events.")
 @mesh_options
 def events(options: NodeOptions, name: str, follow: bool, limit: int) -> None:
     """Show the last events of the node. NAME selects events and may be a pattern such as client.*."""
@@ -165,19 +167,19 @@ def print_events(answer: telemetry.EventsAnswer | telemetry.FlightAnswer) -> Non
     print_table(("at", "event", "role", "fields"), rows)
 
 
-@click.command()
+@click.command(cls=Command)
 @mesh_options
 def metrics(options: NodeOptions) -> None:
     """Print the metrics of the node in the Prometheus text format."""
     show(options, telemetry.METRICS, telemetry.MetricsRequest(), lambda answer: click.echo(answer.text, nl=False))
 
 
-@click.command()
-@click.option("--limit", type=click.IntRange(1, 1_024), default=100, show_default=True, help="Maximum number of entries.")
-@click.option("--before", type=click.IntRange(0), default=0, help="Only entries before this number.")
+@click.command(cls=Command)
+@click.option("--limit", type=Integer(1, 1_024), default=100, show_default=True, help="Maximum number of entries.")
+@click.option("--before", type=Integer(0), metavar="NUMBER", default=0, help="Only entries before this number.")
 @node_options
 def audit(options: NodeOptions, limit: int, before: int) -> None:
-    """Show who changed what at the node. These are the entries of the audit log."""
+    """Show who changed what at the node, from its audit log."""
     show(options, auth.AUDIT, auth.AuditRequest(before=before, limit=limit), _print_audit)
 
 

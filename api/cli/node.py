@@ -14,7 +14,9 @@ import click
 
 from majula.api.cli import control
 from majula.api.cli.exits import exit_on_error
+from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.numbers import PORT
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options
 from majula.api.cli.unit import unit_text
 from majula.api.folders import FILE_NAME, find_file
@@ -24,9 +26,6 @@ from majula.system import HAS_ALL_PARTS, needs_linux
 from majula.system.files import quoted
 from majula.system.programs import hand_over
 
-RUN_DIR = click.option(
-    "--run-dir", type=click.Path(path_type=Path), help="Run directory of the node. Default: the only node that you run."
-)
 INVITE_SOURCE = click.option(
     "--token",
     "source",
@@ -69,13 +68,18 @@ def run_runner(*words: str) -> NoReturn:
 
 @click.group(cls=LazyGroup, words="node")
 def node() -> None:
-    """Run and stop a node; manage its identity."""
+    """Run and stop a node with a file of your own; manage its key.
+
+    Usually `majula up`, `majula join` and `majula down` start and stop the node of a machine.
+    """
 
 
 @node.command("run")
 @click.argument("config", required=False, type=click.Path(path_type=Path))
 def run_node(config: Path | None) -> NoReturn:
     """Run a node in the foreground with the file CONFIG. Without CONFIG it has one gateway on 127.0.0.1:18080.
+
+    Usually `majula up` starts the node.
 
     Ctrl-C or SIGTERM drains and stops the node, a second one stops it at once. SIGHUP reads CONFIG again.
     """
@@ -85,12 +89,15 @@ def run_node(config: Path | None) -> NoReturn:
 
 
 @node.command("stop")
-@RUN_DIR
+@click.option("--run-dir", type=click.Path(path_type=Path), metavar="DIRECTORY", help="Stop the node with this run directory.")
 @click.option("--now", is_flag=True, help="Do not wait for work in flight.")
 def stop_node(run_dir: Path | None, now: bool) -> None:
-    """Drain and stop a node on this machine. It is the one that MAJULA_ADDRESS names, or the only one that you run.
+    """Drain and stop a node on this machine.
 
-    The command returns when the node has begun to stop.
+    Usually `majula down` stops the node.
+
+    Without --run-dir, the node is the one that MAJULA_ADDRESS names, else the only one that you run. The command returns when the
+    node has begun to stop.
     """
     with exit_on_error():
         socket = control.find_control_socket(run_dir, prefers_up=False)
@@ -117,6 +124,8 @@ def _config_of_unit(context: click.Context, parameter: click.Parameter, given: P
 def print_unit(config: Path, user: str) -> None:
     """Print a systemd unit for the node of CONFIG. It runs this installation of Majula in the folder of CONFIG.
 
+    Usually `majula up --service` installs a unit.
+
     Save it as /etc/systemd/system/majula.service, then run `systemctl enable --now majula`.
     """
     # Links to files stay: that of the interpreter selects its virtual environment.
@@ -130,7 +139,10 @@ def print_unit(config: Path, user: str) -> None:
 def join(address: str, config: Path | None, source: str | None) -> NoReturn:
     """Get a certificate for the node of CONFIG with an invite. ADDRESS (HOST:PORT) is the authority's gateway.
 
-    The node must not run meanwhile. The invite itself is not sent. Default for CONFIG: as for `cluster init`.
+    Usually `majula join` joins a mesh, and also starts the node.
+
+    `majula cluster invite` makes the invite, which itself is never sent. The node must not run meanwhile. Default for CONFIG:
+    ./majula.yaml, else the built-in configuration.
     """
     run_runner("join", address, *file_argument(config), *([] if source is None else ["--token", source]))
 
@@ -143,11 +155,16 @@ def forget(options: NodeOptions, node_id: str) -> None:
     ask(options, identity.FORGET, identity.ForgetRequest(node_id))
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path), default=Path("majula.yaml"))
 @click.option("--force", is_flag=True, help="Replace an existing FILE. The old one is kept beside it.")
-@click.option("--port", type=click.IntRange(1, 65_535), default=18_080, show_default=True, help="Port of the gateway.")
-@click.option("--node-id", default="", metavar="ID", help="Name of the node, unique in its mesh. Default: a new one.")
+@click.option("--port", type=PORT, metavar="PORT", default=18_080, show_default=True, help="Port of the gateway.")
+@click.option("--node-id", default="", metavar="NAME", help="Name of the node, unique in its mesh. Default: a new one.")
 def init(file: Path, force: bool, port: int, node_id: str) -> NoReturn:
-    """Write a first configuration and make the first token. The token is printed once. Default for FILE: majula.yaml."""
+    """Write a file for `majula node run`, and make the first token.
+
+    Usually `majula up` writes the file, and starts the node.
+
+    The token is printed once. Default for FILE: majula.yaml.
+    """
     run_runner("init", str(file), *(["--force"] if force else []), f"--port={port}", f"--node-id={node_id}")

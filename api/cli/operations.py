@@ -16,7 +16,9 @@ import msgspec
 from msgspec import inspect
 
 from majula.api.cli.commands import DECLARED
+from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.numbers import Integer, Real
 from majula.api.cli.output import named_values, print_fields, print_table
 from majula.api.cli.requests import NodeOptions, ask, mesh_options, show
 from majula.api.cli.values import Duration, read_value
@@ -30,7 +32,7 @@ def make_command(words: str, *, is_group: bool) -> click.Command:
     """The command of `words`, a key of `DECLARED`. A group performs its operation when no command below it is given."""
     package, _, constant = DECLARED[words].partition(":")
     operation: Operation = getattr(import_module(f"majula.{package}.operations"), constant)
-    options: dict[str, Any] = {}
+    options: dict[str, Any] = {"cls": Command}
     if is_group:
         if any(field.required for field in msgspec.structs.fields(operation.request)):
             raise TypeError(f"`majula {words}` is a group, so its operation may have no required field; choose another `cli`")
@@ -85,7 +87,18 @@ def _parameter(field: inspect.Field, note: str) -> Callable[[Callable[..., Any]]
             f"--{word}/--no-{word}" if default else f"--{word}", name, is_flag=True, default=default, help=help_text
         )
     shown = f"{default:g}s" if default and isinstance(click_type, Duration) else bool(default)
-    return click.option(f"--{word}", name, type=click_type, multiple=is_list, default=default, show_default=shown, help=help_text)
+    # Durations and choices name their values. Others would be called TEXT, or after the function that reads them.
+    value_name = None if isinstance(click_type, Duration | click.Choice) else field.name.upper()
+    return click.option(
+        f"--{word}",
+        name,
+        type=click_type,
+        metavar=value_name,
+        multiple=is_list,
+        default=default,
+        show_default=shown,
+        help=help_text,
+    )
 
 
 def _unwrap(kind: inspect.Type) -> inspect.Type:
@@ -108,11 +121,11 @@ def _parameter_type(name: str, kind: inspect.Type) -> click.ParamType[Any, Any] 
         case inspect.LiteralType(values=values):
             return click.Choice(values)
         case inspect.IntType(ge=least, le=most):
-            return click.IntRange(least, most)
+            return Integer(least, most)
         case inspect.FloatType(ge=least, le=most) if name.endswith("_s") and not name.endswith("_per_s"):
             return Duration(at_least_s=least or 0.0, at_most_s=math.inf if most is None else most)
         case inspect.FloatType(gt=above, ge=least, le=most):
-            return click.FloatRange(above if least is None else least, most, min_open=above is not None)
+            return Real(above if least is None else least, most)  # the node refuses the bound of `gt` itself
         case _:
             return _read_json
 

@@ -25,7 +25,8 @@ def password_options(command: Callable[..., Any]) -> Callable[..., Any]:
     user = click.option(
         "--user",
         default="",
-        help=f"The name that visitors give with it. Default: {DEFAULT_USER}. Without --password, the present password stays.",
+        metavar="NAME",
+        help=f"The user name of visitors. Default: {DEFAULT_USER}. Without --password, the present password stays.",
     )
     return password(user(command))
 

@@ -8,6 +8,8 @@ import sys
 import click
 
 from majula.api.cli.exits import fail, unfinished
+from majula.api.cli.help_page import Command
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import milliseconds, print_json, print_table, printable
 from majula.api.cli.requests import NodeOptions, ask, complete_node, connect, mesh_options
 from majula.api.cli.values import Duration
@@ -51,9 +53,9 @@ class PingStatistics:
         return f"{counted}; min/avg/max {found['min_ms']:.2f}/{found['avg_ms']:.2f}/{found['max_ms']:.2f} ms"
 
 
-@click.command()
+@click.command(cls=Command)
 @_TARGET
-@click.option("--count", "-c", type=click.IntRange(0), default=4, show_default=True, help="Number of pings; 0: until Ctrl-C.")
+@click.option("--count", "-c", type=Integer(0), default=4, show_default=True, help="Number of pings; 0: until Ctrl-C.")
 @click.option(
     "--interval", "-i", "interval_s", type=Duration(lasts=True), default=1.0, show_default="1s", help="Time between two pings."
 )
@@ -126,7 +128,7 @@ def _links(number: int) -> str:
     return "1 link" if number == 1 else f"{number} links"
 
 
-@click.command()
+@click.command(cls=Command)
 @_TARGET
 @_WAIT
 @mesh_options

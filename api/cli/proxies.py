@@ -9,6 +9,7 @@ import click
 from msgspec.structs import replace
 
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import milliseconds, named_values, print_table, printable
 from majula.api.cli.passwords import password_options, read_password, tell_user
 from majula.api.cli.requests import NodeOptions, ask, mesh_options, show
@@ -23,7 +24,10 @@ _SERVICE = re.compile(r"(?!localhost:|[0-9.]+:)(?P<node>[\w.-]+):(?:(?P<host>[^/
 
 @click.group(cls=LazyGroup, words="proxies", modules={"enable": "serve"})
 def proxies() -> None:
-    """Publish HTTP services by host name and path."""
+    """Publish HTTP services by host name and path.
+
+    For one service under one host name, `majula serve` is shorter.
+    """
 
 
 def _name(text: str) -> str:
@@ -42,14 +46,16 @@ def _target(text: str) -> ProxyTarget:
         url = f"http://{service['host'] or '127.0.0.1'}:{service['port']}"
         given["node"] = service["node"]
     weight = given.get("weight", "1")
-    if not weight.isdecimal():
+    if not weight.isdecimal() or not 1 <= int(weight) <= 100:
         raise click.BadParameter(f"a weight is a number from 1 to 100, not {weight!r}")
-    return ProxyTarget(url, given.get("node", ""), click.IntRange(1, 100).convert(int(weight), None, None))
+    return ProxyTarget(url, given.get("node", ""), int(weight))
 
 
 @proxies.command("set")
 @click.argument("name", type=_name)
-@click.option("--host", "hosts", multiple=True, required=True, help="A host name, or *.example.org. May be repeated.")
+@click.option(
+    "--host", "hosts", metavar="HOST", multiple=True, required=True, help="A host name, or *.example.org. May be repeated."
+)
 @click.option(
     "--to",
     "targets",
@@ -57,25 +63,31 @@ def _target(text: str) -> ProxyTarget:
     multiple=True,
     required=True,
     metavar=_TARGET,
-    help="A service, as its node sees it; default: this node, weight 1. NODE:PORT is an http service. May be repeated.",
+    help="A target: the URL of a service, as its node sees it, or NODE:PORT for plain HTTP. Without node= and weight=, it is at"
+    " this node and has weight 1. May be repeated.",
 )
-@click.option("--path", default="/", help="Serve only this path and those below it.")
+@click.option("--path", default="/", metavar="PATH", help="Serve only this path and those below it.")
 @click.option("--strip", is_flag=True, help="The service gets the path without --path.")
 @click.option(
     "--strategy",
     type=click.Choice(("least_connections", "round_robin", "client")),
     default="least_connections",
     show_default=True,
-    help="How a target is chosen. client: one address stays at one target.",
+    help="How a target is chosen. With client, each visitor's address stays at one target.",
 )
-@click.option("--check", default="", metavar="PATH", help="A healthy target answers it below 400. Default: connecting suffices.")
+@click.option(
+    "--check",
+    default="",
+    metavar="PATH",
+    help="A healthy target answers this path with a status below 400. Default: connecting suffices.",
+)
 @click.option(
     "--check-interval",
     "check_interval_s",
     type=Duration(at_least_s=0.1, at_most_s=3_600),
     default="2s",
     show_default=True,
-    help="Between the checks of a target.",
+    help="Time between two checks of a target.",
 )
 @click.option(
     "--check-timeout",
@@ -86,7 +98,11 @@ def _target(text: str) -> ProxyTarget:
     help="How long a check waits.",
 )
 @click.option(
-    "--check-failures", type=click.IntRange(1, 100), default=2, show_default=True, help="So many in a row take a target out."
+    "--check-failures",
+    type=Integer(1, 100),
+    default=2,
+    show_default=True,
+    help="So many failed checks in a row take a target out.",
 )
 @click.option(
     "--idle-timeout",
@@ -95,11 +111,17 @@ def _target(text: str) -> ProxyTarget:
     show_default=True,
     help="Silence after which a request or WebSocket is cut.",
 )
-@click.option("--network", "networks", multiple=True, help="Serve only this network, such as 10.0.0.0/8. May be repeated.")
+@click.option(
+    "--network",
+    "networks",
+    metavar="NETWORK",
+    multiple=True,
+    help="Serve only this network, such as 10.0.0.0/8. May be repeated.",
+)
 @password_options
 @click.option("--grpc", is_flag=True, help="The targets speak gRPC. Visitors reach them by HTTPS.")
 @click.option("--verify/--no-verify", default=True, help="Whether the certificate of https targets is verified. Default: it is.")
-@click.option("--tls-name", default="", help="The name in that certificate. Default: the host of the targets.")
+@click.option("--tls-name", default="", metavar="NAME", help="The name in that certificate. Default: the host of the targets.")
 @click.option("--dry-run", is_flag=True, help="Check everything, and change nothing.")
 @mesh_options
 def set_proxy(options: NodeOptions, idle_timeout: float, asks_password: bool, **fields: Any) -> None:
@@ -132,7 +154,7 @@ def set_proxy(options: NodeOptions, idle_timeout: float, asks_password: bool, **
 @click.option("--watch", is_flag=True, help="Repeat each second until Ctrl-C.")
 @mesh_options
 def list_proxies(options: NodeOptions, watch: bool) -> None:
-    """List the proxies, then their targets with health and traffic. --json has the whole entries."""
+    """List the proxies and their targets, with health and traffic. --json has the whole entries."""
     show(options, proxy.LIST, proxy.ProxiesRequest(), _print_proxies, watch=watch)
 
 

@@ -15,6 +15,7 @@ import click
 from majula.api.cli.election import WAIT, JobCommand, stand_by
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.node import run_runner
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import payload_as_json, payload_as_text, print_fields, print_json, print_table, printable, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
 from majula.api.cli.values import Duration, read_value
@@ -27,14 +28,16 @@ from majula.system.terminal import is_terminal
 from majula.wire.backup import START, pack_name, pack_part
 from majula.wire.headers import check_name
 
-_EXPECTED = click.option("--expected", type=click.IntRange(0), help="Only if the key has this revision. 0: it must not exist.")
+_EXPECTED = click.option(
+    "--expected", type=Integer(0), metavar="REVISION", help="Only if the key has this revision. 0: it must not exist."
+)
 _IF = click.option(
     "--if",
     "conditions",
-    type=(str, click.IntRange(0)),
+    type=(str, Integer(0)),
     multiple=True,
     metavar="KEY REVISION",
-    help="Only if this other key has that revision. Can be repeated.",
+    help="Only if this other key has that revision. May be repeated.",
 )
 _DUTY = click.option("--duty", type=(str, str), metavar="ELECTION TOKEN", help="Only during this duty of an election or lock.")
 _LOCAL = click.option("--local", is_flag=True, help="Answer from the nearest member, which may be behind.")
@@ -44,7 +47,10 @@ _CHANGES = ("configure", "create", "destroy", "join", "lead", "leave", "members"
 
 @click.group(cls=LazyGroup, words="raft", modules=dict.fromkeys(_CHANGES, "raft_members"))
 def raft() -> None:
-    """Read and write keys and values on which several nodes agree."""
+    """Read and write keys and values on which several nodes agree.
+
+    A GROUP is a set of nodes that keep the same keys. `majula raft create` founds one.
+    """
 
 
 @raft.command("status")
@@ -53,7 +59,7 @@ def raft() -> None:
 def status(options: NodeOptions, group: str | None) -> None:
     """Show all groups, or GROUP as one member sees it.
 
-    That is the member at --node, else the one of the node at --address, else the leader.
+    That is the member at --node, else the one at the connected node, else the leader.
     """
     if group is None:
         show(options, groups.LIST, groups.GroupsRequest(), _print_groups)
@@ -93,7 +99,7 @@ def _print_status(answer: StatusAnswer) -> None:
 @click.option("--raw", is_flag=True, help="Write bytes and text as they are, without a line end.")
 @node_options
 def get(options: NodeOptions, group: str, key: str, *, local: bool, raw: bool) -> None:
-    """Print the value of KEY. The exit code is 1 if there is none.
+    """Print the value of KEY. The exit code is 5 if there is none.
 
     --json adds its revision, and its TTL with the time that is left.
     """
@@ -191,7 +197,14 @@ def _write(options: NodeOptions, write: Callable[[Any], Awaitable[groups.WriteAn
 @click.argument("group")
 @click.argument("name")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
-@click.option("--base-overtime-ms", default=OVERTIME_MS, show_default=True, help="Silence after which a holder loses the lock.")
+@click.option(
+    "--base-overtime-ms",
+    type=Integer(),
+    metavar="MILLISECONDS",
+    default=OVERTIME_MS,
+    show_default=True,
+    help="Silence after which a holder loses the lock.",
+)
 @WAIT
 @node_options
 def lock(options: NodeOptions, group: str, name: str, command: tuple[str, ...], **settings: Any) -> None:
@@ -217,7 +230,7 @@ def scan(options: NodeOptions, group: str, prefix: str, local: bool) -> None:
 @click.argument("group")
 @click.argument("prefix", default="")
 @click.option("--new", is_flag=True, help="Leave out the present values.")
-@click.option("--after", type=click.IntRange(0), metavar="REVISION", help="Begin with the changes after this revision.")
+@click.option("--after", type=Integer(0), metavar="REVISION", help="Begin with the changes after this revision.")
 @node_options
 def watch(options: NodeOptions, group: str, prefix: str, new: bool, after: int | None) -> None:
     """Print keys that begin with PREFIX, then their changes.
@@ -282,9 +295,7 @@ async def _write_backup(options: NodeOptions, group: str, out: BinaryIO) -> int:
 @click.argument("group")
 @click.argument("source", type=click.Path(exists=True, path_type=Path))
 @click.argument("config", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option(
-    "--above", type=click.IntRange(0), metavar="REVISION", help="Begin above this revision, if a clock is or was wrong."
-)
+@click.option("--above", type=Integer(0), metavar="REVISION", help="Begin above this revision, if a clock is or was wrong.")
 @click.option("--from-group", metavar="NAME", help="The group of SOURCE, if it is to get another name.")
 def restore(group: str, source: Path, config: Path, above: int | None, from_group: str | None) -> NoReturn:
     """Found GROUP anew from a backup or a stopped member.

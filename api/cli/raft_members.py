@@ -14,6 +14,8 @@ from msgspec.structs import asdict
 
 from majula.api.cli.config import DRY_RUN, print_warnings, show_changes
 from majula.api.cli.exits import TOO_LATE
+from majula.api.cli.help_page import Command, Group
+from majula.api.cli.numbers import Integer, Real
 from majula.api.cli.output import print_json, printable
 from majula.api.cli.requests import NodeOptions, complete_node, connect, mesh_options, node_options, print_answer
 from majula.errors import InvalidRequest
@@ -33,7 +35,7 @@ _PATIENT = {"default_map": {"timeout_s": 60.0}}
 _NAMED = 8
 
 
-@click.command(context_settings=_PATIENT)
+@click.command(cls=Command, context_settings=_PATIENT)
 @click.argument("group")
 @click.argument("nodes", metavar="NODE...", nargs=-1, required=True, shell_complete=complete_node)
 @node_options
@@ -45,7 +47,7 @@ def create(options: NodeOptions, group: str, nodes: tuple[str, ...]) -> None:
     _change(options, group, lambda raft: raft.create(nodes, timeout_s=options.timeout_s))
 
 
-@click.group()
+@click.group(cls=Group)
 def members() -> None:
     """Add and remove members while the group runs.
 
@@ -78,7 +80,7 @@ def remove(options: NodeOptions, group: str, node: str) -> None:
     _change(options, group, lambda raft: raft.remove_member(node, timeout_s=options.timeout_s), node)
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("group")
 @_NODE
 @node_options
@@ -87,13 +89,27 @@ def lead(options: NodeOptions, group: str, node: str) -> None:
     _change(options, group, lambda raft: raft.lead(node, timeout_s=options.timeout_s), node)
 
 
-@click.command(context_settings=_PATIENT)
+@click.command(cls=Command, context_settings=_PATIENT)
 @click.argument("group")
 @click.argument("peers", metavar="[PEER]...", nargs=-1, shell_complete=complete_node)
 @click.option("--remove", is_flag=True, help="Delete the entry, after `members remove`. The copy stays on disk.")
-@click.option("--limit-bytes", type=int, help="Set `limit_bytes`.")
-@click.option("--heartbeat", "heartbeat_s", type=float, help="Set `heartbeat_s`.")
-@click.option("--election", "election_s", type=float, help="Set `election_s`.")
+@click.option(
+    "--limit-bytes", type=Integer(), metavar="BYTES", help="Set `limit_bytes`, the most that the keys and values may take."
+)
+@click.option(
+    "--heartbeat",
+    "heartbeat_s",
+    type=Real(),
+    metavar="SECONDS",
+    help="Set `heartbeat_s`, the time between two heartbeats of the leader.",
+)
+@click.option(
+    "--election",
+    "election_s",
+    type=Real(),
+    metavar="SECONDS",
+    help="Set `election_s`, the silence after which the members elect anew.",
+)
 @click.option("--new", is_flag=True, help="Refuse if the node has files of a former group of this name.")
 @DRY_RUN
 @mesh_options
@@ -111,7 +127,7 @@ def configure(options: NodeOptions, group: str, *, new: bool, **fields: Any) -> 
     )
 
 
-@click.command(context_settings=_PATIENT)
+@click.command(cls=Command, context_settings=_PATIENT)
 @click.argument("group")
 @click.option("--dbpath", default="", metavar="PATH", help="Directory below the node's data_dir. Default: raft/GROUP.")
 @DRY_RUN
@@ -130,7 +146,7 @@ def join(options: NodeOptions, group: str, dbpath: str, dry_run: bool) -> None:
     )
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("group")
 @DRY_RUN
 @mesh_options
@@ -145,9 +161,9 @@ def leave(options: NodeOptions, group: str, dry_run: bool) -> None:
     )
 
 
-@click.command(context_settings=_PATIENT)
+@click.command(cls=Command, context_settings=_PATIENT)
 @click.argument("group")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @DRY_RUN
 @mesh_options
 def destroy(options: NodeOptions, group: str, *, yes: bool, dry_run: bool) -> None:

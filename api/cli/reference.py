@@ -2,23 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import inspect
+from collections import Counter
+from collections.abc import Iterable, Iterator
 
 import click
 
 from majula.api.cli.exits import MEANINGS
+from majula.api.cli.help_page import CONNECTION_HEADING, connection_options, option_row, own_options
 from majula.api.cli.main import main
+
+_Row = tuple[str, str]
+"""The names of an option with its value, and what it means."""
+
+_MANY = 4
+"""An option that so many commands have with one meaning is explained once."""
 
 _HEAD = """\
 # The command line
 
-Generated from the commands by `python -m majula.api.cli.reference`.
+Generated from the commands by `python -m majula.api.cli.reference`. [The guide](../guides/cli.md) shows their use.
 
-A command uses the only node that you run on this machine; `--address` or `MAJULA_ADDRESS` names another. The token comes from
-`MAJULA_TOKEN`, or from where `--token` points (`file:PATH`, `env:NAME`, `-` for standard input). It is never an argument, because
-everybody on the machine can read those. The owner of a node needs no token on its Unix socket. `--json` prints JSON for programs.
+A DURATION is written as `90` (seconds), `500ms`, `15m`, `1h30m`, `30d` or `2w`, a SIZE as `65536`, `64KiB` or `1.5GB`.
 Control characters in texts of others are escaped.
+"""
 
+_ACCESS_NOTE = """\
+A token is never an argument, because everybody on the machine can read those.
+The owner of a node needs no token on its Unix socket.
 """
 
 _CUT_OFF = """\
@@ -41,37 +52,88 @@ The code is 0 where being stopped is the normal end:
 
 def render() -> str:
     """The whole page, Markdown."""
-    lines = [_HEAD, "## Exit codes", "", "| code | when |", "|---|---|"]
+    contexts = list(_commands_below(click.Context(main, info_name="majula")))
+    shared = _shared_rows(contexts)
+    lines = [_HEAD, *_connection_section(contexts)]
+    lines += ["## Shared options", "", "A command that has one of these names it below its description.", "", *_table(shared)]
+    lines += ["## Exit codes", "", "| code | when |", "|---|---|"]
     lines += [f"| {code} | {meaning} |" for code, meaning in MEANINGS.items()]
     lines += ["", _CUT_OFF, "## Commands", ""]
-    for words, command in _commands(main, "majula"):
-        lines += _section(words, command)
+    for context in contexts:
+        lines += _section(context, shared)
     return "\n".join(lines).rstrip() + "\n"
 
 
-def _commands(group: click.Group, *names: str) -> Iterator[tuple[str, click.Command]]:
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
+def _commands_below(parent: click.Context) -> Iterator[click.Context]:
+    """The context of each command at any depth. It has the command's words, and the defaults that the command sets."""
+    group = parent.command
+    if not isinstance(group, click.Group):
+        return
+    for name in group.list_commands(parent):
+        command = group.get_command(parent, name)
         assert command is not None, name
-        yield " ".join((*names, name)), command
-        if isinstance(command, click.Group):
-            yield from _commands(command, *names, name)
+        context = click.Context(command, parent, name, **command.context_settings)
+        yield context
+        yield from _commands_below(context)
 
 
-def _section(words: str, command: click.Command) -> list[str]:
-    usage = " ".join(command.collect_usage_pieces(click.Context(command, info_name=words)))
-    lines = [f"### {words}", "", f"`{words} {usage}`", "", *map(str.strip, (command.help or "").strip().splitlines()), ""]
-    options = [option for option in command.params if isinstance(option, click.Option) and not option.hidden]
-    if options:
-        lines += ["| option | meaning |", "|---|---|"]
-        context = click.Context(command)
-        for option in options:
-            record = option.get_help_record(context)
-            assert record is not None, option.name
-            lines.append("| `{}` | {} |".format(*(text.replace("|", "\\|") for text in record)))
-        lines.append("")
-    return lines
+def _own_rows(context: click.Context) -> list[_Row]:
+    return [option_row(option, context) for option in own_options(context.command.params)]
+
+
+def _shared_rows(contexts: Iterable[click.Context]) -> list[_Row]:
+    uses: Counter[_Row] = Counter()
+    for context in contexts:
+        uses.update(_own_rows(context))
+    shared: dict[str, _Row] = {}
+    for row, count in uses.most_common():
+        if count >= _MANY:
+            shared.setdefault(_long_name(row), row)  # one meaning for a name, because commands give only the name
+    return [shared[name] for name in sorted(shared)]
+
+
+def _long_name(row: _Row) -> str:
+    """`--node` of `-n, --node NODE`."""
+    return next(word for word in row[0].split() if word.startswith("--"))
+
+
+def _connection_section(contexts: Iterable[click.Context]) -> list[str]:
+    rows: list[_Row] = []
+    without = []
+    for context in contexts:
+        options = connection_options(context.command.params)
+        if options and not rows:
+            rows = [option_row(option, click.Context(main)) for option in options]  # without a command's own defaults
+        if not options and not isinstance(context.command, click.Group):
+            without.append(f"`{context.command_path.removeprefix('majula ')}`")
+    scope = f"Every command has these options, except those that only lead to further commands, and {', '.join(without)}."
+    return [f"## {CONNECTION_HEADING}", "", scope, "", *_table(rows), _ACCESS_NOTE]
+
+
+def _section(context: click.Context, shared: list[_Row]) -> list[str]:
+    lines = [f"### {context.command_path}", ""]
+    arguments = [piece for piece in context.command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
+    if arguments and not isinstance(context.command, click.Group):  # else the heading says it all
+        lines += [f"`{context.command_path} {' '.join(arguments)}`", ""]
+    lines += [inspect.cleandoc(context.command.help or ""), ""]
+    rows = _own_rows(context)
+    lines += _table([row for row in rows if row not in shared])
+    notes = []
+    if names := [f"`{_long_name(row)}`" for row in rows if row in shared]:
+        notes.append(f"Shared options: {', '.join(names)}.")
+    if timeout_s := (context.default_map or {}).get("timeout_s"):
+        notes.append(f"The default of `--timeout` is {timeout_s:g}.")
+    return [*lines, " ".join(notes), ""] if notes else lines
+
+
+def _table(rows: list[_Row]) -> list[str]:
+    if not rows:
+        return []
+    lines = ["| option | meaning |", "|---|---|"]
+    for row in rows:
+        names, meaning = (text.replace("|", "\\|") for text in row)
+        lines.append(f"| `{names}` | {meaning} |")
+    return [*lines, ""]
 
 
 if __name__ == "__main__":

@@ -1,20 +1,21 @@
-"""`majula nodes remove`: shut a machine out of the cluster."""
+"""`majula nodes remove`: shut a machine out of the mesh."""
 
 from __future__ import annotations
 
 import click
 import msgspec
 
+from majula.api.cli.help_page import Command
 from majula.api.cli.output import printable
 from majula.api.cli.requests import NodeOptions, complete_node, mesh_options, show
 from majula.identity.operations import REMOVE, RemoveNodeAnswer, RemoveNodeRequest
 
 
-@click.command(context_settings={"default_map": {"timeout_s": 15.0}})
+@click.command(cls=Command, context_settings={"default_map": {"timeout_s": 15.0}})
 @click.argument("name", shell_complete=complete_node)
 @mesh_options
 def remove(options: NodeOptions, name: str) -> None:
-    """Shut the node NAME out of the cluster for good. Run it at the authority.
+    """Shut the node NAME out of the mesh for good. Run it at the authority, the node that began the mesh.
 
     Its links, tunnel connections, transfers and duties end, and no node accepts its key again. Repeat the command to see
     which nodes have confirmed by then, but not after another machine has taken the name: that one would be removed too.

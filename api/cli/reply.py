@@ -13,6 +13,8 @@ from contextlib import suppress
 
 import click
 
+from majula.api.cli.help_page import Command
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import payload_as_text, printable
 from majula.api.cli.requests import Ending, NodeOptions, connect, node_options, run_stoppable
 from majula.api.cli.values import read_json
@@ -29,13 +31,15 @@ class CommandFailed(Exception):
     """The command ended with an exit code other than 0. The caller sees this name and the text."""
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("function")
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
-@click.option("--concurrency", type=click.IntRange(1, 1_024), default=8, show_default=True, help="Commands at one time.")
+@click.option(
+    "--concurrency", type=Integer(1, 1_024), default=8, show_default=True, help="How many commands may run at one time."
+)
 @click.option("--note", default="", help="Description of the function, for `majula services`.")
 @click.option("--raw", is_flag=True, help="Answer with the bytes as they are, without looking for JSON.")
-@click.option("--client-id", default="", help="Client id to connect with. Default: made by the gateway.")
+@click.option("--client-id", default="", metavar="ID", help="Client id to connect with. Default: made by the gateway.")
 @node_options
 def reply(
     options: NodeOptions, function: str, command: tuple[str, ...], *, concurrency: int, note: str, raw: bool, client_id: str

@@ -13,7 +13,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
-from functools import wraps
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
 
 import click
@@ -21,6 +21,8 @@ import msgspec
 
 from majula.api.cli import control
 from majula.api.cli.exits import OK, TOO_LATE, Stopped, exit_on_error, unfinished
+from majula.api.cli.help_page import ConnectionOption
+from majula.api.cli.numbers import Real
 from majula.api.cli.output import CLEAR_SCREEN, draw, print_json, printable
 from majula.api.cli.values import read_line
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError
@@ -37,6 +39,8 @@ T = TypeVar("T")
 
 _COMPLETION_S = 1.0
 """A shell waits for the completion: a node that does not answer at once completes nothing."""
+
+_connection_option = partial(click.option, cls=ConnectionOption)
 
 
 class NodeOptions(NamedTuple):
@@ -57,28 +61,38 @@ class NodeOptions(NamedTuple):
 def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add `--address`, `--token`, `--ca`, `--timeout` and `--json`. The command gets them as its first argument, `options`."""
 
-    @click.option(
+    @_connection_option(
         "--address",
         "-a",
         envvar="MAJULA_ADDRESS",
-        help="unix:/path, majula://host:port, ws://host:port ...; default: the only node that you run here.",
+        metavar="ADDRESS",
+        help="The node to connect to, such as unix:PATH, majula://HOST:PORT or ws://HOST:PORT. Default: MAJULA_ADDRESS, else the"
+        " running node of `majula up` or `join`, else the only node that you run on this machine.",
     )
-    @click.option(
+    @_connection_option(
         "--token",
         "token_from",
         metavar="SOURCE",
         help="Where the token is: file:PATH, env:NAME, or - for standard input. Default: MAJULA_TOKEN.",
     )
-    @click.option(
+    @_connection_option(
         "--ca",
         "ca_file",
         envvar="MAJULA_CA",
         metavar="FILE",
         default="",
-        help="PEM file of the authorities that may have signed the node's certificate. Default: MAJULA_CA, or the system's.",
+        help="PEM file of the authorities that may have signed the node's certificate. Default: MAJULA_CA, else the system's.",
     )
-    @click.option("--timeout", "timeout_s", type=click.FloatRange(0.01, 3_600), default=10.0, show_default=True, help="Seconds.")
-    @click.option("--json", "as_json", is_flag=True, help="Print JSON: one object, or one a line.")
+    @_connection_option(
+        "--timeout",
+        "timeout_s",
+        type=Real(0.01, 3_600),
+        metavar="SECONDS",
+        default=10.0,
+        show_default=True,
+        help="How long to wait for the connection, and for each answer.",
+    )
+    @_connection_option("--json", "as_json", is_flag=True, help="Print JSON: one object, or one on each line.")
     @wraps(command)
     def run(address: str | None, token_from: str | None, ca_file: str, timeout_s: float, as_json: bool, **more: Any) -> Any:
         with exit_on_error():
@@ -96,7 +110,7 @@ def mesh_options(command: Callable[..., Any]) -> Callable[..., Any]:
         default="",
         metavar="NODE",
         shell_complete=complete_node,
-        help="Ask this node of the mesh, through the one at --address. Default: the one at --address.",
+        help="Pass the request on to this node of the mesh. Default: the connected node handles it.",
     )
     @node_options
     @wraps(command)

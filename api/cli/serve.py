@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from majula.api.cli.config import print_warnings
 from majula.api.cli.exits import FAILED, TOO_LATE, unfinished
+from majula.api.cli.help_page import Command
 from majula.api.cli.output import printable
 from majula.api.cli.passwords import password_options, read_password, tell_user
 from majula.api.cli.requests import NodeOptions, complete_node, connect, mesh_options, node_options, print_answer
@@ -41,7 +42,7 @@ def _listener(text: str) -> str:
     return f"[::]:{text.removeprefix(':')}" if re.fullmatch(r":?[0-9]+", text) else text
 
 
-@click.command()
+@click.command(cls=Command)
 @click.option(
     "--acme",
     "email",
@@ -50,8 +51,18 @@ def _listener(text: str) -> str:
 )
 @click.option("--acme-directory", "directory", metavar="URL", help="The ACME directory of another authority than Let's Encrypt.")
 @click.option("--acme-ca", metavar="FILE", type=os.path.abspath, help="PEM file that the directory is verified with.")
-@click.option("--http", type=_listener, metavar="[IP:]PORT", help="Default: the present one, or 80 of IPv4 and IPv6.")
-@click.option("--https", type=_listener, metavar="[IP:]PORT", help="Default: the present one, or 443 of IPv4 and IPv6.")
+@click.option(
+    "--http",
+    type=_listener,
+    metavar="[IP:]PORT",
+    help="Where to listen for HTTP. Default: the present address, else port 80 of IPv4 and IPv6.",
+)
+@click.option(
+    "--https",
+    type=_listener,
+    metavar="[IP:]PORT",
+    help="Where to listen for HTTPS. Default: the present address, else port 443 of IPv4 and IPv6.",
+)
 @mesh_options
 @unfinished()
 def enable(options: NodeOptions, http: str | None, https: str | None, acme_ca: str | None, **acme: str | None) -> None:
@@ -131,12 +142,14 @@ def _service(text: str) -> str:
     return f"{'127.0.0.1' if found['host'] in (None, 'localhost') else found['host']}:{int(found['port'])}"
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("service", metavar="[PORT]", type=_service, required=False)
 @click.option(
     "--at", default="", metavar="NODE", shell_complete=complete_node, help="The node that visitors reach. Default: this one."
 )
-@click.option("--host", required=True, type=_host, help="The host name. It must lead to that node.")
+@click.option(
+    "--host", required=True, type=_host, metavar="HOST", help="The host name of the site. It must lead to the node of --at."
+)
 @password_options
 @click.option("--remove", is_flag=True, help="Remove the site, and withdraw the port if it was exposed for it alone.")
 @click.option(
@@ -154,7 +167,7 @@ def serve(
 ) -> None:
     """Publish a web service under a host name, and print its URL.
 
-    PORT is one of 127.0.0.1, or IP:PORT. It is exposed to the node of --at, which needs `majula proxies enable` and
+    PORT is a port of 127.0.0.1, or IP:PORT. It is exposed to the node of --at, which needs `majula proxies enable` and
     `majula allow THIS_NODE serve:HOST`. The site stays after this command. Repeating it keeps the password.
     """
     if remove:

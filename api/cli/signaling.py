@@ -8,6 +8,7 @@ from typing import NoReturn
 import click
 
 from majula.api.cli.control import find_server
+from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.node import run_runner
 from majula.api.cli.output import milliseconds, print_fields, print_table, printable, share, size
@@ -24,13 +25,18 @@ _NATS = {
 
 @click.group(cls=LazyGroup, words="signaling")
 def signaling() -> None:
-    """Run a signaling server for nodes behind NATs; list its nodes."""
+    """Run a signaling server for nodes behind NATs; list its nodes.
+
+    Usually the node of `majula up --public HOST` is the signaling server of its mesh.
+    """
 
 
 @signaling.command("run")
 @click.argument("file", required=False, type=click.Path(path_type=Path))
 def run_server(file: Path | None) -> NoReturn:
     """Run a signaling server in the foreground. Without FILE it listens on 127.0.0.1:8080.
+
+    Usually the node of `majula up --public HOST` is the signaling server of its mesh.
 
     `majula config template signaling` prints a FILE with every setting.
     """
@@ -72,10 +78,13 @@ def _print_nodes(answer: operations.RegisteredAnswer) -> None:
     )
 
 
-@click.command()
+@click.command(cls=Command)
 @mesh_options
 def netcheck(options: NodeOptions) -> None:
-    """Measure whether UDP passes, and the node's kind of NAT. The node needs a `signaling_server`."""
+    """Measure whether UDP passes, and the node's kind of NAT.
+
+    The node needs a signaling server: it has one after `majula join`, or by the key `signaling_server`.
+    """
     show(options, operations.NETCHECK, operations.NetcheckRequest(), _print_netcheck)
 
 
@@ -94,7 +103,7 @@ def _print_netcheck(answer: operations.NetcheckAnswer) -> None:
     )
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("target", metavar="NODE", shell_complete=complete_node)
 @mesh_options
 def connect(options: NodeOptions, target: str) -> None:

@@ -21,6 +21,7 @@ from urllib.parse import unquote
 import click
 
 from majula.api.cli.exits import FAILED, unfinished
+from majula.api.cli.help_page import Command
 from majula.api.cli.requests import NodeOptions, ask, complete_node, connect, node_options, on_stop_signals, print_answer
 from majula.api.cli.ssh_config import (
     FDPASS,
@@ -119,7 +120,7 @@ def read_login(words: Sequence[str]) -> Login:
     return Login(found["node"], behind, port, options, command)
 
 
-class _SshCommand(click.Command):
+class _SshCommand(Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """End our options at the first of ssh: click would find its own `-a` in `-oBatchMode=yes`."""
         ours = {name: one for one in self.get_params(ctx) if isinstance(one, click.Option) for name in one.opts}

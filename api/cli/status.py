@@ -16,7 +16,7 @@ import msgspec
 import majula
 from majula import findings, roles
 from majula.api.cli import control
-from majula.api.cli.node import RUN_DIR
+from majula.api.cli.help_page import Command
 from majula.api.cli.output import CLEAR_SCREEN, draw, paragraph, print_json, printable, seconds, size, table, terminal_columns
 from majula.api.cli.requests import NodeOptions, ask, mesh_options
 from majula.findings import Finding
@@ -28,16 +28,18 @@ _WATCH_S = 1.0
 _COLUMNS = ("role", "state", "pid", "up", "restarts", "queue", "last reason")
 
 
-@click.command()
-@RUN_DIR
+@click.command(cls=Command)
+@click.option("--run-dir", type=click.Path(path_type=Path), metavar="DIRECTORY", help="Ask the node with this run directory.")
 @click.option("--wide", is_flag=True, help="On a terminal too, print what a pipe gets: all problems in one line.")
 @click.option("--watch", is_flag=True, help="Repeat each second until Ctrl-C.")
 @mesh_options
 def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) -> None:
-    """Show what is wrong with a node, and its roles. Also their restarts and queues, links, and clients that do not read.
+    """Show whether a node is well, and what is wrong with it.
 
-    The node is the one that MAJULA_ADDRESS names, or the only one that you run. On this machine it answers also while its
-    gateways are dead. With --node or --address, and on another machine, it is asked through a gateway.
+    It lists the node's problems, its links, the clients that do not read, and its parts (roles) with their restarts and queues.
+
+    A node on this machine answers also while its gateways are dead. With --node or --address, and on another machine, it is asked
+    through a gateway.
     """
     source = click.get_current_context().get_parameter_source("address")
     is_remote = bool(options.node) or source is click.core.ParameterSource.COMMANDLINE

@@ -17,6 +17,7 @@ import msgspec
 from majula.api.cli.config import DRY_RUN, show_changes
 from majula.api.cli.exits import unfinished
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
 from majula.api.cli.traffic import HEADER, RAW, only
@@ -35,7 +36,7 @@ _BATCH = 64
 _WAIT_S = 10.0
 _AFTER_EMPTY_S = 0.05
 _CELL_CHARACTERS = 200
-_SEQUENCE = click.IntRange(1, 1 << 53)
+_SEQUENCE = Integer(1, 1 << 53)
 
 
 @click.group(cls=LazyGroup, words="store")
@@ -52,12 +53,18 @@ def _name(text: str) -> str:
 @store.command("create")
 @click.argument("name", type=_name)
 @click.option("--kind", type=click.Choice(("queue", "log")), help="A queue deletes what is done; a log keeps it. Default: queue.")
-@click.option("--engine", type=click.Choice(("sqlite", "nats")), help="Where the messages are. Default: sqlite.")
-@click.option("--max-bytes", type=Size(), help="Such as 500MB. Beyond it, a queue refuses, a log drops. Default: 1GiB.")
+@click.option("--engine", type=click.Choice(("sqlite", "nats")), help="Where the messages are kept. Default: sqlite.")
+@click.option(
+    "--max-bytes",
+    type=Size(),
+    help="The limit, such as 500MB. Beyond it, a queue refuses messages, and a log drops its oldest. Default: 1GiB.",
+)
 @click.option("--max-age", "max_age_s", type=Duration(lasts=True), help="Delete older messages, such as 7d. Default: never.")
-@click.option("--ack", "ack_s", type=Duration(lasts=True), help="Deliver a silent worker's message again. Default: 30s.")
-@click.option("--attempts", type=click.IntRange(0), help="Deliveries before it is a dead letter. 0: no limit. Default: 5.")
-@click.option("--replicas", type=click.IntRange(1), help="Copies in JetStream. Default: 3.")
+@click.option(
+    "--ack", "ack_s", type=Duration(lasts=True), help="Deliver a message again if its worker is silent for so long. Default: 30s."
+)
+@click.option("--attempts", type=Integer(0), help="Deliveries before a message becomes a dead letter. 0: no limit. Default: 5.")
+@click.option("--replicas", type=Integer(1), help="Copies in JetStream. Default: 3.")
 @click.option(
     "--capture", multiple=True, metavar="PATTERN", help="Also store what is published to these topics. May be repeated."
 )
@@ -81,7 +88,7 @@ def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> N
 @store.command("list")
 @mesh_options
 def list_stores(options: NodeOptions) -> None:
-    """List the stores of a node, and the backlogs of their consumers."""
+    """List the stores, and the backlogs of their consumers."""
     show(options, stores.LIST, stores.StoresRequest(), _print_stores)
 
 
@@ -115,7 +122,9 @@ def _figures(line: stores.StoreLine) -> tuple[object, ...]:
 @click.argument("topic")
 @click.argument("message", required=False)
 @click.option("--lines", is_flag=True, help="Append each line of standard input as a message.")
-@click.option("--id", default="", help="The same id is stored once within two minutes. With --lines: ID.1, ID.2 and so on.")
+@click.option(
+    "--id", default="", metavar="ID", help="The same id is stored once within two minutes. With --lines: ID.1, ID.2 and so on."
+)
 @click.option(
     "--delay",
     "delay_s",
@@ -189,7 +198,7 @@ def _read_start(context: click.Context, parameter: click.Parameter, text: str) -
     metavar="first|new|SEQUENCE",
     help="Where a new consumer of a log begins. Default: first.",
 )
-@click.option("--count", type=click.IntRange(1), help="End after this number of messages.")
+@click.option("--count", type=Integer(1), help="End after this number of messages.")
 @click.option("--for", "for_s", type=Duration(lasts=True), help="End after this time, such as 30s.")
 @node_options
 def consume(
@@ -250,7 +259,7 @@ def _payload_text(payload: object) -> str:
 @store.command("peek")
 @click.argument("name", type=_name)
 @click.option("--start", type=_SEQUENCE, default=1, metavar="SEQUENCE", help="Begin at this message. Default: the oldest.")
-@click.option("--count", type=click.IntRange(1), default=10, show_default=True, help="Show at most so many.")
+@click.option("--count", type=Integer(1), default=10, show_default=True, help="Maximum number of messages.")
 @node_options
 def peek(options: NodeOptions, *, name: str, start: int, count: int) -> None:
     """Show the messages of NAME, and take none.
@@ -343,7 +352,7 @@ def retry(options: NodeOptions, name: str, sequences: tuple[int, ...]) -> None:
 
 @store.command("purge")
 @click.argument("name", type=_name)
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @mesh_options
 def purge(options: NodeOptions, name: str, yes: bool) -> None:
     """Delete all messages of the store NAME.

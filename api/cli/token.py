@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from majula.api.cli.exits import TOO_LATE, unfinished
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.numbers import Integer, Real
 from majula.api.cli.output import print_fields, print_json, print_table, printable
 from majula.api.cli.requests import (
     NodeOptions,
@@ -30,7 +31,7 @@ from majula.system import files
 
 @click.group(cls=LazyGroup, words="token")
 def token() -> None:
-    """Make, list, show and revoke tokens."""
+    """Make, list, show and revoke the tokens of programs."""
 
 
 @token.command()
@@ -40,14 +41,24 @@ def token() -> None:
     "scopes",
     multiple=True,
     required=True,
-    help="publish:weather.> allows, -publish:weather.> denies. May be repeated.",
+    metavar="SCOPE",
+    help="A right of the token: 'publish:weather.>' allows, '-publish:weather.>' denies. May be repeated.",
 )
 @click.option("--note", default="", help="Purpose of the token.")
-@click.option("--client", "clients", multiple=True, help="A client id that it may use. May be repeated. Default: all.")
-@click.option("--expires", "expires_in_s", type=Duration(lasts=True), default=0.0, show_default="never", help="Validity, as 30d.")
+@click.option(
+    "--client", "clients", metavar="ID", multiple=True, help="A client id that it may use. May be repeated. Default: all."
+)
+@click.option(
+    "--expires",
+    "expires_in_s",
+    type=Duration(lasts=True),
+    default=0.0,
+    show_default="never",
+    help="How long it is valid, such as 30d.",
+)
 @click.option("--single-use", is_flag=True, help="The token can open one session only.")
-@click.option("--messages-per-s", type=click.FloatRange(0), default=0.0, help="Limit for all its sessions together; 0: none.")
-@click.option("--bytes-per-s", type=click.FloatRange(0), default=0.0, help="Limit for all its sessions together; 0: none.")
+@click.option("--messages-per-s", type=Real(0), metavar="RATE", default=0.0, help="Limit for all its sessions together; 0: none.")
+@click.option("--bytes-per-s", type=Real(0), metavar="RATE", default=0.0, help="Limit for all its sessions together; 0: none.")
 @click.option(
     "--output",
     "-o",
@@ -118,7 +129,7 @@ def _new_file(path: Path) -> int:
 
 
 @token.command("list")
-@click.option("--offset", type=click.IntRange(0), default=0, help="Number of lines to skip first.")
+@click.option("--offset", type=Integer(0), default=0, help="Number of lines to skip first.")
 @node_options
 def list_tokens(options: NodeOptions, offset: int) -> None:
     """List the tokens, without their secrets."""

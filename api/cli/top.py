@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from majula.api.cli.help_page import Command
 from majula.api.cli.mesh import LINK_COLUMNS, NODE_COLUMNS, link_row, node_row
 from majula.api.cli.output import draw, print_json, print_table, printable, size, table
 from majula.api.cli.requests import NodeOptions, connect, mesh_options
@@ -20,7 +21,7 @@ from majula.routing import operations as routing
 from majula.system.terminal import is_terminal
 
 
-@click.command()
+@click.command(cls=Command)
 @click.option("--once", is_flag=True, help="Print the tables once and end.")
 @click.option(
     "--interval", "interval_s", type=Duration(lasts=True), default=1.0, show_default="1s", help="Time between two refreshes."

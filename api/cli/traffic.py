@@ -13,6 +13,8 @@ import click
 from click.core import ParameterSource
 
 from majula.api.cli.exits import unfinished
+from majula.api.cli.help_page import Command
+from majula.api.cli.numbers import Integer
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable
 from majula.api.cli.requests import Ending, NodeOptions, complete_node, connect, node_options
 from majula.api.cli.values import Duration, naming_line, read_arguments, read_lines, read_pairs, read_value
@@ -24,10 +26,12 @@ HEADER = click.option(
     "--header", "-H", "headers", multiple=True, metavar="NAME=VALUE", help="Header for the application. May be repeated."
 )
 RAW = click.option("--raw", is_flag=True, help="Send the bytes as they are, without looking for JSON.")
-_CLIENT_ID = click.option("--client-id", default="", help="Client id to connect with. Default: made by the gateway.")
+_CLIENT_ID = click.option(
+    "--client-id", default="", metavar="ID", help="Client id to connect with. Default: made by the gateway."
+)
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("topic")
 @click.argument("message", required=False)
 @click.option("--lines", is_flag=True, help="Publish each line of standard input as a message.")
@@ -77,11 +81,11 @@ async def _publish(
         print_json({"topic": topic, "published": sent}, is_line=True)
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("topics", nargs=-1, required=True)
-@click.option("--queue", default="", help="Queue group. Each message goes to one of its members.")
+@click.option("--queue", default="", metavar="GROUP", help="Join this queue group. Each message goes to one of its members.")
 @click.option("--retained", is_flag=True, help="Start with the retained values.")
-@click.option("--count", type=click.IntRange(1), help="End after this number of messages.")
+@click.option("--count", type=Integer(1), help="End after this number of messages.")
 @click.option("--for", "for_s", type=Duration(), help="End after this time, such as 30s.")
 @node_options
 def sub(
@@ -146,19 +150,22 @@ def _print_message(options: NodeOptions, message: Any) -> None:
         click.echo(f"{printable(message.topic)}  {printable(payload_as_text(message.payload))}")
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("function")
 @click.argument("arguments", nargs=-1)
-@click.option("--provider", default="", help="Client id of the provider; init: the node itself.")
-@click.option("--node", default="", shell_complete=complete_node, help="Node of the provider. Default: a near one.")
+@click.option("--provider", default="", metavar="ID", help="Client id of the provider; init means the node itself.")
+@click.option(
+    "--node", default="", metavar="NODE", shell_complete=complete_node, help="Node of the provider. Default: a near one."
+)
 @click.option("--idempotent", is_flag=True, help="Allow another provider to be tried after a failure.")
 @HEADER
 @node_options
 @unfinished()
 def call(options: NodeOptions, *, function: str, arguments: tuple[str, ...], headers: tuple[str, ...], **more: Any) -> None:
-    """Call FUNCTION and print its result, or each item that it streams. ARGUMENTS are name=value pairs or one JSON value.
+    """Call FUNCTION and print its result.
 
-    A stream may last an hour after its first item, unless --timeout is given.
+    ARGUMENTS are name=value pairs or one JSON value. A streamed result is printed item by item. It may last an hour after its
+    first item, unless --timeout is given.
     """
     is_default = click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT
     more |= {"headers": read_pairs(headers), "timeout_s": LONGEST_S if is_default else options.timeout_s}
@@ -177,13 +184,14 @@ async def _call(options: NodeOptions, function: str, arguments: object, *, more:
                     click.echo(printable(payload_as_text(result)))
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("words", nargs=-1, required=True, metavar="[CLIENT] MESSAGE")
 @click.option(
     "--node",
     default="",
+    metavar="NODE",
     shell_complete=complete_node,
-    help="Node of the receiver. Default: the node at --address, else the one that has it.",
+    help="Node of the receiver. Default: the connected node, else the one that has it.",
 )
 @click.option("--all", "to_all", is_flag=True, help="Send to every client instead of one.")
 @click.option(
@@ -209,7 +217,10 @@ def send(
     raw: bool,
     headers: tuple[str, ...],
 ) -> None:
-    """Send MESSAGE to CLIENT and print whether it was delivered."""
+    """Send MESSAGE to CLIENT and print whether it was delivered.
+
+    CLIENT is the client id of a program. Valid JSON is sent as JSON, anything else as text.
+    """
     if len(words) != (1 if to_all else 2):
         raise InvalidRequest("give a CLIENT and a MESSAGE, or --all and a MESSAGE")
     client = None if to_all else words[0]
@@ -248,12 +259,12 @@ async def _send(options: NodeOptions, target: str | None, message: object, *, cl
         click.echo(line["state"])
 
 
-@click.command()
+@click.command(cls=Command)
 @_CLIENT_ID
-@click.option("--count", type=click.IntRange(1), help="End after this number of messages.")
+@click.option("--count", type=Integer(1), help="End after this number of messages.")
 @node_options
 def receive(options: NodeOptions, client_id: str, count: int | None) -> None:
-    """Print the private messages to a client id until Ctrl-C."""
+    """Print the private messages to --client-id, until Ctrl-C."""
     with unfinished(count is not None):
         asyncio.run(_receive(options, client_id, count))
 

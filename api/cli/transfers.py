@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from majula.api.cli.exits import FAILED, exit_code, print_error, unfinished
+from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.output import draw, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, connect, mesh_options, node_options, run_stoppable, show
@@ -38,7 +39,7 @@ _ERASE = "\r\x1b[K"
 _PEER = click.option("--peer", default="", metavar="NODE", help="The other node. A token for only some nodes needs it.")
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("sources", metavar="SOURCE...", nargs=-1, required=True, type=click.Path(readable=False))
 @click.argument("target", type=click.Path(readable=False))
 @click.option("--overwrite", is_flag=True, help="Replace files that exist.")
@@ -46,14 +47,16 @@ _PEER = click.option("--peer", default="", metavar="NODE", help="The other node.
 @click.option("--outward-links", is_flag=True, help="In a download, also make symbolic links that point out of the copy.")
 @click.option("--exclude", multiple=True, metavar="PATTERN", help="Do not copy this, such as '*.log'. May be repeated.")
 @click.option("--dry-run", "-n", is_flag=True, help="Show what would be copied, and change nothing.")
-@click.option("--id", default="", metavar="ID", help="Of the transfer: the same command again follows it. For one SOURCE.")
+@click.option(
+    "--id", default="", metavar="ID", help="Name the transfer, so that the same command follows it when repeated. For one SOURCE."
+)
 @click.option("--recursive", "-r", is_flag=True, expose_value=False, help="Has no effect: folders are always copied whole.")
 @node_options
 @unfinished()
 def cp(options: NodeOptions, sources: tuple[str, ...], target: str, *, outward_links: bool, **how: Any) -> None:
     """Copy files and folders to or from another node.
 
-    Either TARGET or each SOURCE is NODE:PATH, where PATH starts at the first entry of `files` of that node. TARGET is the folder
+    Either TARGET or each SOURCE is NODE:PATH, where PATH starts at the first folder that NODE shares. TARGET is the folder
     for the copies if it ends with a slash, or if there are several sources. Ctrl-C leaves the transfers running.
     """
     to_node, to_path = _split_unless_local(target)
@@ -97,13 +100,13 @@ def _absolute(path: str) -> str:
     return os.path.join(found, "") if os.path.basename(path) in ("", ".", "..") else found
 
 
-@click.command()
+@click.command(cls=Command)
 @click.argument("place", metavar="NODE:[PATH]")
 @mesh_options
 def ls(options: NodeOptions, place: str) -> None:
     """Show another node's shares, or a folder in one.
 
-    Without PATH: list the shares. PATH starts at the first share, so NODE:. lists that. No link is followed.
+    Without PATH, it lists the shares. PATH starts at the first share, so `NODE:.` lists that one. No link is followed.
     """
     node, path = _split(place)
     if not node:

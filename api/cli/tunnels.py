@@ -25,6 +25,7 @@ _PROTOCOL = click.option(
     "--protocol",
     type=click.Choice(("tcp", "udp"), case_sensitive=False),
     default="tcp",
+    show_default=True,
     help="What the service speaks. NODE:PORT/udp says the same.",
 )
 
@@ -37,10 +38,10 @@ def tunnels() -> None:
 @tunnels.command("add")
 @click.argument("listen")
 @click.argument("target", metavar="NODE:PORT")
-@click.option("--name", default="", help="Name of the tunnel. Default: made from node and port.")
+@click.option("--name", default="", metavar="NAME", help="Name of the tunnel. Default: made from node and port.")
 @click.option("--proxy-protocol", is_flag=True, help="Tell the service the address of each program, by PROXY protocol version 2.")
 @_PROTOCOL
-@click.option("--at", default="", metavar="OTHER", help="Let the node OTHER listen, for a service of this one.")
+@click.option("--at", default="", metavar="NODE", help="Let this other node listen, for a service of the connected one.")
 @DRY_RUN
 @mesh_options
 def add_tunnel(options: NodeOptions, listen: str, target: str, **more: Any) -> None:
@@ -84,7 +85,7 @@ def _failure(answer: tunnel.TunnelCheckAnswer) -> str:
 @tunnels.command("open")
 @click.argument("target", metavar="NODE:PORT")
 @click.option("--listen", default="", metavar="PORT", help="Port of 127.0.0.1. Default: a free one.")
-@click.option("--name", default="", help="Name of the tunnel in `tunnels list`.")
+@click.option("--name", default="", metavar="NAME", help="Name of the tunnel in `tunnels list`.")
 @click.option("--keep", is_flag=True, help="Do not wait: the port stays open until `tunnels remove`, or until the node stops.")
 @_PROTOCOL
 @mesh_options

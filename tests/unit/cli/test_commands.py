@@ -62,8 +62,8 @@ def test_every_command_says_what_it_does(words: str) -> None:
 
 @pytest.mark.parametrize("words", ["", *(words for words, command in COMMANDS.items() if isinstance(command, click.Group))])
 def test_help_has_a_whole_summary_of_each_command_in_80_columns(words: str) -> None:
-    shown = CliRunner().invoke(main, [*words.split(), "--help"], terminal_width=80).stdout
-    listed = shown.partition("\nCommands:\n" if words else "\nFirst steps:\n")[2]
+    shown = CliRunner().invoke(main, [*words.split(), "--help"], terminal_width=78).stdout  # click keeps a margin
+    listed = shown.partition("\nCommands:\n" if words else "\nFirst steps:\n")[2].partition("\nConnection and output:")[0]
     lines = [line for line in listed.splitlines() if line.startswith(" ")]
     assert sorted(line.split()[0] for line in lines) == [one.split()[-1] for one in COMMANDS if one.rpartition(" ")[0] == words]
     assert not [line for line in lines if not line.endswith(".") or line.endswith("...")]

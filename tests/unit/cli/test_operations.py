@@ -138,7 +138,7 @@ def test_words_that_lead_on_are_a_group(say: Say) -> None:
 def test_help_says_what_the_docstring_says(say: Say) -> None:
     text = " ".join(say("bikes", "list", "--help")[0].output.split())
     assert "List the bikes. COLOUR: only these." in text
-    assert "For those that are out. [default: (2s)]" in text
+    assert "For those that are out. Default: 2s." in text
 
 
 def test_words_of_commands_are_what_the_declarations_say() -> None:

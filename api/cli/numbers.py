@@ -1,0 +1,60 @@
+"""Numbers on the command line. Help and errors give their ranges in words, where click writes `1<=x<=65535`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+
+class Bounded(click.ParamType[float, Any]):
+    """A number from `least` to `most`, both included. None: there is no such bound."""
+
+    _read: Callable[[Any], float]
+    _noun: str
+
+    def __init__(self, least: float | None = None, most: float | None = None) -> None:
+        self.least = least
+        self.most = most
+
+    def describe_range(self) -> str:
+        """Such as `from 1 to 65535`; empty for a number without bounds."""
+        if self.least is None:
+            return "" if self.most is None else f"up to {self.most}"
+        return f"from {self.least} up" if self.most is None else f"from {self.least} to {self.most}"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        expected = f"{self._noun} {self.describe_range()}".rstrip()
+        try:
+            number = self._read(value)
+        except ValueError:
+            self.fail(f"expected {expected}, got {value!r}", param, ctx)
+        if not self._includes(number):
+            self.fail(f"expected {expected}, got {value}", param, ctx)
+        return number
+
+    def _includes(self, number: float) -> bool:
+        return (self.least is None or number >= self.least) and (self.most is None or number <= self.most)
+
+
+class Integer(Bounded):
+    """A whole number. Help calls it COUNT, unless the option has a `metavar`."""
+
+    name = "integer"
+    _read = int
+    _noun = "a whole number"
+
+    def get_metavar(self, param: click.Parameter, ctx: click.Context) -> str | None:
+        return "COUNT" if isinstance(param, click.Option) else None  # an argument has its own name
+
+
+class Real(Bounded):
+    """A number that may have a fraction. The option needs a `metavar`."""
+
+    name = "float"
+    _read = float
+    _noun = "a number"
+
+
+PORT = Integer(1, 65_535)
