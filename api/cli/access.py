@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from functools import partial
@@ -16,7 +14,7 @@ import msgspec
 
 from majula.api.cli.config import DRY_RUN, print_warnings, show_changes
 from majula.api.cli.help_page import Command
-from majula.api.cli.output import print_table
+from majula.api.cli.output import can_ask, print_table
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options, print_answer, show
 from majula.auth.operations import REMOTE_SCOPES
 from majula.config import operations as config
@@ -24,10 +22,12 @@ from majula.config.tunnels import exposed_service
 from majula.errors import NotFound, PermissionDenied, Unavailable
 from majula.operations import Operation
 from majula.routing import operations as routing
-from majula.system.terminal import is_terminal
 from majula.tunnel import operations as tunnel
 
 _ALL_NODES = ("*",)
+_EVERYTHING = ("*:*", "*:>")
+"""The two spellings of the scope that covers all others."""
+
 _TO = click.option(
     "--to",
     multiple=True,
@@ -62,35 +62,60 @@ def expose(
     if add and (remove or to == _ALL_NODES):
         raise click.UsageError("--add needs the nodes to add in --to, and no --remove")
     node, _, service = target.partition(":")
-    if service and node[:1].isalpha() and node.lower() != "localhost":
-        known: routing.NodesAnswer = ask(options, routing.NODES, routing.NodesRequest())
-        if options.node in ("", node) and any(line.node == node for line in known.nodes):
-            options = options._replace(node=node)
-            target = service
+    if service and _is_exposing_node(options, node):
+        options = options._replace(node=node)
+        target = service
     if not remove and to != _ALL_NODES:
         to = _new_list(options, target, _names(to), adds=add, asks=not (yes or dry_run))
     request = tunnel.ExposeRequest(target, to, remove, dry_run)
     show(options, tunnel.EXPOSE, request, partial(show_changes, about=": tunnels of nodes "))
 
 
+def _is_exposing_node(options: NodeOptions, name: str) -> bool:
+    """Whether the word before the colon is the node of NODE:PORT, rather than the host of HOST:PORT."""
+    if not name[:1].isalpha() or name.lower() == "localhost":
+        return False
+    known: routing.NodesAnswer = ask(options, routing.NODES, routing.NodesRequest())
+    return options.node in ("", name) and any(line.node == name for line in known.nodes)
+
+
 def _new_list(options: NodeOptions, target: str, given: tuple[str, ...], *, adds: bool, asks: bool) -> tuple[str, ...]:
     """The nodes that a service is to be exposed to. Names those that lose it: one of them may be the owner's way in."""
     known = _known_nodes(options, given)
-    offers = config.OffersAnswer((), (), withheld=1)
-    with suppress(PermissionDenied):
-        offers = ask(options, config.OFFERS, config.OffersRequest())
+    offers = _offers(options)
     if adds and offers.withheld:
         raise PermissionDenied("--add cannot read the whole list of this node: name all its nodes by --to")
-    service = exposed_service(target)
-    before = tuple(node for one in offers.exposed if (one.address, list(one.ports)) == service for node in one.nodes)
+    before = _exposed_to(offers, target)
     if adds:
         return _ALL_NODES if "*" in before else tuple(dict.fromkeys((*before, *given)))
-    had = dict.fromkeys((*(node for node in known if _matches(node, before)), *before))
-    if losing := [{"*": "every other node"}.get(node, node) for node in had if not _matches(node, given)]:
+    # The patterns stay beside the nodes that they match: they also stand for nodes that are not known here.
+    matched = [node for node in known if _matches(node, before)]
+    losing = [node for node in dict.fromkeys((*matched, *before)) if not _matches(node, given)]
+    if losing:
+        names = ", ".join("every other node" if node == "*" else node for node in losing)
         hint = "" if "*" in before else "; with --add they keep it"
-        print_warnings((f"this list replaces the former one of {target}, so these lose access: {', '.join(losing)}{hint}",))
+        print_warnings((f"this list replaces the former one of {target}, so these lose access: {names}{hint}",))
         _confirm_lost_logins(asks=asks)
     return given
+
+
+def _offers(options: NodeOptions) -> config.OffersAnswer:
+    """What the node exposes and shares. If the caller may not ask, all of it counts as withheld."""
+    try:
+        offers: config.OffersAnswer = ask(options, config.OFFERS, config.OffersRequest())
+    except PermissionDenied:
+        return config.OffersAnswer((), (), withheld=1)
+    return offers
+
+
+def _exposed_to(offers: config.OffersAnswer, target: str) -> list[str]:
+    """The nodes and patterns that may reach this service now."""
+    service = exposed_service(target)
+    nodes: list[str] = []
+    for offer in offers.exposed:
+        if (offer.address, list(offer.ports)) == service:
+            nodes += offer.nodes
+    return nodes
 
 
 def _node_lines(options: NodeOptions) -> Sequence[routing.NodeLine]:
@@ -118,7 +143,8 @@ def _known_nodes(
 
 
 def _names(to: Sequence[str]) -> tuple[str, ...]:
-    return tuple(node.strip() for given in to for node in given.split(","))
+    """Each value of --to may list several nodes, with commas."""
+    return tuple(node.strip() for node in ",".join(to).split(","))
 
 
 def _matches(node: str, patterns: Sequence[str]) -> bool:
@@ -160,8 +186,12 @@ def share(
     else:
         _refuse_change("DIR", to != _ALL_NODES, write, outward_links, hard_links, remove, dry_run)
     entries = _in_force(options)["files"]
-    rare = [key for key in ("outward_links", "hard_links") if any(entry.get(key) for entry in entries)]
-    _print_entries(options, "shared", ("path", "nodes", "write", "limit_bytes", *rare), entries)
+    columns = ["path", "nodes", "write", "limit_bytes"]
+    for rare_key in ("outward_links", "hard_links"):
+        is_used = any(entry.get(rare_key) for entry in entries)
+        if is_used:
+            columns.append(rare_key)
+    _print_entries(options, "shared", columns, entries)
 
 
 @click.command(cls=Command)
@@ -206,7 +236,7 @@ def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remov
         unenforced = [] if remove else _unenforced(options, to, scopes)
         if not remove:
             _known_nodes(options, _names([to]), unknown="the denial applies to a node that joins under this name")
-            if {"*:*", "*:>"} & {scope.removeprefix("-") for scope in scopes}:
+            if any(scope.removeprefix("-") in _EVERYTHING for scope in scopes):
                 _confirm_shutting_out(options, _names([to]), asks=not (yes or dry_run))
         try:
             is_listed = _change(options, config.DENY, config.DenyRequest(to, scopes, remove, dry_run), unenforced)
@@ -235,32 +265,38 @@ def send_denials(options: NodeOptions, client: str, node: str) -> list[str]:
     except (PermissionDenied, Unavailable):
         return []
     if node:
-        rules = [rule for rule in rules if _matches(node, rule["nodes"])][:1]
-    found = []
+        rules = _rule_for(node, rules)
+    denials = []
     for rule in rules:
-        for scope in (*rule["deny"], *(text for text in rule["allow"] if text.startswith("-"))):
+        negated = [scope for scope in rule["allow"] if scope.startswith("-")]  # `allow` may deny too
+        for scope in (*rule["deny"], *negated):
             verb, _, pattern = scope.removeprefix("-").partition(":")
             if verb in ("send", "*") and fnmatchcase(client, pattern.replace(">", "*")):
-                found.append(f"{verb}:{pattern} to {', '.join(rule['nodes'])}")
-    return found
+                denials.append(f"{verb}:{pattern} to {', '.join(rule['nodes'])}")
+    return denials
+
+
+def _rule_for(node: str, rules: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    """The rule that applies to a node, which is the first that matches it; empty: none does."""
+    return [rule for rule in rules if _matches(node, rule["nodes"])][:1]
 
 
 def _confirm_shutting_out(options: NodeOptions, nodes: Sequence[str], *, asks: bool) -> None:
     """Name the exposed ports that these nodes lose: one of them may be the owner's way in."""
-    with suppress(PermissionDenied):
-        offers: config.OffersAnswer = ask(options, config.OFFERS, config.OffersRequest())
-        lost = [
-            f"{one.address}:{','.join(one.ports)}"
-            for one in offers.exposed
-            if any(_matches(node, one.nodes) for node in nodes) or any(_matches(node, nodes) for node in one.nodes)
-        ]
-        if lost:
-            print_warnings((f"*:* also takes these exposed ports from {', '.join(nodes)}: {', '.join(lost)}",))
-            _confirm_lost_logins(asks=asks)
+    lost = [offer for offer in _offers(options).exposed if _overlap(nodes, offer.nodes)]
+    if lost:
+        ports = ", ".join(f"{offer.address}:{','.join(offer.ports)}" for offer in lost)
+        print_warnings((f"*:* also takes these exposed ports from {', '.join(nodes)}: {ports}",))
+        _confirm_lost_logins(asks=asks)
+
+
+def _overlap(names: Sequence[str], others: Sequence[str]) -> bool:
+    """Whether two lists name a node in common. Either may have patterns."""
+    return any(_matches(name, others) for name in names) or any(_matches(other, names) for other in others)
 
 
 def _confirm_lost_logins(*, asks: bool) -> None:
-    if asks and is_terminal(sys.stdin) and is_terminal(sys.stderr):
+    if asks and can_ask():
         click.confirm("Their open connections end, also a login by `majula ssh`. Go on?", abort=True, err=True)
 
 
@@ -268,7 +304,8 @@ def _unenforced(options: NodeOptions, to: str, scopes: Sequence[str]) -> list[st
     """What nodes before 0.3.0 leave of a change that takes these scopes away."""
     lines = _node_lines(options)
     older = [line for line in lines if line.version.startswith(("0.1.", "0.2."))]
-    changed = options.node or next((line.node for line in lines if line.is_self), "")
+    connected = next((line.node for line in lines if line.is_self), "")
+    changed = options.node or connected
     for line in older:
         if line.node == changed:
             return [
@@ -276,7 +313,8 @@ def _unenforced(options: NodeOptions, to: str, scopes: Sequence[str]) -> list[st
                 " nodes that it denies them, and its rules do not govern retained values"
             ]
     readers = [line.node for line in older if not _matches(line.node, _names([to]))]
-    if readers and any(scope.removeprefix("-").startswith(("subscribe:", "*:")) for scope in scopes):
+    takes_reading = any(scope.removeprefix("-").startswith(("subscribe:", "*:")) for scope in scopes)
+    if readers and takes_reading:
         return [
             f"{to} can still read the retained values that these nodes may read, until they are updated to 0.3.0:"
             f" {', '.join(readers)}"
@@ -288,7 +326,7 @@ def _print_rules(options: NodeOptions, node: str) -> None:
     """All rules, or the one for this node."""
     rules = _in_force(options)["mesh"]["remote_policy"] or [{"nodes": _ALL_NODES, "allow": REMOTE_SCOPES, "deny": ()}]
     if node:
-        rules = [rule for rule in rules if _matches(node, rule["nodes"])][:1]
+        rules = _rule_for(node, rules)
     _print_entries(options, "rules", ("nodes", "allow", "deny"), rules)
 
 
@@ -296,7 +334,8 @@ def _change(options: NodeOptions, operation: Operation, request: msgspec.Struct,
     """Make a change. Returns whether the new list is to be printed: it says more than the changes of positions in it."""
     answer: config.ConfigChangeAnswer = ask(options, operation, request)
     answer = msgspec.structs.replace(answer, warnings=(*answer.warnings, *warnings))
-    if options.as_json or options.node or answer.dry_run or any(item.effect != "applied" for item in answer.items):
+    is_in_force = not answer.dry_run and all(item.effect == "applied" for item in answer.items)
+    if options.as_json or options.node or not is_in_force:
         print_answer(options, answer, show_changes)
         return False
     print_warnings(answer.warnings)
@@ -316,4 +355,7 @@ def _in_force(options: NodeOptions) -> Mapping[str, Any]:
 
 
 def _print_entries(options: NodeOptions, name: str, keys: Sequence[str], entries: Sequence[Mapping[str, Any]]) -> None:
-    print_answer(options, {name: entries}, lambda _: print_table(keys, ([one[key] or "" for key in keys] for one in entries)))
+    def row(entry: Mapping[str, Any]) -> list[object]:
+        return [entry[key] or "" for key in keys]
+
+    print_answer(options, {name: entries}, lambda _: print_table(keys, map(row, entries)))

@@ -115,6 +115,6 @@ def _print_confirmed(answer: identity.ConfirmAnswer) -> None:
     if not answer.waiting:
         click.echo("no member waits for confirmation")
         return
-    lines = ((one.node, one.fingerprint, one.certificate_expires) for one in answer.waiting)
+    lines = ((member.node, member.fingerprint, member.certificate_expires) for member in answer.waiting)
     print_table(["waiting", "fingerprint", "certificate expires"], lines)
     click.echo("For a machine that is still yours: majula cluster confirm NAME. For any other: majula nodes remove NAME.")

@@ -126,7 +126,7 @@ def revisions(options: NodeOptions) -> None:
 
 
 def _print_revisions(answer: config_operations.RevisionsAnswer) -> None:
-    rows = ((one.revision, one.at, one.who, one.source) for one in answer.revisions)
+    rows = ((line.revision, line.at, line.who, line.source) for line in answer.revisions)
     print_table(("revision", "at", "who", "source"), rows)
 
 
@@ -140,7 +140,7 @@ def show_changes(answer: config_operations.ConfigChangeAnswer, *, about: str = "
         click.echo("nothing changes")
     else:
         words = {"applied": "would be applied"} if answer.dry_run else {}
-        rows = ((one.path, _short(one.old), _short(one.new), words.get(one.effect, one.effect)) for one in answer.items)
+        rows = ((item.path, _short(item.old), _short(item.new), words.get(item.effect, item.effect)) for item in answer.items)
         print_table(("key", "old", "new", "effect"), rows)
     for line in answer.reachable:
         if about in line:

@@ -61,9 +61,11 @@ async def _console(options: NodeOptions, *, wants_browser: bool) -> None:
         info = await client.info(timeout_s=options.timeout_s)
         shown = await client.ask(config.SHOW, config.ConfigShowRequest(), timeout_s=options.timeout_s)
         gateway = _entry_of(info.gateway, shown.document)
-        if not (options.address or "").startswith(("http", "ws")):
+        uses_web_port = (options.address or "").startswith(("http", "ws"))  # then this connection shows that it is open
+        if not uses_web_port:
             await _require_open(client, info.gateway, gateway["port"], options.timeout_s)
-        url = plain_url = url_of(gateway, options.address or "")
+        plain_url = url_of(gateway, options.address or "")
+        url = plain_url
         token = None
         if gateway["auth"] == "token" and info.version.startswith("0.1."):
             _say(f"this node has version {info.version}, whose console asks for a token: `majula token create` makes one")
@@ -82,16 +84,22 @@ async def _console(options: NodeOptions, *, wants_browser: bool) -> None:
             return
         if not has_display(os.environ, has_own_desktop=HAS_OWN_DESKTOP):
             _say("no browser was opened: this machine has no display", *how_to_forward(plain_url, info.node))
-        elif not await (_open_privately(client, url, token.id) if token else asyncio.to_thread(webbrowser.open, url)):
+            return
+        if token:
+            is_opened = await _open_privately(client, url, token.id)
+        else:
+            is_opened = await asyncio.to_thread(webbrowser.open, url)
+        if not is_opened:
             _say("no browser has opened the console: open the address yourself")
 
 
 async def _require_open(client: majula.Client, role: str, port: int, timeout_s: float) -> None:
     """Raise Unavailable unless the gateway has its port. Another program there would get the token from the browser."""
     status: telemetry.StatusAnswer = await client.ask(telemetry.STATUS, telemetry.StatusRequest(), timeout_s=timeout_s)
-    for one in status.findings:
-        if (one.code, one.role) == (findings.LISTENER_CLOSED.name, role) and one.subject.endswith(f":{port}"):
-            raise Unavailable(f"there is no console now: {one.text}")
+    for finding in status.findings:
+        is_closed = finding.code == findings.LISTENER_CLOSED.name and finding.role == role
+        if is_closed and finding.subject.endswith(f":{port}"):  # a gateway has other listeners too
+            raise Unavailable(f"there is no console now: {finding.text}")
     if status.state == "starting":  # its findings may still be missing
         raise Unavailable("the node is starting: try again in a moment")
 
@@ -139,15 +147,17 @@ def how_to_forward(url: str, node: str) -> list[str]:
     if parts.hostname not in ("127.0.0.1", "::1", "localhost"):
         return []
     host = "[::1]" if parts.hostname == "::1" else parts.hostname
-    forward = command_line([f"{_FORWARDED_PORT}:{host}:{parts.port or (443 if parts.scheme == 'https' else 80)}"])
+    port = parts.port or (443 if parts.scheme == "https" else 80)
+    forward = command_line([f"{_FORWARDED_PORT}:{host}:{port}"])
     user = "USER"
     with suppress(KeyError, OSError):  # a container's user may have no name
         user = getpass.getuser()
-    login = command_line([f"{user}@{node}"])
+    direct_login = command_line([f"{user}@{socket.gethostname()}"])
+    mesh_login = command_line([f"{user}@{node}"])
     return [
         f"on a machine with a browser run one of these, and open the address with {host}:{_FORWARDED_PORT} for {parts.netloc}:",
-        f"  ssh -N -L {forward} {command_line([f'{user}@{socket.gethostname()}'])}",
-        f"  majula ssh -N -L {forward} {login}    # through the mesh, after `majula expose 22` here",
+        f"  ssh -N -L {forward} {direct_login}",
+        f"  majula ssh -N -L {forward} {mesh_login}    # through the mesh, after `majula expose 22` here",
     ]
 
 
@@ -171,11 +181,14 @@ def _leading_file(url: str) -> Iterator[Path]:
 
     It is in the home directory, and not hidden: a browser in a snap sees neither /tmp nor hidden files.
     """
-    name, flags = f"majula-console-{secrets.token_hex(8)}.html", os.O_WRONLY | os.O_CREAT | os.O_EXCL
+    name = f"majula-console-{secrets.token_hex(8)}.html"
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
     try:
-        descriptor = files.create_secret(path := Path(os.path.expanduser("~"), name).absolute(), flags)
+        path = Path(os.path.expanduser("~"), name).absolute()
+        descriptor = files.create_secret(path, flags)
     except OSError:  # the user of a service has no home
-        descriptor = files.create_secret(path := Path(tempfile.gettempdir(), name), flags)
+        path = Path(tempfile.gettempdir(), name)
+        descriptor = files.create_secret(path, flags)
     try:
         with open(descriptor, "w", encoding="utf-8") as page:
             page.write(f'<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0;url={html.escape(url)}">\n')

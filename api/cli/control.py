@@ -61,15 +61,15 @@ def ask(path: Path, question: dict[str, object], *, timeout_s: float = 5.0) -> d
     except (OSError, ValueError) as error:
         raise Unavailable(f"the node at {path.parent} does not answer: {error or type(error).__name__}") from error
     if not isinstance(answer, dict) or answer.get("ok") is not True:
-        found = answer if isinstance(answer, dict) else {}
-        raise from_code(str(found.get("code", "error")), str(found.get("error", "the node refused")))
+        refusal = answer if isinstance(answer, dict) else {}
+        raise from_code(str(refusal.get("code", "error")), str(refusal.get("error", "the node refused")))
     return answer
 
 
 def find_control_socket(
     run_dir: Path | None, *, roots: list[Path] | None = None, environment: Mapping[str, str] = os.environ, prefers_up: bool = True
 ) -> Path | None:
-    """The control socket of the node in `run_dir`, else of the node that MAJULA_ADDRESS names, else of the only node.
+    """The control socket of the node in `run_dir`, else of the node that MAJULA_ADDRESS names, else of the only node that runs.
 
     Args:
         prefers_up: of several nodes, take that of `majula up`.
@@ -93,23 +93,38 @@ def find_control_socket(
             return path
         check_address(address)
     searched = run_roots(os.environ, user_id()) if roots is None else roots
-    found = [path for path in find_sockets(searched, user_id(), CONTROL) if is_listening(path)]
+    running = [path for path in find_sockets(searched, user_id(), CONTROL) if is_listening(path)]
     if address:
-        statuses = {path: _status(path) for path in found}
-        return next((path for key in ("addresses", "closed") for path in found if _line_of(statuses[path], key, address)), None)
+        return _socket_of_address(running, address)
+    return _only_socket(running, searched, prefers_up=prefers_up)
+
+
+def _socket_of_address(running: list[Path], address: str) -> Path | None:
+    """The control socket of the node that listens at `address`, else of one that should and cannot."""
+    statuses = {path: _status(path) for path in running}
+    for key in ("addresses", "closed"):
+        for path, status in statuses.items():
+            if _listener_at(status, key, address):
+                return path
+    return None
+
+
+def _only_socket(running: list[Path], searched: list[Path], *, prefers_up: bool) -> Path:
+    """The control socket of the node that a command without an address means. Raises as `find_control_socket`."""
+    run_dirs = [path.parent for path in running]
     if prefers_up and (own := run_dir_of_up(searched)) is not None:
-        found = [path for path in found if path.parent == own]
-    if not found:
+        # While that node restarts it has no socket, and no other node may answer in its place.
+        run_dirs = [run_dir for run_dir in run_dirs if run_dir == own]
+    if not run_dirs:
         real_roots = [root.resolve() for root in searched]
         _check_locks(lambda folder: folder.parent in real_roots, or_of_up=True)
         places = " and ".join(map(str, searched))
         raise NoSuchNode(f"no node of this user runs (searched {places}); name a node with --run-dir")
-    choose = preferred if prefers_up else without_servers
-    found = [run_dir / CONTROL for run_dir in choose([path.parent for path in found])]
-    if len(found) > 1:
-        listed = ", ".join(quoted(path.parent) for path in found)
+    run_dirs = preferred(run_dirs) if prefers_up else without_servers(run_dirs)
+    if len(run_dirs) > 1:
+        listed = ", ".join(map(quoted, run_dirs))
         raise Conflict(f"several nodes run: {listed}; name one with --run-dir, or its address in {_ADDRESS}")
-    return found[0]
+    return run_dirs[0] / CONTROL
 
 
 def check_address(address: str) -> None:
@@ -130,20 +145,25 @@ def _check_locks(is_meant: Callable[[Path], bool], *, or_of_up: bool = False) ->
         is_of_up = folders.data_dir().resolve() in held
         is_wanted = any(map(is_meant, held)) or (or_of_up and is_of_up)
         is_node = len(held) > 1  # a command may lock the data directory, but never a run directory too
-        if not (is_wanted and is_node) or any(is_listening(folder / CONTROL) for folder in held):
-            continue
-        deleted = [str(lock.parent) for lock in locks if lock.name != LOCK]
-        cause = f"{' and '.join(deleted)} was deleted" if deleted else "it starts or stops, or the socket was deleted"
-        step = "run `majula restart`" if is_of_up else f"stop it by `{KILL_COMMAND} {pid}`, then start it again"
-        advice = step if deleted else f"if that lasts, {step}"
-        raise Unavailable(f"a node runs (pid {pid}), but has no control socket: {cause}; {advice}")
+        if is_wanted and is_node and not any(is_listening(folder / CONTROL) for folder in held):
+            raise _without_socket(pid, locks, is_of_up=is_of_up)
+
+
+def _without_socket(pid: int, locks: list[Path], *, is_of_up: bool) -> Unavailable:
+    step = "run `majula restart`" if is_of_up else f"stop it by `{KILL_COMMAND} {pid}`, then start it again"
+    deleted = [str(lock.parent) for lock in locks if lock.name != LOCK]  # `locks_of` gives a deleted lock another name
+    if deleted:
+        explanation = f"{' and '.join(deleted)} was deleted; {step}"
+    else:
+        explanation = f"it starts or stops, or the socket was deleted; if that lasts, {step}"
+    return Unavailable(f"a node runs (pid {pid}), but has no control socket: {explanation}")
 
 
 def find_server() -> str | None:
     """The address of the only mere signaling server that this user runs; None: there is none, or several."""
     sockets = find_sockets(run_roots(os.environ, user_id()), user_id(), "native-*.sock")
-    found = [path for path in sockets if is_server(path.parent) and is_listening(path)]
-    return f"{_UNIX}{found[0]}" if len(found) == 1 else None
+    servers = [path for path in sockets if is_server(path.parent) and is_listening(path)]
+    return f"{_UNIX}{servers[0]}" if len(servers) == 1 else None
 
 
 def refuse_stranger(address: str) -> None:
@@ -152,10 +172,10 @@ def refuse_stranger(address: str) -> None:
     if not any(host in address for host in (*_LOOPBACK, "127.")):
         return
     statuses = [_status(path) for path in find_sockets(run_roots(os.environ, user_id()), user_id(), CONTROL)]
-    if any(_line_of(status, "addresses", address) for status in statuses):
+    if any(_listener_at(status, "addresses", address) for status in statuses):
         return
     for status in statuses:
-        if closed := _line_of(status, "closed", address):
+        if closed := _listener_at(status, "closed", address):
             step = f"leave out --address and {_ADDRESS} to use its Unix socket"
             raise Unavailable(f"node {status['node_id']} is not at {address}; {step}. {closed['reason']}")
 
@@ -172,10 +192,13 @@ def _status(path: Path) -> dict[str, Any]:
         return {}
 
 
-def _line_of(status: Mapping[str, Any], key: str, address: str) -> dict[str, str] | None:
+def _listener_at(status: Mapping[str, Any], key: str, address: str) -> dict[str, str] | None:
     """The listener with this address among the `addresses` or the `closed` ones of a status."""
-    listed = (line for line in status.get(key, ()) if not line["role"].startswith(roles.LINKS))
-    return next((line for line in listed if _is_same(address, line["address"])), None)
+    for line in status.get(key, ()):
+        is_for_clients = not line["role"].startswith(roles.LINKS)
+        if is_for_clients and _is_same(address, line["address"]):
+            return dict(line)
+    return None
 
 
 def _is_same(given: str, listened: str) -> bool:
@@ -183,9 +206,11 @@ def _is_same(given: str, listened: str) -> bool:
     if given.startswith(_UNIX) or listened.startswith(_UNIX):
         return given.startswith(_UNIX) and listened.startswith(_UNIX) and _path_of(given) == _path_of(listened)
     try:
-        wanted, found = urlsplit(given), urlsplit(listened)
-        if wanted.port != found.port:
+        wanted, bound = urlsplit(given), urlsplit(listened)
+        if wanted.port != bound.port:
             return False
     except ValueError:
         return False
-    return wanted.hostname == found.hostname or (wanted.hostname in _LOOPBACK and found.hostname in (*_LOOPBACK, *_EVERYWHERE))
+    if wanted.hostname in _LOOPBACK:
+        return bound.hostname in (*_LOOPBACK, *_EVERYWHERE)
+    return wanted.hostname == bound.hostname

@@ -85,7 +85,8 @@ class _Node:
         """The process of a role, once it runs."""
         while True:
             for line in (await self.status())["roles"]:
-                if line["role"] == role and line["state"] == "running" and line["is_fresh"] and line["pid"] != other_than:
+                is_running = line["state"] == "running" and line["is_fresh"]
+                if line["role"] == role and is_running and line["pid"] != other_than:
                     return int(line["pid"])
             await asyncio.sleep(_POLL_S)
 
@@ -108,7 +109,12 @@ class _Node:
 async def _run(echo: Echo, *, keep: bool) -> None:
     """Signals cancel only the show, so that none of them cuts the tidying short."""
     interrupted: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-    on_stop_signals(lambda number: None if interrupted.done() else interrupted.set_result(number))
+
+    def interrupt(number: int) -> None:
+        if not interrupted.done():
+            interrupted.set_result(number)
+
+    on_stop_signals(interrupt)
     folder = Path(tempfile.mkdtemp(prefix="majula-demo-"))
     nodes: list[_Node] = []
     try:
@@ -170,9 +176,9 @@ def _configurations(home: int, laptop: int, link: int) -> dict[str, dict[str, An
     }
 
 
-def _expect(what: str, found: object, expected: object) -> None:
-    if found != expected:
-        raise InternalError(f"{what}: expected {expected!r}, got {found!r}")
+def _expect(what: str, actual: object, expected: object) -> None:
+    if actual != expected:
+        raise InternalError(f"{what}: expected {expected!r}, got {actual!r}")
 
 
 async def _show(home: _Node, laptop: _Node, echo: Echo) -> None:
@@ -253,9 +259,9 @@ async def _show_tunnel(weather: majula.Client, reader: majula.Client, echo: Echo
 
 async def _show_key(weather: majula.Client, reader: majula.Client, echo: Echo) -> None:
     written = await reader.raft(_GROUP).put("unit", "celsius", timeout_s=_PATIENCE_S)
-    found = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
-    _expect("the key", (found.value, written.durable), ("celsius", "2/2"))
-    echo(f"key      reader put unit={found.value} into a Raft group, on the disks of both nodes; weather read it")
+    entry = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
+    _expect("the key", (entry.value, written.durable), ("celsius", "2/2"))
+    echo(f"key      reader put unit={entry.value} into a Raft group, on the disks of both nodes; weather read it")
 
 
 async def _show_restart(home: _Node, weather: majula.Client, echo: Echo) -> None:
@@ -265,11 +271,11 @@ async def _show_restart(home: _Node, weather: majula.Client, echo: Echo) -> None
     restarted = await home.pid_of(role, other_than=killed)
     what = f"kill -9 {killed}, the actor {role}" if system.HAS_ALL_PARTS else f"killed pid {killed}, the process with all actors"
     echo(f"crash    {what} of home: it is back as pid {restarted}")
-    found = None
-    while found is None:
+    entry = None
+    while entry is None:
         try:
-            found = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
+            entry = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
         except (ConnectionLost, Unavailable):  # if the whole process has died, its clients and laptop must connect again
             await asyncio.sleep(_POLL_S)
-    _expect("the key", found.value, "celsius")
-    echo(f"         the key is still there: unit={found.value}")
+    _expect("the key", entry.value, "celsius")
+    echo(f"         the key is still there: unit={entry.value}")

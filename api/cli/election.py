@@ -64,7 +64,7 @@ def status(options: NodeOptions, group: str) -> None:
 
 
 def _print_candidates(answer: ElectionsAnswer) -> None:
-    lines = ((one.group, one.node, one.candidate, one.state, one.token, one.backed_by) for one in answer.candidates)
+    lines = ((line.group, line.node, line.candidate, line.state, line.token, line.backed_by) for line in answer.candidates)
     print_table(["group", "node", "candidate", "state", "token", "backed_by"], lines)
     for warning in answer.warnings:
         click.echo(f"warning: {printable(warning)}")
@@ -107,16 +107,22 @@ class JobCommand(Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if not ctx.resilient_parsing:  # the shell completes lines that are not whole yet
-            given, _, used = self.make_parser(ctx).parse_args(list(args))
-            has_job = isinstance(given.get("command"), tuple) and bool(given["command"])
-            following = args[args.index("--") + 1 :] if "--" in args else None
-            # Before all names, or before one that begins with -, the -- only ends the options.
-            ends_options = following and (following[0] == given.get("group") or any(word.startswith("-") for word in following))
-            if following is not None and not has_job and not ends_options:
-                raise click.UsageError("a name before -- or the command after it is missing; is a variable empty?", ctx)
-            if has_job and self.get_help_option(ctx) in used:
-                raise click.UsageError("-h and --help run no command; write -- before a command that has options", ctx)
+            self._require_job(ctx, args)
         return super().parse_args(ctx, args)
+
+    def _require_job(self, ctx: click.Context, args: list[str]) -> None:
+        given, _, used = self.make_parser(ctx).parse_args(list(args))
+        has_job = isinstance(given.get("command"), tuple) and bool(given["command"])
+        if has_job:
+            if self.get_help_option(ctx) in used:
+                raise click.UsageError("-h and --help run no command; write -- before a command that has options", ctx)
+        elif "--" in args:
+            following = args[args.index("--") + 1 :]
+            # Before all names, or before one that begins with -, the -- only ends the options.
+            precedes_names = following[:1] == [given.get("group")]
+            precedes_dash = any(word.startswith("-") for word in following)
+            if not (precedes_names or precedes_dash):
+                raise click.UsageError("a name before -- or the command after it is missing; is a variable empty?", ctx)
 
 
 WAIT = click.option(
@@ -226,12 +232,14 @@ async def _first(*works: Coroutine[Any, Any, T]) -> T:
 
 
 class _Job:
-    """The command of `join`. outcome: how far it has come, in words. has_ended: by itself, and not cut off."""
+    """The command of `join`."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self._command = command
         self.outcome = "has not run"
+        """How far the command has come, in words."""
         self.has_ended = False
+        """Whether it has ended by itself, and was not cut off."""
 
     async def run(self, token: str) -> int:
         """Run the command; return its exit code as a shell does. Its descendants outlive neither this call nor this process."""
@@ -259,13 +267,14 @@ class _Job:
         told = ""
         with suppress(ConnectionError):  # it has ended without a word, and has not read ours
             told = parent.recv(1_024).decode()  # the other end is closed, so this does not wait
+        # It tells the command's pid, and adds " ended" if that has ended by itself. Anything else is why it did not start.
         pid = told.removesuffix(" ended")
         if not pid.isdecimal():
             return told or "its parent process has ended"
         if code < 0:
             with suppress(OSError):  # the parent was killed, and the command may have been too
                 programs.signal_group(int(pid), programs.KILL)
-        self.has_ended = told != pid and code >= 0
+        self.has_ended = told.endswith(" ended") and code >= 0
         self.outcome = f"has ended with exit code {code}" if self.has_ended else "was cut off"
         return ""
 

@@ -146,57 +146,80 @@ def print_error(error: MajulaError) -> None:
     problems = error.message.split("\n") if isinstance(error, ConfigError) else [error.message]
     text = "\n".join(map(printable, problems))
     click.echo(f"Error: {text} [{error.code}]", err=True)
-    hint = _hint(error)
-    if hint:
+    if hint := _hint(error):
         click.echo(hint, err=True)
 
 
-def _given_authorities() -> str:
-    """Where this command got its authorities from, as the user wrote it; empty: the system's."""
-    context = click.get_current_context(silent=True)
-    path = context.params.get("ca_file") if context is not None else None
-    if context is None or not path:
-        return ""
-    is_variable = context.get_parameter_source("ca_file") is ParameterSource.ENVIRONMENT
-    return printable(f"MAJULA_CA={path}" if is_variable else f"--ca {path}")
-
-
 def _hint(error: MajulaError) -> str:
+    """What the user can do next; empty: the message says all."""
     from majula.api.sdk.trust import Distrusted, UnknownCertificate  # noqa: PLC0415  # `--help` loads no client
 
-    if isinstance(error, UnknownCertificate):
-        given = _given_authorities()
-        if not given:
-            return "If a private authority signed the certificate, name its PEM file with --ca FILE or MAJULA_CA."
-        return f"Only the authorities in {given} were accepted."
-    if isinstance(error, Distrusted):
-        return ""
-    context = click.get_current_context(silent=True)
-    params = {} if context is None else context.params
-    if isinstance(error, Unauthorized):
-        if params.get("token_from") or os.environ.get("MAJULA_TOKEN"):
-            return "The token may be revoked, expired, or one of another node: see `majula token list` there."
-        return "Give a token with MAJULA_TOKEN or --token file:PATH. `majula token create` makes one."
-    if isinstance(error, NoProvider):
-        return "`majula services` lists the functions that can be called. The node's own functions need --provider init."
-    nodes = error.detail.get("nodes")
-    if isinstance(error, NoRoute) and isinstance(nodes, list) and nodes:
-        return f"`--node {printable(str(nodes[0]))}` sends to the client there."
-    node = printable(str(error.detail.get("node") or params.get("node") or ""))
-    if isinstance(error, PermissionDenied) and error.detail.get("asker"):
-        return f"`mesh.remote_policy` in the file of {node or 'that node'} says what clients of other nodes may do there."
-    if isinstance(error, PermissionDenied) and error.detail.get("scope"):
-        scope = printable(str(error.detail["scope"]))
-        # No token may publish to $SYS topics.
-        return "" if scope.startswith("publish:$SYS") else f"Make a token with --scope {QUOTE}{scope}{QUOTE}."
-    if isinstance(error, NoSuchNode) and node:
-        return f"`majula nodes` lists the known nodes. `majula why {node}` says what is missing."
-    if isinstance(error, ConnectionLost | NoSuchNode):
-        command = "" if context is None else context.command_path
-        if command.endswith("node stop"):
+    # The first match counts, so a subclass stands before its parent.
+    match error:
+        case UnknownCertificate():
+            return _certificate_hint()
+        case Distrusted():
+            return ""  # it is the node that was refused, so no token helps
+        case Unauthorized():
+            return _token_hint()
+        case PermissionDenied():
+            return _permission_hint(error)
+        case NoProvider():
+            return "`majula services` lists the functions that can be called. The node's own functions need --provider init."
+        case NoSuchNode() if node := _node_of(error):
+            return f"`majula nodes` lists the known nodes. `majula why {node}` says what is missing."
+        case NoSuchNode() | ConnectionLost():
+            return _connection_hint()
+        case NoRoute(detail={"nodes": [node_with_client, *_]}):
+            return f"`--node {printable(str(node_with_client))}` sends to the client there."
+        case _:
             return ""
-        if params.get("address"):
-            return "Does a node run there? It prints its addresses when it starts."
-        shows = "" if command.endswith("status") else "`majula status` shows it, "
-        return f"Is a node running? {shows}`majula up` or `majula node run` starts one."
-    return ""
+
+
+def _certificate_hint() -> str:
+    ca_file = _given("ca_file")
+    if not ca_file:
+        return "If a private authority signed the certificate, name its PEM file with --ca FILE or MAJULA_CA."
+    is_variable = click.get_current_context().get_parameter_source("ca_file") is ParameterSource.ENVIRONMENT
+    as_written = f"MAJULA_CA={ca_file}" if is_variable else f"--ca {ca_file}"
+    return f"Only the authorities in {printable(as_written)} were accepted."
+
+
+def _token_hint() -> str:
+    if _given("token_from") or os.environ.get("MAJULA_TOKEN"):
+        return "The token may be revoked, expired, or one of another node: see `majula token list` there."
+    return "Give a token with MAJULA_TOKEN or --token file:PATH. `majula token create` makes one."
+
+
+def _permission_hint(error: PermissionDenied) -> str:
+    if error.detail.get("asker"):  # another node has refused this one, whatever the token allows
+        refusing_node = _node_of(error) or "that node"
+        return f"`mesh.remote_policy` in the file of {refusing_node} says what clients of other nodes may do there."
+    scope = printable(str(error.detail.get("scope") or ""))
+    if not scope or scope.startswith("publish:$SYS"):  # no token may publish to $SYS topics
+        return ""
+    return f"Make a token with --scope {QUOTE}{scope}{QUOTE}."
+
+
+def _connection_hint() -> str:
+    """For a node that this command could not connect to."""
+    context = click.get_current_context(silent=True)
+    command = "" if context is None else context.command_path
+    if command.endswith("node stop"):
+        return ""  # the user wants no node to run
+    if _given("address"):
+        return "Does a node run there? It prints its addresses when it starts."
+    if command.endswith("status"):
+        return "Is a node running? `majula up` or `majula node run` starts one."
+    return "Is a node running? `majula status` shows it, `majula up` or `majula node run` starts one."
+
+
+def _node_of(error: MajulaError) -> str:
+    """The other node that the error is about, else that of `--node`; empty: neither names one."""
+    return printable(str(error.detail.get("node") or _given("node") or ""))
+
+
+def _given(parameter: str) -> object:
+    """The value of a parameter of the running command; None: it has no such parameter, or no command runs."""
+    context = click.get_current_context(silent=True)
+    return None if context is None else context.params.get(parameter)

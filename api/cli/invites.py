@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import chain
 from typing import Any
 
 import click
@@ -54,16 +55,21 @@ def invite(options: NodeOptions, name: str, uses: int, expires_in_s: float) -> N
     if options.as_json:
         print_json(answer)
         return
-    whom = "one machine" if uses == 1 else f"{uses} machines"
-    if name:
-        whom = f"{whom} named {name}" if "*" in name else name
-    click.echo(f"invite for {whom}, valid until {answer.expires}, id {answer.invite}; keep it secret:", err=True)
+    click.echo(f"invite for {_invited(name, uses)}, valid until {answer.expires}, id {answer.invite}; keep it secret:", err=True)
     click.echo(answer.invitation)
     click.echo("run this there, and paste the invite:  majula join", err=True)
 
 
+def _invited(name: str, uses: int) -> str:
+    """Who may use an invite, in words."""
+    machines = "one machine" if uses == 1 else f"{uses} machines"
+    if "*" in name:
+        return f"{machines} named {name}"
+    return name or machines
+
+
 def _where_to_invite(options: NodeOptions, name: str, uses: int) -> str:
-    """For a node that is not public."""
+    """Why this node, which is not public, cannot invite, and which node or command can."""
     with suppress(NotFound, PermissionDenied):  # a single node has no identity, and a token may not show it
         own: identity.IdentityAnswer = ask(options, identity.IDENTITY, identity.IdentityRequest())
         if own.is_authority:
@@ -75,7 +81,8 @@ def _where_to_invite(options: NodeOptions, name: str, uses: int) -> str:
 
 def _warn_of_patterns(rules: list[dict[str, Any]], uses: int) -> None:
     """A machine that chooses its name can avoid a rule that is meant for it."""
-    patterns = [names for rule in rules for names in rule["nodes"] if "*" in names and names != "*"]
+    names = chain.from_iterable(rule["nodes"] for rule in rules)
+    patterns = [name for name in names if "*" in name and name != "*"]  # no name avoids the rule for all
     if patterns:
         warning = (
             f"note: this invite binds no machine to the rules for {', '.join(dict.fromkeys(patterns))} in mesh.remote_policy;"
@@ -92,7 +99,8 @@ def invites(options: NodeOptions, offset: int) -> None:
     context = click.get_current_context()
     if context.invoked_subcommand is None:
         print_answer(options, _ask_authority(options, identity.INVITES, identity.InvitesRequest(offset)), _print_invites)
-    elif ParameterSource.COMMANDLINE in map(context.get_parameter_source, context.params):  # such as another node's address
+    elif any(context.get_parameter_source(name) is ParameterSource.COMMANDLINE for name in context.params):
+        # The command below does not get them: with an address here, it would revoke at another node than the user means.
         raise click.UsageError(f"write the options after `{context.invoked_subcommand}`")
 
 

@@ -37,7 +37,8 @@ class LazyGroup(Group):
         except KeyboardInterrupt:
             raise Stopped(signal.SIGINT) from None
         except click.NoSuchOption as error:
-            if not error.option_name[1:].isdigit():
+            is_negative_number = error.option_name[1:].isdigit()
+            if not is_negative_number:
                 raise
             raise click.UsageError(f"{error.format_message()} Write -- before a value that begins with -.", error.ctx) from None
 
@@ -48,8 +49,8 @@ class LazyGroup(Group):
         module = self._modules.get(cmd_name)
         if module is None:
             return super().get_command(ctx, cmd_name) or self._declared(cmd_name)
-        found: click.Command = getattr(import_module(f"majula.api.cli.{module}"), cmd_name)
-        return found
+        command: click.Command = getattr(import_module(f"majula.api.cli.{module}"), cmd_name)
+        return command
 
     def _declared(self, name: str) -> click.Command | None:
         words = f"{self._words} {name}".strip()
@@ -73,7 +74,8 @@ class LazyGroup(Group):
 def next_words(words: str) -> set[str]:
     """The words that may follow `words` in declared commands."""
     start = f"{words} " if words else ""
-    return {one.removeprefix(start).partition(" ")[0] for one in DECLARED if one.startswith(start)}
+    rests = [command.removeprefix(start) for command in DECLARED if command.startswith(start)]
+    return {rest.partition(" ")[0] for rest in rests}
 
 
 def _nearest(word: str, words: list[str]) -> str:

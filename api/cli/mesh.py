@@ -63,12 +63,14 @@ _FIRST = ("node", "health", "way", "rtt", "version", "certificate ends", "last s
 
 
 def _short_row(line: routing.NodeLine) -> tuple[str, ...]:
-    health, reason = line.health, line.reason
+    health = line.health
+    reason = line.reason
     if health == "unreachable":
         seen = f"last seen {line.last_seen}" if line.last_seen else "never seen"
         reason = "; ".join(filter(None, (reason, seen)))
     elif not line.is_reachable:  # an earlier version answers, which knows no health
-        health, reason = "unreachable", f"since {line.since}" if line.since else ""
+        health = "unreachable"
+        reason = f"since {line.since}" if line.since else ""
     return line.node, health, "here" if line.is_self else line.way, milliseconds(line.rtt_ms), reason
 
 
@@ -82,13 +84,13 @@ NODE_COLUMNS = ("node", "state", "over", "hops", "cost", "load", "cpu", "lag", "
 
 def node_row(line: routing.NodeLine) -> tuple[object, ...]:
     """The row of a node in `nodes` and `top`."""
-    state = "here" if line.is_self else "reachable" if line.is_reachable else "unreachable"
+    has_route = line.is_reachable and not line.is_self
     return (
         line.node,
-        state if line.is_reachable or not line.since else f"{state} since {line.since}",
+        _node_state(line),
         line.next_hop,
-        line.hops if line.is_reachable and not line.is_self else "",
-        milliseconds(line.cost) if line.is_reachable and not line.is_self else "",
+        line.hops if has_route else "",
+        milliseconds(line.cost) if has_route else "",
         f"{line.load:.2f}" if line.is_reachable else "",
         share(line.cpu),
         milliseconds(line.lag_ms),
@@ -97,6 +99,14 @@ def node_row(line: routing.NodeLine) -> tuple[object, ...]:
         line.clients if line.clients >= 0 else "",
         line.version,
     )
+
+
+def _node_state(line: routing.NodeLine) -> str:
+    if line.is_self:
+        return "here"
+    if line.is_reachable:
+        return "reachable"
+    return f"unreachable since {line.since}" if line.since else "unreachable"
 
 
 @click.group(cls=LazyGroup, words="links", invoke_without_command=True)
@@ -144,7 +154,7 @@ def link_row(line: routing.LinkLine) -> tuple[object, ...]:
     return (
         line.channel,
         line.peer,
-        "slow" if line.is_slow else line.state if line.next_try_s < 0 else f"{line.state}, again in {line.next_try_s:.1f} s",
+        _link_state(line),
         f"{'to' if line.is_dialed else 'from'} {line.address}" if is_up else line.address,
         line.protocol,
         line.is_encrypted,
@@ -160,6 +170,12 @@ def link_row(line: routing.LinkLine) -> tuple[object, ...]:
         line.way,
         line.reason,
     )
+
+
+def _link_state(line: routing.LinkLine) -> str:
+    if line.is_slow:
+        return "slow"
+    return line.state if line.next_try_s < 0 else f"{line.state}, again in {line.next_try_s:.1f} s"
 
 
 @links.command("disconnect")

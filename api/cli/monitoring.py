@@ -119,12 +119,14 @@ def services(options: NodeOptions, function: str, provider: str, limit: int, off
 def _print_services(answer: rpc.ServicesAnswer) -> None:
     print_table(
         ("function", "provider", "node", "parameters", "note"),
-        (
-            (one.name, one.provider, one.node, " ".join(f"{field.name}:{field.type}" for field in one.parameters), one.note)
-            for one in answer.services
-        ),
+        map(_service_row, answer.services),
     )
     _print_rest(len(answer.services), answer.of)
+
+
+def _service_row(service: rpc.Service) -> tuple[str, ...]:
+    parameters = " ".join(f"{field.name}:{field.type}" for field in service.parameters)
+    return service.name, service.provider, service.node, parameters, service.note
 
 
 @click.command(cls=Command)
@@ -184,5 +186,5 @@ def audit(options: NodeOptions, limit: int, before: int) -> None:
 
 
 def _print_audit(answer: auth.AuditAnswer) -> None:
-    rows = ((one.number, one.at, one.who, one.what, named_values(one.detail)) for one in answer.entries)
+    rows = ((entry.number, entry.at, entry.who, entry.what, named_values(entry.detail)) for entry in answer.entries)
     print_table(("number", "at", "who", "what", "detail"), rows)

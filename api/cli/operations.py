@@ -106,7 +106,7 @@ def _unwrap(kind: inspect.Type) -> inspect.Type:
     if isinstance(kind, inspect.Metadata):
         return _unwrap(kind.type)
     if isinstance(kind, inspect.UnionType):
-        others = [one for one in kind.types if not isinstance(one, inspect.NoneType)]
+        others = [member for member in kind.types if not isinstance(member, inspect.NoneType)]
         return _unwrap(others[0]) if len(others) == 1 else inspect.AnyType()
     return kind
 
@@ -145,7 +145,7 @@ def print_any(answer: msgspec.Struct) -> None:
             click.echo()
         columns = line.__struct_fields__
         rows = getattr(answer, name)
-        print_table([one.replace("_", " ") for one in columns], ([_cell(getattr(row, one)) for one in columns] for row in rows))
+        print_table([column.replace("_", " ") for column in columns], map(_cells, rows))
     total = getattr(answer, "of", 0)
     if len(lists) == 1 and total > len(rows):
         click.echo(f"{len(rows)} of {total}")
@@ -155,6 +155,10 @@ def _item_type(kind: Any) -> type[msgspec.Struct] | None:
     """The type of a list's items, where that is a struct."""
     inner = get_args(kind)[0] if get_origin(kind) is tuple else None
     return inner if isinstance(inner, type) and issubclass(inner, msgspec.Struct) else None
+
+
+def _cells(row: msgspec.Struct) -> list[object]:
+    return [_cell(value) for value in msgspec.structs.astuple(row)]
 
 
 def _cell(value: object) -> object:

@@ -9,13 +9,15 @@ from base64 import b64encode
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import zip_longest
 from shutil import get_terminal_size
-from typing import Any
+from typing import Any, TypeVar
 from unicodedata import combining, east_asian_width
 
 import click
 import msgspec
 
 from majula.system.terminal import is_terminal
+
+T = TypeVar("T")
 
 CLEAR_SCREEN = "\x1b[2J\x1b[1;1H"
 
@@ -32,7 +34,14 @@ _BESIDE = 24
 
 def printable(text: str) -> str:
     """Text that a stranger may have chosen, safe for a terminal: line breaks and control characters are escaped."""
-    return text if text.isprintable() else "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)  # without the quotes of `ascii`
+
+
+def can_ask() -> bool:
+    """Whether a person would see a question on standard error, and could answer it."""
+    return is_terminal(sys.stdin) and is_terminal(sys.stderr)
 
 
 def draw(text: str, *, err: bool = False) -> None:
@@ -50,8 +59,8 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]], *, fir
     """
     if first and is_terminal(sys.stdout):
         order = [columns.index(name) for name in dict.fromkeys((*first, *columns))]
-        rows = [[row[at] for at in order] for row in rows]
-        columns = [columns[at] for at in order]
+        rows = [_picked(row, order) for row in rows]
+        columns = _picked(columns, order)
     draw("\n".join(table(columns, rows, terminal_columns())) + "\n")
 
 
@@ -65,16 +74,17 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object]], room: int) -
 
     Columns that do not fit into the terminal follow in a second table, which repeats the columns that name the row.
     """
-    cells = [[printable(_cell(value)) for value in row] for row in rows]
-    widths = [max(map(_width, column)) for column in zip(columns, *cells, strict=True)]
+    cells = [_printable_row(row) for row in rows]
+    widths = _column_widths(columns, cells)
     lines: list[str] = []
-    for part in _parts(cells, widths, room) if room else [range(len(columns))]:
-        lines += [""] if lines else []
-        fitted = _fitted([widths[at] for at in part], room)
-        head = _line([columns[at] for at in part], fitted)
+    for part in _parts(cells, widths, room):
+        if lines:
+            lines.append("")
+        fitted = _fitted(_picked(widths, part), room)
+        head = _line(_picked(columns, part), fitted)
         lines.append(click.style(head, bold=True) if room else head)
         for row in cells:
-            lines += _folded([row[at] for at in part], fitted)
+            lines += _folded(_picked(row, part), fitted)
     return lines
 
 
@@ -84,13 +94,14 @@ def table_with_notes(columns: Sequence[str], rows: Iterable[Sequence[object]], r
     The first column is a name, and is folded if the others leave too little. The last is a sentence: it is folded beside its
     row, or in a narrow terminal below it.
     """
-    cells = [[printable(_cell(value)) for value in row] for row in rows]
-    *widths, note_width = (max(map(_width, column)) for column in zip(columns, *cells, strict=True))
+    cells = [_printable_row(row) for row in rows]
+    *widths, note_width = _column_widths(columns, cells)
     others = sum(width + _GAP for width in widths[1:])
     widths[0] = min(widths[0], max(len(columns[0]), room - others))
     left = room - widths[0] - others - _GAP
     is_beside = left >= min(note_width, _BESIDE)
-    widths += [left] if is_beside else []
+    if is_beside:
+        widths.append(left)
     lines = [click.style(_line(columns[: len(widths)], widths), bold=True)]
     for row in cells:
         lines += _folded(row[: len(widths)], widths)
@@ -114,6 +125,18 @@ def paragraph(text: str, room: int, *, indent: int, hanging: int) -> list[str]:
     return lines
 
 
+def _printable_row(row: Sequence[object]) -> list[str]:
+    return [printable(_cell(value)) for value in row]
+
+
+def _column_widths(columns: Sequence[str], cells: Sequence[Sequence[str]]) -> list[int]:
+    return [max(map(_width, column)) for column in zip(columns, *cells, strict=True)]
+
+
+def _picked(row: Sequence[T], positions: Iterable[int]) -> list[T]:
+    return [row[at] for at in positions]
+
+
 def _parts(cells: Sequence[Sequence[str]], widths: Sequence[int], room: int) -> list[list[int]]:
     """The columns of each table: one table where all fit; else several, without the empty columns."""
 
@@ -121,18 +144,25 @@ def _parts(cells: Sequence[Sequence[str]], widths: Sequence[int], room: int) -> 
         return sum(min(widths[at], _PROSE) + _GAP for at in part) - _GAP <= room
 
     every = list(range(len(widths)))
-    if fits(every):
+    if not room or fits(every):
         return [every]
     filled = [at for at in every if any(row[at] for row in cells)] or every
-    # One or two columns name a row: a channel that listens has a row for each peer.
-    unique = (filled[:count] for count in (1, 2) if len({tuple(row[at] for at in filled[:count]) for row in cells}) == len(cells))
-    names = next(unique, filled[:1])
+    names = _naming_columns(cells, filled)
     parts = [list(names)]
     for at in filled[len(names) :]:
         if len(parts[-1]) > len(names) and not fits([*parts[-1], at]):
             parts.append(list(names))
         parts[-1].append(at)
     return parts if cells else parts[:1]  # a table without rows is one line
+
+
+def _naming_columns(cells: Sequence[Sequence[str]], filled: list[int]) -> list[int]:
+    """The first column, or the first two if only they tell the rows apart: a channel that listens has a row for each peer."""
+    for names in (filled[:1], filled[:2]):
+        distinct = {tuple(_picked(row, names)) for row in cells}
+        if len(distinct) == len(cells):
+            return names
+    return filled[:1]
 
 
 def _fitted(widths: Sequence[int], room: int) -> list[int]:
@@ -143,9 +173,9 @@ def _fitted(widths: Sequence[int], room: int) -> list[int]:
     left = room - sum(fitted) - _GAP * (len(fitted) - 1)
     wide = sorted((at for at in range(len(widths)) if widths[at] > _PROSE), key=lambda at: widths[at])
     for number, at in enumerate(wide):
-        more = max(_NARROW - _PROSE, min(widths[at] - _PROSE, left // (len(wide) - number)))
-        fitted[at] += more
-        left -= more
+        fair_share = left // (len(wide) - number)  # negative if the terminal is too narrow
+        fitted[at] = max(_NARROW, min(widths[at], _PROSE + fair_share))
+        left -= fitted[at] - _PROSE
     return fitted
 
 
@@ -175,7 +205,13 @@ def _width(text: str) -> int:
     """Columns that a text takes in a terminal."""
     if text.isascii():
         return len(text)
-    return sum(0 if combining(char) else 2 if east_asian_width(char) in "WF" else 1 for char in text)
+    return sum(map(_character_width, text))
+
+
+def _character_width(char: str) -> int:
+    if combining(char):
+        return 0
+    return 2 if east_asian_width(char) in ("W", "F") else 1  # wide, fullwidth
 
 
 def print_fields(fields: Iterable[tuple[str, object]]) -> None:
@@ -225,9 +261,13 @@ def named_values(fields: Mapping[str, object]) -> str:
 
 def _field(value: object) -> str:
     """Text as it is, a list of words with commas, anything else as JSON."""
-    if isinstance(value, tuple | list) and value and all(isinstance(one, str) and not {" ", ","} & set(one) for one in value):
+    if isinstance(value, tuple | list) and value and all(map(_is_word, value)):
         return ",".join(value)
     return payload_as_text(value)
+
+
+def _is_word(value: object) -> bool:
+    return isinstance(value, str) and " " not in value and "," not in value
 
 
 def _cell(value: object) -> str:

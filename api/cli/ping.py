@@ -37,20 +37,20 @@ class PingStatistics:
 
     def as_json(self) -> dict[str, float]:
         """Counts and round trips, for `--json`."""
-        found: dict[str, float] = {"asked": self.sent, "answered": len(self.rtts_ms)}
+        figures: dict[str, float] = {"asked": self.sent, "answered": len(self.rtts_ms)}
         if self.rtts_ms:
             average = sum(self.rtts_ms) / len(self.rtts_ms)
-            found |= {"min_ms": min(self.rtts_ms), "avg_ms": round(average, 3), "max_ms": max(self.rtts_ms)}
-        return found
+            figures |= {"min_ms": min(self.rtts_ms), "avg_ms": round(average, 3), "max_ms": max(self.rtts_ms)}
+        return figures
 
     def as_text(self) -> str:
         """Counts and round trips in one line."""
         lost = 1 - len(self.rtts_ms) / self.sent if self.sent else 0.0
         counted = f"{self.sent} sent, {len(self.rtts_ms)} answered, {lost:.0%} lost"
-        found = self.as_json()
+        figures = self.as_json()
         if not self.rtts_ms:
             return counted
-        return f"{counted}; min/avg/max {found['min_ms']:.2f}/{found['avg_ms']:.2f}/{found['max_ms']:.2f} ms"
+        return f"{counted}; min/avg/max {figures['min_ms']:.2f}/{figures['avg_ms']:.2f}/{figures['max_ms']:.2f} ms"
 
 
 @click.command(cls=Command)
@@ -63,23 +63,23 @@ class PingStatistics:
 @mesh_options
 def ping(options: NodeOptions, target: str, *, count: int, interval_s: float, wait_s: float) -> None:
     """Ping TARGET and print each round trip, then a summary. The exit code is 7 if no ping was answered."""
-    found = PingStatistics()
+    statistics = PingStatistics()
     try:
         with unfinished(count > 0):
-            asyncio.run(_pings(options, routing.PingRequest(target, wait_s), found, count=count, interval_s=interval_s))
+            asyncio.run(_pings(options, routing.PingRequest(target, wait_s), statistics, count=count, interval_s=interval_s))
     except KeyboardInterrupt:
-        if count or not found.sent:  # without a count, Ctrl-C is the normal end
+        if count or not statistics.sent:  # without a count, Ctrl-C is the normal end
             raise
     finally:
-        if found.sent:
+        if statistics.sent:
             with unfinished(count > 0):
-                _print_summary(options, found)
-    if found.error is not None and not found.rtts_ms:
-        fail(found.error)
+                _print_summary(options, statistics)
+    if statistics.error is not None and not statistics.rtts_ms:
+        fail(statistics.error)
 
 
 async def _pings(
-    options: NodeOptions, request: routing.PingRequest, found: PingStatistics, *, count: int, interval_s: float
+    options: NodeOptions, request: routing.PingRequest, statistics: PingStatistics, *, count: int, interval_s: float
 ) -> None:
     loop = asyncio.get_running_loop()
     async with connect(options) as client:
@@ -90,38 +90,38 @@ async def _pings(
                     routing.PING, request, node=options.node, timeout_s=options.timeout_s + request.wait_s
                 )
             except (DeadlineExceeded, NoSuchNode) as error:
-                if isinstance(error, NoSuchNode) and not found.sent:
+                if isinstance(error, NoSuchNode) and not statistics.sent:
                     raise  # the name is probably misspelled
-                found.error = error
-                _print_ping(options, request.target, found, None)
+                statistics.error = error
+                _print_ping(options, request.target, statistics, None)
             else:
-                found.rtts_ms.append(answer.rtt_ms)
-                _print_ping(options, request.target, found, answer)
-            if found.sent == count:
+                statistics.rtts_ms.append(answer.rtt_ms)
+                _print_ping(options, request.target, statistics, answer)
+            if statistics.sent == count:
                 return
             await asyncio.sleep(max(0.0, begun + interval_s - loop.time()))
 
 
-def _print_ping(options: NodeOptions, target: str, found: PingStatistics, answer: routing.PingAnswer | None) -> None:
-    found.sent += 1
+def _print_ping(options: NodeOptions, target: str, statistics: PingStatistics, answer: routing.PingAnswer | None) -> None:
+    statistics.sent += 1
     name = printable(target)
     if options.as_json:
-        code = None if answer is not None or found.error is None else found.error.code
+        code = None if answer is not None or statistics.error is None else statistics.error.code
         rtt_ms = None if answer is None else answer.rtt_ms
-        print_json({"number": found.sent, "target": target, "rtt_ms": rtt_ms, "error": code}, is_line=True)
+        print_json({"number": statistics.sent, "target": target, "rtt_ms": rtt_ms, "error": code}, is_line=True)
     elif answer is None:
-        assert found.error is not None, "a ping without an answer has an error"
-        click.echo(f"{found.sent}  {name}: {printable(found.error.message)} [{found.error.code}]")
+        assert statistics.error is not None, "a ping without an answer has an error"
+        click.echo(f"{statistics.sent}  {name}: {printable(statistics.error.message)} [{statistics.error.code}]")
     else:
-        click.echo(f"{found.sent}  {name}: {milliseconds(answer.rtt_ms)}, {_links(answer.hops)}")
+        click.echo(f"{statistics.sent}  {name}: {milliseconds(answer.rtt_ms)}, {_links(answer.hops)}")
     sys.stdout.flush()
 
 
-def _print_summary(options: NodeOptions, found: PingStatistics) -> None:
+def _print_summary(options: NodeOptions, statistics: PingStatistics) -> None:
     if options.as_json:
-        print_json(found.as_json(), is_line=True)
+        print_json(statistics.as_json(), is_line=True)
     else:
-        click.echo(found.as_text())
+        click.echo(statistics.as_text())
 
 
 def _links(number: int) -> str:

@@ -38,9 +38,14 @@ def _name(text: str) -> str:
 
 def _target(text: str) -> ProxyTarget:
     url, *parts = (part.strip() for part in text.split(","))
-    given = {name: value for name, _, value in (part.partition("=") for part in parts) if name in ("node", "weight") and value}
+    given = {}
+    for part in parts:
+        name, _, value = part.partition("=")
+        if name in ("node", "weight") and value:
+            given[name] = value
+    has_invalid_part = len(given) < len(parts)  # unknown, empty or repeated
     service = None if "node" in given else _SERVICE.fullmatch(url)
-    if len(given) < len(parts) or not (service or "://" in url):
+    if has_invalid_part or not (service or "://" in url):
         raise click.BadParameter(f"expected NODE:PORT or {_TARGET}, such as http://127.0.0.1:3000,node=garage; got {text!r}")
     if service:
         url = f"http://{service['host'] or '127.0.0.1'}:{service['port']}"
@@ -161,14 +166,17 @@ def list_proxies(options: NodeOptions, watch: bool) -> None:
 def _print_proxies(answer: ProxiesAnswer) -> None:
     print_table(
         ("proxy", "urls", "requests", "latency", "certificate expires", "last error"),
-        ((one.name, one.urls, *_traffic(one.traffic), one.certificate_expires, one.traffic.error) for one in answer.proxies),
+        (
+            (line.name, line.urls, *_traffic(line.traffic), line.certificate_expires, line.traffic.error)
+            for line in answer.proxies
+        ),
     )
     if answer.proxies:
         click.echo()
-        print_table(
-            ("proxy", "node", "target", "state", "requests", "latency", "last error"),
-            ((one.name, *_target_row(target)) for one in answer.proxies for target in one.targets),
-        )
+        rows = []
+        for line in answer.proxies:
+            rows += [(line.name, *_target_row(target)) for target in line.targets]
+        print_table(("proxy", "node", "target", "state", "requests", "latency", "last error"), rows)
     if answer.problem:
         click.echo(f"not served as listed: {printable(answer.problem)}", err=True)
 
@@ -179,7 +187,10 @@ def _target_row(target: ProxyTargetLine) -> tuple[str, ...]:
 
 
 def _traffic(traffic: ProxyTraffic) -> tuple[str, str]:
-    return named_values(dict(sorted(traffic.requests.items()))), milliseconds(traffic.latency_ms) if traffic.requests else ""
+    """The cells for requests and latency."""
+    requests = named_values(dict(sorted(traffic.requests.items())))
+    latency = milliseconds(traffic.latency_ms) if traffic.requests else ""
+    return requests, latency
 
 
 @proxies.command("certificates")
@@ -194,16 +205,16 @@ def _print_certificates(answer: proxy.CertificatesAnswer) -> None:
         ("file", "names", "expires", "hosts", "state", "next order", "why", "last error"),
         (
             (
-                one.file,
-                one.names,
-                one.expires,
-                one.hosts,
-                one.state,
-                one.next_order,
-                one.next_order_reason,
-                one.error or one.problem,
+                certificate.file,
+                certificate.names,
+                certificate.expires,
+                certificate.hosts,
+                certificate.state,
+                certificate.next_order,
+                certificate.next_order_reason,
+                certificate.error or certificate.problem,
             )
-            for one in answer.certificates
+            for certificate in answer.certificates
         ),
     )
     if answer.problem:

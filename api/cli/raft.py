@@ -68,11 +68,11 @@ def status(options: NodeOptions, group: str | None) -> None:
 
 
 def _print_groups(answer: GroupsAnswer) -> None:
-    lines = ((one.group, one.leader, one.members, one.learners, one.missing) for one in answer.groups)
+    lines = ((line.group, line.leader, line.members, line.learners, line.missing) for line in answer.groups)
     print_table(["group", "leader", "members", "learners", "missing"], lines)
-    for one in answer.groups:
-        for node, problem in one.problems.items():
-            click.echo(printable(f"{one.group} at {node}: {problem}"))
+    for line in answer.groups:
+        for node, problem in line.problems.items():
+            click.echo(printable(f"{line.group} at {node}: {problem}"))
 
 
 def _print_status(answer: StatusAnswer) -> None:
@@ -85,11 +85,11 @@ def _print_status(answer: StatusAnswer) -> None:
     if answer.problem:
         click.echo(printable(answer.problem))
     click.echo()
-    lines = ((one.node, one.state, "" if one.behind is None else one.behind) for one in answer.members)
+    lines = ((member.node, member.state, "" if member.behind is None else member.behind) for member in answer.members)
     print_table(["node", "state", "behind"], lines)
-    for one in answer.members:
-        if one.problem and one.node != answer.node:
-            click.echo(printable(f"at {one.node}: {one.problem}"))
+    for member in answer.members:
+        if member.problem and member.node != answer.node:
+            click.echo(printable(f"at {member.node}: {member.problem}"))
 
 
 @raft.command("get")
@@ -109,8 +109,10 @@ def get(options: NodeOptions, group: str, key: str, *, local: bool, raw: bool) -
     if not answer.revision:
         raise NotFound(f"there is no key {key!r} in the group {group!r}", key=key)
     if options.as_json:
-        found = {"key": key, "value": payload_as_json(answer.value), "revision": answer.revision, "age_s": answer.age_s}
-        print_json(found | ({"ttl_s": answer.ttl_s, "left_s": answer.left_s} if answer.ttl_s else {}))
+        entry = {"key": key, "value": payload_as_json(answer.value), "revision": answer.revision, "age_s": answer.age_s}
+        if answer.ttl_s:
+            entry |= {"ttl_s": answer.ttl_s, "left_s": answer.left_s}
+        print_json(entry)
     elif raw:
         click.echo(answer.value if isinstance(answer.value, bytes) else payload_as_text(answer.value).encode(), nl=False)
     elif is_terminal(sys.stdout):
@@ -244,12 +246,16 @@ async def _print_lines(options: NodeOptions, lines_of: Any) -> None:
     async with connect(options) as client:
         lines: AsyncIterator[Any] = lines_of(client)
         async for line in lines:
-            is_deleted = getattr(line, "deleted", False)
+            is_deleted = getattr(line, "deleted", False)  # only the lines of a watch have this field
             if options.as_json:
-                found = {"key": line.key, "value": payload_as_json(line.value), "revision": line.revision}
-                print_json(found | ({"deleted": True} if is_deleted else {}), is_line=True)
+                entry = {"key": line.key, "value": payload_as_json(line.value), "revision": line.revision}
+                if is_deleted:
+                    entry["deleted"] = True
+                print_json(entry, is_line=True)
+            elif is_deleted:
+                click.echo(printable(line.key))
             else:
-                click.echo(printable(line.key) + ("" if is_deleted else f"  {printable(payload_as_text(line.value))}"))
+                click.echo(printable(f"{line.key}  {payload_as_text(line.value)}"))
 
 
 @raft.command("backup")

@@ -16,12 +16,19 @@ from majula.api.cli.config import DRY_RUN, print_warnings, show_changes
 from majula.api.cli.exits import TOO_LATE
 from majula.api.cli.help_page import Command, Group
 from majula.api.cli.numbers import Integer, Real
-from majula.api.cli.output import print_json, printable
-from majula.api.cli.requests import NodeOptions, complete_node, connect, mesh_options, node_options, print_answer
+from majula.api.cli.output import can_ask, print_json, printable
+from majula.api.cli.requests import (
+    NodeOptions,
+    complete_node,
+    connect,
+    is_change_pending,
+    mesh_options,
+    node_options,
+    print_answer,
+)
 from majula.errors import InvalidRequest
 from majula.raft.member_operations import ConfigureRequest
 from majula.raft.operations import JOIN, LEAVE, JoinRequest, LeaveRequest
-from majula.system.terminal import is_terminal
 
 if TYPE_CHECKING:
     from majula.api.sdk.raft_destroy import Destruction
@@ -31,8 +38,10 @@ if TYPE_CHECKING:
 
 _NODE = click.argument("node", shell_complete=complete_node)
 _PATIENT = {"default_map": {"timeout_s": 60.0}}
-# Warnings about single nodes: by default no node of a mesh grants `admin:raft` to another.
+"""A longer default for `--timeout`: these commands wait for other nodes, and for copies and elections."""
+
 _NAMED = 8
+"""Most warnings about single nodes. There may be one for each: by default no node of a mesh grants `admin:raft` to another."""
 
 
 @click.command(cls=Command, context_settings=_PATIENT)
@@ -175,29 +184,35 @@ def destroy(options: NodeOptions, group: str, *, yes: bool, dry_run: bool) -> No
 
     async def run(*, is_dry: bool) -> Destruction:
         async with connect(options) as client:
-            found: Destruction = await client.raft(group).destroy(node=options.node, dry_run=is_dry, timeout_s=options.timeout_s)
-            return found
+            raft: RaftGroup = client.raft(group)
+            return await raft.destroy(node=options.node, dry_run=is_dry, timeout_s=options.timeout_s)
 
+    # An empty variable of a script must not widen the command to all nodes.
     if not options.node and click.get_current_context().get_parameter_source("node") is ParameterSource.COMMANDLINE:
         raise click.UsageError("--node is empty: name a node, or leave it out to take the group down at all nodes")
     if not yes and not dry_run:
-        nodes = ", ".join(one.node for one in asyncio.run(run(is_dry=True)).nodes) or "no node that answers"
+        planned = asyncio.run(run(is_dry=True))
+        nodes = ", ".join(line.node for line in planned.nodes) or "no node that answers"
         effect = printable(f"this takes the group {group!r} down at {nodes}, with all its keys and locks")
-        if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)):
+        if not can_ask():
             raise InvalidRequest(f"{effect}; without a terminal to ask at, only --yes does it")
         click.confirm(f"{effect}. Go on?", abort=True, err=True)
     print_answer(options, asyncio.run(run(is_dry=dry_run)), partial(_print_destruction, is_dry=dry_run))
 
 
 def _print_destruction(answer: Destruction, *, is_dry: bool) -> None:
-    for one in answer.nodes:
-        done = ["the entry would be deleted" if is_dry else "the entry is deleted"] if one.has_entry else []
+    for line in answer.nodes:
+        steps = []
+        if line.has_entry:
+            steps.append("the entry would be deleted" if is_dry else "the entry is deleted")
         if is_dry:
-            done += [f"the files in {path} would be put aside" for path in one.copies]
-        done += [f"the files are now in {path}" for path in one.aside]
-        if not done:
-            done = ["no entry and no files", *(f"those of a former group are in {path}" for path in one.earlier[-1:])]
-        click.echo(printable(f"{one.node}: {'; '.join(done)}"))
+            steps += [f"the files in {path} would be put aside" for path in line.copies]
+        steps += [f"the files are now in {path}" for path in line.aside]
+        if not steps:
+            steps.append("no entry and no files")
+            if line.earlier:
+                steps.append(f"those of a former group are in {line.earlier[-1]}")
+        click.echo(printable(f"{line.node}: {'; '.join(steps)}"))
     for file in answer.pending[:_NAMED]:
         text = f"{file.node} could not be asked; if it has or had the group, run `{file.command}` there ({file.reason})"
         print_warnings((text,))
@@ -207,7 +222,7 @@ def _print_destruction(answer: Destruction, *, is_dry: bool) -> None:
 
 
 def _change(options: NodeOptions, group: str, change: Callable[[RaftGroup], Awaitable[Membership]], node: str = "") -> None:
-    """node: its state is printed too."""
+    """Make a change of the members and print them, with the state of `node`."""
 
     async def run() -> Membership:
         async with connect(options) as client:
@@ -233,12 +248,12 @@ def _change_entry(
                 show_changes(answer, about=f"group {group} ")
             return answer, None if answer.dry_run else await read(steps)
 
-    answer, found = asyncio.run(run())
+    answer, membership = asyncio.run(run())
     if options.as_json:
-        print_json(asdict(answer) | (asdict(found) if found else {}))
-    elif found is not None:
-        _print_membership(found, node=found.states[0].node)
-    if any(item.effect == "pending" for item in answer.items):
+        print_json(asdict(answer) | (asdict(membership) if membership else {}))
+    elif membership is not None:
+        _print_membership(membership, node=membership.states[0].node)
+    if is_change_pending(answer):
         sys.exit(TOO_LATE)
 
 

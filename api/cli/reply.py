@@ -104,21 +104,27 @@ async def run_command(command: Sequence[str], given: bytes) -> bytes:
         await end_command(await starting)
         raise
     if code:
-        lines = errors.decode(errors="replace").split("\n")
-        last = next((line.strip() for line in reversed(lines) if line.strip()), "")
-        raise CommandFailed(last or (f"exit code {code}" if code > 0 else f"killed by {signal.Signals(-code).name}"))
+        raise CommandFailed(_why_failed(code, errors))
     if len(output) > _ANSWER_BYTES:
         raise TooLarge(f"the command printed more than {_ANSWER_BYTES} bytes", limit_bytes=_ANSWER_BYTES)
     return output
 
 
+def _why_failed(code: int, errors: bytes) -> str:
+    """The last line of standard error that is not blank, else how the command has ended."""
+    last_line = errors.decode(errors="replace").strip().rpartition("\n")[2].strip()
+    if last_line:
+        return last_line
+    return f"exit code {code}" if code > 0 else f"killed by {signal.Signals(-code).name}"
+
+
 async def _read_end(stream: asyncio.StreamReader, limit_bytes: int) -> bytes:
     """The last bytes of a stream. All of it is read, so that the command can go on."""
-    found = bytearray()
+    tail = bytearray()
     while chunk := await stream.read(1 << 16):
-        found += chunk
-        del found[:-limit_bytes]
-    return bytes(found)
+        tail += chunk
+        del tail[:-limit_bytes]
+    return bytes(tail)
 
 
 async def _write(process: Process, given: bytes) -> None:

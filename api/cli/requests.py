@@ -44,18 +44,19 @@ _connection_option = partial(click.option, cls=ConnectionOption)
 
 
 class NodeOptions(NamedTuple):
-    """The options that most commands have.
-
-    address, token: as `majula.connect` takes them. ca_file: PEM file of the authorities that may have signed the node's
-    certificate; empty: the system's. node: the node of the mesh that answers; empty: the one at `address`.
-    """
+    """The options that most commands have."""
 
     address: str | None
+    """As `majula.connect` takes it; None: that finds the node."""
     token: str | None
+    """The token, or where it is (`file:PATH`, `env:NAME`); None: `majula.connect` looks at MAJULA_TOKEN."""
     timeout_s: float
+    """Limit for the connection, and for each answer."""
     as_json: bool
     ca_file: str = ""
+    """PEM file of the authorities that may have signed the node's certificate; empty: the system's."""
     node: str = ""
+    """The node of the mesh that answers; empty: the one at `address`."""
 
 
 def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -267,9 +268,14 @@ async def _watch(options: NodeOptions, operation: Operation, request: msgspec.St
             await asyncio.sleep(1.0)
 
 
+def is_change_pending(answer: ConfigChangeAnswer) -> bool:
+    """Whether a part of the change is stored, but not in force yet."""
+    return any(item.effect == "pending" for item in answer.items)
+
+
 def print_answer(options: NodeOptions, answer: Any, render: Callable[[Any], None], *, is_line: bool = False) -> None:
     """Print an answer as JSON or by `render`, as `--json` says. A change that is `pending` then ends the command."""
-    is_pending = isinstance(answer, ConfigChangeAnswer) and any(item.effect == "pending" for item in answer.items)
+    is_pending = isinstance(answer, ConfigChangeAnswer) and is_change_pending(answer)
     with unfinished(is_pending):
         if options.as_json:
             print_json(answer, is_line=is_line)

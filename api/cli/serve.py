@@ -83,7 +83,8 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
             raise InvalidRequest("a signaling server has no proxy: run this at a node")
         if acme and "email" not in acme and not present.get("acme"):
             raise click.UsageError("--acme-directory and --acme-ca need --acme EMAIL.")
-        change: dict[str, Any] = {scheme: f"[::]:{port}" for scheme, port in _PORTS.items() if not present[scheme]} | addresses
+        defaults = {scheme: f"[::]:{port}" for scheme, port in _PORTS.items() if not present[scheme]}
+        change: dict[str, Any] = defaults | addresses
         if acme:
             change["acme"] = acme | {"agree_tos": True}
         request = config.ConfigChangeRequest({"proxy": change}, revision=shown.revision)
@@ -95,8 +96,9 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
         no_orders = (await client.ask(proxy.CERTIFICATES, proxy.ProxiesRequest(), node=options.node)).problem
     if not_served or no_orders:
         click.echo("The settings are stored, and the proxy works when this is solved:", err=True)
-        for line in filter(None, (not_served, no_orders)):
-            click.echo(printable(f"  {line}"), err=True)
+        for problem in (not_served, no_orders):
+            if problem:
+                click.echo(printable(f"  {problem}"), err=True)
         sys.exit(FAILED)
     print_answer(options, answer, lambda _: _print_enabled(present | change, is_public=bool(shown.document.get("public"))))
 
@@ -136,10 +138,11 @@ def _host(text: str) -> str:
 
 
 def _service(text: str) -> str:
-    found = _SERVICE.fullmatch(text.strip().lower())
-    if found is None or not 0 < int(found["port"]) <= 0xFFFF:
+    service = _SERVICE.fullmatch(text.strip().lower())
+    if service is None or not 0 < int(service["port"]) <= 0xFFFF:
         raise click.BadParameter(f"expected the port of an HTTP service, such as 3000, [::1]:3000 or 10.0.0.7:80; got {text!r}")
-    return f"{'127.0.0.1' if found['host'] in (None, 'localhost') else found['host']}:{int(found['port'])}"
+    host = "127.0.0.1" if service["host"] in (None, "localhost") else service["host"]
+    return f"{host}:{int(service['port'])}"
 
 
 @click.command(cls=Command)
@@ -216,10 +219,12 @@ async def _expose_and_serve(
 ) -> SiteChange:
     service = request.url.removeprefix("http://")
     address, _, port = service.rpartition(":")
-    same = [one for one in exposed if (one["address"], list(one["ports"])) == (address.strip("[]"), [port])]
-    nodes = dict.fromkeys(node for one in same for node in one["nodes"])  # the request replaces them
+    nodes: list[str] = []  # the request replaces the list, so it must repeat those that have the port
+    for entry in exposed:
+        if entry["address"] == address.strip("[]") and list(entry["ports"]) == [port]:
+            nodes += entry["nodes"]
     is_new = at not in nodes
-    await client.ask(tunnel.EXPOSE, tunnel.ExposeRequest(service, tuple(nodes | {at: None})))
+    await client.ask(tunnel.EXPOSE, tunnel.ExposeRequest(service, tuple(dict.fromkeys([*nodes, at]))))
     try:
         change: SiteChange = await client.ask(
             proxy.SERVE, replace(request, has_exposed=is_new), node=at, timeout_s=options.timeout_s
@@ -258,16 +263,16 @@ def _has_failed(line: SiteLine) -> bool:
 
 def _missing(line: SiteLine) -> list[str]:
     """What keeps visitors from the site."""
-    found = [line.problem] if line.problem else []
+    obstacles = [line.problem] if line.problem else []
     if line.service_error:
-        found.append(f"the service cannot be reached: {line.service_error}")
+        obstacles.append(f"the service cannot be reached: {line.service_error}")
     if _has_failed(line):
-        found.append(f"there is no valid certificate: {line.certificate_error}")
+        obstacles.append(f"there is no valid certificate: {line.certificate_error}")
     elif line.certificate in ("pending", "expired"):
-        found.append("the certificate is being ordered" if line.certificate == "pending" else "the certificate has expired")
+        obstacles.append("the certificate is being ordered" if line.certificate == "pending" else "the certificate has expired")
     elif not line.url:
-        found.append("that node serves only HTTPS, and has no certificate for the host")
-    return found
+        obstacles.append("that node serves only HTTPS, and has no certificate for the host")
+    return obstacles
 
 
 async def _remove(options: NodeOptions, at: str, host: str, service: str | None) -> None:

@@ -47,15 +47,17 @@ _CONTROL_PATH_BYTES = 86
 
 
 class Login(NamedTuple):
-    """behind: the machine of the ssh server as `node` sees it; empty: the node's own. port: empty: ssh chooses it.
-    options: for ssh, each with its value. command: to run there; empty: a shell.
-    """
+    """A command line of `majula ssh`."""
 
     node: str
     behind: str
+    """The machine of the ssh server as `node` sees it; empty: the node's own."""
     port: str
+    """Empty: ssh chooses it."""
     options: list[tuple[str, str]]
+    """For ssh, each with its value."""
     command: list[str]
+    """To run there; empty: a shell."""
 
     def service(self, port: str) -> str:
         """The target of a tunnel to this port."""
@@ -82,7 +84,8 @@ class Login(NamedTuple):
 def _words(options: Sequence[tuple[str, str]]) -> list[str]:
     words = []
     for name, value in options:
-        words += [name, value] if f"{name[1]}:" in _SSH_OPTIONS else [name]
+        takes_value = f"{name[1]}:" in _SSH_OPTIONS
+        words += [name, value] if takes_value else [name]
     return words
 
 
@@ -106,27 +109,34 @@ def read_login(words: Sequence[str]) -> Login:
     """
     before, rest = _read_options(words)
     after, command = _read_options(rest[2:] if rest[1:2] == ["--"] else rest[1:])
-    found = _DESTINATION.fullmatch(_without_scheme(rest[0])) if rest else None
-    if found is None:
+    destination = _DESTINATION.fullmatch(_without_scheme(rest[0])) if rest else None
+    if destination is None:
         raise InvalidRequest("expected [USER@]NODE[:PORT], such as home or ada@home:2222")
-    check_node_name(found["node"])
-    options = [*before, ("-l", found["user"]), *after] if found["user"] else [*before, *after]
+    check_node_name(destination["node"])
+    user = [("-l", destination["user"])] if destination["user"] else []
+    options = [*before, *user, *after]  # in their order on the line, because ssh takes the first user
     if any(name == "-J" for name, _ in options):
         raise InvalidRequest("-J: a node needs no jump host. For a machine behind a node, write NODE:HOST:PORT")
-    service = found["service"] or next((value for name, value in options if name == "-p" and ":" in value), "")
+    # ssh reads a plain port after -p itself, but not HOST:PORT.
+    services_of_p = (value for name, value in options if name == "-p" and ":" in value)
+    service = destination["service"] or next(services_of_p, "")
     behind, _, port = service.lower().removesuffix("/tcp").rpartition(":")
     if service and not port.isdecimal():
         raise InvalidRequest(f"{service!r} is no port: expected home:2222 or home:10.0.0.7:22")
-    return Login(found["node"], behind, port, options, command)
+    return Login(destination["node"], behind, port, options, command)
 
 
 class _SshCommand(Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """End our options at the first of ssh: click would find its own `-a` in `-oBatchMode=yes`."""
-        ours = {name: one for one in self.get_params(ctx) if isinstance(one, click.Option) for name in one.opts}
+        ours: dict[str, click.Option] = {}
+        for parameter in self.get_params(ctx):
+            if isinstance(parameter, click.Option):
+                ours |= dict.fromkeys(parameter.opts, parameter)
         at = 0
         while at < len(args) and (option := ours.get(args[at].partition("=")[0])):
-            at += 1 if option.is_flag or "=" in args[at] else 2
+            is_one_word = option.is_flag or "=" in args[at]
+            at += 1 if is_one_word else 2
         is_ended = at >= len(args) or args[at] == "--"
         return super().parse_args(ctx, args if is_ended else [*args[:at], "--", *args[at:]])
 

@@ -72,11 +72,11 @@ def proxy_command(options: NodeOptions, node: str) -> str:
     On Windows a command cannot set variables, so there it has those of ssh.
     """
     names = ["PYTHONPATH"] if options.address else ["PYTHONPATH", *_VARIABLES]
-    variables = [f"{name}={os.environ[name]}" for name in names if os.environ.get(name) and PASSES_SOCKETS]
+    variables = [f"{name}={os.environ[name]}" for name in names if os.environ.get(name)]
     words = [os.path.abspath(sys.executable), "-P", "-m", _PROGRAM, "ssh"]
-    if variables and "=" in words[0]:  # env would take this path for another variable
-        words = ["/bin/sh", "-c", 'exec "$@"', "sh", *words]
-    if variables:
+    if variables and PASSES_SOCKETS:
+        if "=" in words[0]:  # env would take this path for another variable
+            words = ["/bin/sh", "-c", 'exec "$@"', "sh", *words]
         words = ["/usr/bin/env", *variables, *words]
     if options.address:
         words += ["--address", _absolute("unix:", options.address.replace("unix://", "unix:", 1))]

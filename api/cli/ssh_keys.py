@@ -24,6 +24,8 @@ DEFAULT_PORT = "22"
 _COPIED = "copied-by-majula"
 """The comment of a copied key. It tells that the key's port is known, also where names are hashed."""
 
+_SPACE_BEFORE_PATH = re.compile(r" (?=[/~]|[A-Za-z]:[/\\]|__PROGRAMDATA__)")
+
 Scan = Callable[[str], Awaitable[set[str]]]
 """The keys that the server at a port presents, each as `TYPE BASE64`."""
 
@@ -71,11 +73,8 @@ async def scan_keys(address: str) -> set[str]:
 
 def _paths(setting: str) -> list[Path]:
     """`ssh -G` joins paths by spaces, and does not quote those within a path."""
-    return [
-        Path(os.path.expanduser(path))
-        for path in re.split(r" (?=[/~]|[A-Za-z]:[/\\]|__PROGRAMDATA__)", setting)
-        if path not in ("", "none")
-    ]
+    paths = _SPACE_BEFORE_PATH.split(setting)
+    return [Path(os.path.expanduser(path)) for path in paths if path not in ("", "none")]
 
 
 def _readable(paths: list[Path]) -> list[Path]:
@@ -126,5 +125,5 @@ def _copy(keys: set[str], name: str, path: Path) -> bool:
 
 
 def _was_copied(keys: set[str], files: list[Path]) -> bool:
-    texts = [file.read_text(errors="replace") for file in files]
-    return any(f"{key} {_COPIED}" in text for key in keys for text in texts)
+    known_hosts = "\n".join(file.read_text(errors="replace") for file in files)
+    return any(f"{key} {_COPIED}" in known_hosts for key in keys)

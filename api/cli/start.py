@@ -41,7 +41,7 @@ class EscapingTerminal(io.TextIOWrapper):
         self.plain = plain
 
     def write(self, text: str) -> int:
-        super().write(_CONTROLS.sub(lambda found: ascii(found[0])[1:-1], text))
+        super().write(_CONTROLS.sub(lambda control: ascii(control[0])[1:-1], text))
         return len(text)
 
 

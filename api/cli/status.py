@@ -6,7 +6,6 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +24,7 @@ from majula.system.terminal import command_line, is_terminal
 from majula.telemetry import operations as telemetry
 
 _WATCH_S = 1.0
+_SHOWN_DEATHS = 20
 _COLUMNS = ("role", "state", "pid", "up", "restarts", "queue", "last reason")
 
 
@@ -42,21 +42,23 @@ def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) 
     through a gateway.
     """
     source = click.get_current_context().get_parameter_source("address")
+    # MAJULA_ADDRESS may name a node of this machine, whose control socket answers also without a gateway.
     is_remote = bool(options.node) or source is click.core.ParameterSource.COMMANDLINE
     if is_remote:
         control.check_address(options.address or "")
     socket = None if is_remote else control.find_control_socket(run_dir)
     while True:
-        found: Any
+        report: Any
         room = 0 if wide else terminal_columns()
         if socket is None:
             answer: telemetry.StatusAnswer = ask(options, telemetry.STATUS, telemetry.StatusRequest())
-            found, text = msgspec.to_builtins(answer), render_answer(answer, room)
+            report = msgspec.to_builtins(answer)
+            text = render_answer(answer, room)
         else:
-            found = control.ask(socket, {"command": "status"})["status"]
-            text = render(found, room)
+            report = control.ask(socket, {"command": "status"})["status"]
+            text = render(report, room)
         if options.as_json:
-            print_json(found, is_line=bool(watch))
+            print_json(report, is_line=watch)
         else:
             if watch and is_terminal(sys.stdout):
                 draw(CLEAR_SCREEN)
@@ -78,10 +80,10 @@ def render(status: Mapping[str, Any], room: int = 0) -> str:
         f"  run  {quoted(status['run_dir'])}",
         *(f"  {command_line([address['address']]):44} {address['role']}" for address in status["addresses"]),
     ]
-    found = _findings(status)
+    reported = _findings(status)
     if "findings" not in status and status.get("version", majula.__version__) != majula.__version__:
-        found.append(findings.other_version(status["version"], majula.__version__))
-    return _render(status, status["node_id"], f"pid {status['pid']}, up {seconds(status['up_s'])}", found, places, room=room)
+        reported.append(findings.other_version(status["version"], majula.__version__))
+    return _render(status, status["node_id"], f"pid {status['pid']}, up {seconds(status['up_s'])}", reported, places, room=room)
 
 
 def render_answer(answer: telemetry.StatusAnswer, room: int = 0) -> str:
@@ -93,50 +95,59 @@ def render_answer(answer: telemetry.StatusAnswer, room: int = 0) -> str:
 
 
 def _findings(status: Mapping[str, Any]) -> list[Finding]:
-    """Nodes before version 0.3 have only texts."""
     if status.get("findings"):
         return msgspec.convert(status["findings"], list[Finding])
-    problems, warnings = [status.get("problem"), *status.get("damaged", ())], list(status.get("warnings", ()))
+    return _findings_without_codes(status)
+
+
+def _findings_without_codes(status: Mapping[str, Any]) -> list[Finding]:
+    """Nodes before version 0.3 have only texts."""
+    problems = [status.get("problem"), *status.get("damaged", ())]
+    warnings = list(status.get("warnings", ()))
     if "warnings" not in status:  # their control socket has these only in its details
         config = status.get("configuration") or {}
         problems += [f"configuration refused, revision {config['revision']} stays: {line}" for line in config.get("refused", ())]
-        warnings += [f"waits for a restart: {', '.join(config['restart'])}"] if config.get("restart") else []
-        for role, (key, words) in product(status["roles"], (("missing_names", " cannot reach "), ("warning", ": "))):
-            warnings += [f"{role['role']}{words}{text}"] if (text := role.get("statistics", {}).get(key)) else []
+        if config.get("restart"):
+            warnings.append(f"waits for a restart: {', '.join(config['restart'])}")
+        for role in status["roles"]:
+            statistics = role.get("statistics", {})
+            if missing := statistics.get("missing_names"):
+                warnings.append(f"{role['role']} cannot reach {missing}")
+            if warning := statistics.get("warning"):
+                warnings.append(f"{role['role']}: {warning}")
     return [Finding("", text, "problem") for text in problems if text] + [Finding("", text, "warning") for text in warnings]
 
 
 def _render(
-    status: Mapping[str, Any], node: str, details: str, found: Sequence[Finding], places: Sequence[str], *, room: int
+    status: Mapping[str, Any], node: str, details: str, reported: Sequence[Finding], places: Sequence[str], *, room: int
 ) -> str:
+    insecure = [f"  insecure: {line}" for line in status.get("insecure", ())]
+    facts = [*places, *insecure, *_mesh(status["roles"])]
+    lines = [f"node {node}: {findings.condition(status['state'], reported)} ({details})"]
     if room:
-        first, last = _each_finding(found, room), []
+        lines += _each_finding(reported, room)
+        if reported and facts:
+            lines.append("")
+        lines += facts
     else:
-        problem = findings.joined(findings.sentences(found, "problem"))
-        first = [f"  problem: {problem}"] if problem else []
-        last = [f"  warning: {warning}" for warning in findings.sentences(found, "warning")]
-    rest = [
-        *places,
-        *(f"  insecure: {line}" for line in status.get("insecure", ())),
-        *_mesh(status["roles"]),
-        *last,
-    ]
-    headline = f"node {node}: {findings.condition(status['state'], found)} ({details})"
-    gap = [""] if room and first and rest else []
-    return "\n".join(map(printable, [headline, *first, *gap, *rest, *_roles(status["roles"])]))
+        if problem := findings.joined(findings.sentences(reported, "problem")):
+            lines.append(f"  problem: {problem}")
+        lines += facts
+        lines += [f"  warning: {warning}" for warning in findings.sentences(reported, "warning")]
+    lines += _roles(status["roles"])
+    return "\n".join(map(printable, lines))
 
 
-def _each_finding(found: Iterable[Finding], room: int) -> list[str]:
+def _each_finding(reported: Iterable[Finding], room: int) -> list[str]:
     """The findings with one code stand together, and its next step below them."""
     by_code: dict[str, list[Finding]] = {}
-    for one in found:
-        by_code.setdefault(one.code, []).append(one)
+    for finding in reported:
+        by_code.setdefault(finding.code, []).append(finding)
     lines = []
-    for code, same in by_code.items():
-        for one in same:
-            lines += paragraph(
-                f"{one.level}: {findings.sentence(one)}" + (f" [{code}]" if code else ""), room, indent=2, hanging=11
-            )
+    for code, alike in by_code.items():
+        ending = f" [{code}]" if code else ""
+        for finding in alike:
+            lines += paragraph(f"{finding.level}: {findings.sentence(finding)}{ending}", room, indent=2, hanging=11)
         if code in findings.CODES:  # a later version may have more
             lines += paragraph(f"next: {findings.CODES[code].next_step}", room, indent=5, hanging=11)
     return lines
@@ -149,28 +160,43 @@ def _mesh(listed: Iterable[Mapping[str, Any]]) -> list[str]:
     if not links:
         return []
     router = figures.get(roles.ROUTER, {})
-    reached, away = router.get("nodes_reached", 0), router.get("nodes_away", 0) + router.get("nodes_absent", 0)
+    reached = router.get("nodes_reached", 0)
+    away = router.get("nodes_away", 0) + router.get("nodes_absent", 0)
     names = f": {router['unreachable_names']}" if router.get("unreachable_names") else ""
     lines = [f"  mesh {reached} other nodes reachable, {away} unreachable{names} (see `majula nodes` and `majula links`)"]
     for role in links:
-        relayed = f" (relayed: {names})" if (names := figures[role].get("relayed_peer_names")) else ""
-        lines.append(f"  {role}: {figures[role].get('peer_names') or 'no peer'}{relayed}")
+        line = f"  {role}: {figures[role].get('peer_names') or 'no peer'}"
+        if relayed := figures[role].get("relayed_peer_names"):
+            line += f" (relayed: {relayed})"
+        lines.append(line)
     return lines
 
 
-def _roles(roles: Iterable[Mapping[str, Any]]) -> list[str]:
-    listed = list(roles)
-    lines = ["", *table(_COLUMNS, map(_row, listed), 0)]
-    for figure, command in (("slow_client_names", "clients"), ("slow_peer_names", "links")):
-        slow = [(role["role"], names) for role in listed if (names := role.get("statistics", {}).get(figure))]
-        if slow:
-            lines += ["", f"too slow to read their messages (see `majula {command}`):"]
-            lines += [f"  {role}: {names}" for role, names in slow]
-    deaths = [(death["ago_s"], role["role"], death["reason"]) for role in listed for death in role["deaths"]]
-    if deaths:
-        lines += ["", "ended lately:"]
-        lines += [f"  {seconds(ago_s):>8} ago  {role}: {reason}" for ago_s, role, reason in sorted(deaths)[:20]]
-    return lines
+def _roles(listed: Sequence[Mapping[str, Any]]) -> list[str]:
+    return [
+        "",
+        *table(_COLUMNS, map(_row, listed), 0),
+        *_slow_readers(listed, "slow_client_names", command="clients"),
+        *_slow_readers(listed, "slow_peer_names", command="links"),
+        *_last_deaths(listed),
+    ]
+
+
+def _slow_readers(listed: Iterable[Mapping[str, Any]], figure: str, *, command: str) -> list[str]:
+    lines = []
+    for role in listed:
+        names = role.get("statistics", {}).get(figure)
+        if names:
+            lines.append(f"  {role['role']}: {names}")
+    return ["", f"too slow to read their messages (see `majula {command}`):", *lines] if lines else []
+
+
+def _last_deaths(listed: Iterable[Mapping[str, Any]]) -> list[str]:
+    deaths = []
+    for role in listed:
+        deaths += [(death["ago_s"], role["role"], death["reason"]) for death in role["deaths"]]
+    lines = [f"  {seconds(ago_s):>8} ago  {role}: {reason}" for ago_s, role, reason in sorted(deaths)[:_SHOWN_DEATHS]]
+    return ["", "ended lately:", *lines] if lines else []
 
 
 def _row(role: Mapping[str, Any]) -> tuple[str, ...]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import math
-import sys
 import time
 from collections.abc import AsyncIterator
 from functools import partial
@@ -18,7 +17,7 @@ from majula.api.cli.config import DRY_RUN, show_changes
 from majula.api.cli.exits import unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.numbers import Integer
-from majula.api.cli.output import payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
+from majula.api.cli.output import can_ask, payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
 from majula.api.cli.traffic import HEADER, RAW, only
 from majula.api.cli.values import Duration, Size, naming_line, read_lines, read_pairs, read_value
@@ -26,7 +25,6 @@ from majula.config import operations as config
 from majula.errors import Conflict, DeadlineExceeded, InvalidRequest, MajulaError, NotFound
 from majula.operations import rfc3339
 from majula.store import operations as stores
-from majula.system.terminal import is_terminal
 from majula.wire.values import encode_value, to_json_or_msgpack
 
 if TYPE_CHECKING:
@@ -36,7 +34,8 @@ _BATCH = 64
 _WAIT_S = 10.0
 _AFTER_EMPTY_S = 0.05
 _CELL_CHARACTERS = 200
-_SEQUENCE = Integer(1, 1 << 53)
+_SEQUENCE = Integer(1, 1 << 53)  # what JSON carries exactly
+_SEQUENCE_DIGITS = 16
 
 
 @click.group(cls=LazyGroup, words="store")
@@ -73,9 +72,8 @@ def _name(text: str) -> str:
 @mesh_options
 def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> None:
     """Add the store NAME to a node. The node's file is changed, too."""
-    entry = {"name": name} | {
-        key: list(value) if key == "capture" else value for key, value in settings.items() if value not in (None, ())
-    }
+    settings["capture"] = list(settings["capture"]) or None  # a list, to compare equal with the entry in the node's document
+    entry = {"name": name} | {key: value for key, value in settings.items() if value is not None}
     now: config.ConfigDocument = ask(options, config.SHOW, config.ConfigShowRequest(defaults=False))
     entries = now.document.get("stores") or []
     if any(other["name"] == name and other != entry for other in entries):
@@ -94,21 +92,27 @@ def list_stores(options: NodeOptions) -> None:
 
 def _print_stores(answer: stores.StoresAnswer) -> None:
     columns = ["store", "kind", "engine", "messages", "size", "limit", "oldest"]
-    if any(one.delayed for one in answer.stores):
+    if any(line.delayed for line in answer.stores):
         columns.append("delayed")
-    rows = [(one.name, one.kind, one.engine, *_figures(one), one.delayed or "") for one in answer.stores]
+    rows = [(line.name, line.kind, line.engine, *_figures(line), line.delayed or "") for line in answer.stores]
     print_table(columns, [row[: len(columns)] for row in rows])
-    consumers = [
-        (one.name, line.name, line.backlog, line.unsettled, seconds(line.oldest_s) if line.backlog else "")
-        for one in answer.stores
-        for line in one.consumers
-    ]
-    if consumers:
+    _print_consumers(answer)
+    for line in answer.stores:
+        for finding in line.findings:
+            click.echo(printable(f"{line.name}: {finding.text}"))
+        if line.problem and not line.findings:  # else it repeats them
+            click.echo(printable(f"{line.name}: {line.problem}"))
+
+
+def _print_consumers(answer: stores.StoresAnswer) -> None:
+    rows = []
+    for line in answer.stores:
+        for consumer in line.consumers:
+            oldest = seconds(consumer.oldest_s) if consumer.backlog else ""
+            rows.append((line.name, consumer.name, consumer.backlog, consumer.unsettled, oldest))
+    if rows:
         click.echo()
-        print_table(("store", "consumer", "backlog", "unsettled", "oldest"), consumers)
-    for one in answer.stores:
-        for text in [finding.text for finding in one.findings] or filter(None, [one.problem]):
-            click.echo(printable(f"{one.name}: {text}"))
+        print_table(("store", "consumer", "backlog", "unsettled", "oldest"), rows)
 
 
 def _figures(line: stores.StoreLine) -> tuple[object, ...]:
@@ -183,7 +187,7 @@ def _patience_s(options: NodeOptions) -> float:
 def _read_start(context: click.Context, parameter: click.Parameter, text: str) -> str | int:
     if text in {"first", "new"}:
         return text
-    if not (text.isascii() and text.isdigit() and len(text) < 17):
+    if not (text.isascii() and text.isdigit() and len(text) <= _SEQUENCE_DIGITS):
         raise click.BadParameter("give first, new, or a sequence number")
     return int(text)
 
@@ -270,28 +274,40 @@ def peek(options: NodeOptions, *, name: str, start: int, count: int) -> None:
 
     async def run() -> int:
         """Returns the first sequence that is not shown; 0: there is none."""
-        left, at = count, start
+        left = count
+        at = start
         async with connect(options) as client:
             source = client.store(name)
-            while found := await source.peek(start=at, limit=min(left + 1, stores.MOST_MESSAGES), timeout_s=options.timeout_s):
-                for message in found[:left]:
+            # One more than is shown tells whether there are more.
+            while page := await source.peek(start=at, limit=min(left + 1, stores.MOST_MESSAGES), timeout_s=options.timeout_s):
+                for message in page[:left]:
                     if options.as_json:
                         print_json(_as_json(message) | {"due_at": message.due_at}, is_line=True)
                     else:
                         rows.append(_row_of(message, is_dead=name.endswith(stores.DEAD)))
-                if len(found) > left:
-                    return int(found[left].sequence)
-                left, at = left - len(found), found[-1].sequence + 1
+                if len(page) > left:
+                    return int(page[left].sequence)
+                left -= len(page)
+                at = page[-1].sequence + 1
         return 0
 
     following = asyncio.run(run())
     if rows:
-        columns = [column for column in rows[0] if any(row[column] != "" for row in rows)]
-        print_table(columns, [[row[column] for column in columns] for row in rows])
+        _print_filled_columns(rows)
     elif not options.as_json:
-        click.echo(f"{name} has no messages{f' from {start} on' if start > 1 else ''}")
+        click.echo(f"{name} has no messages from {start} on" if start > 1 else f"{name} has no messages")
     if following:
         click.echo(f"there are more: go on with --start {following}, or raise --count", err=True)
+
+
+def _print_filled_columns(rows: list[dict[str, object]]) -> None:
+    """Only dead letters and delayed messages fill all columns."""
+    columns = {}
+    for name in rows[0]:
+        cells = [row[name] for row in rows]
+        if any(cell != "" for cell in cells):
+            columns[name] = cells
+    print_table(list(columns), zip(*columns.values(), strict=True))
 
 
 def _row_of(message: majula.StoredMessage, *, is_dead: bool) -> dict[str, object]:
@@ -360,9 +376,9 @@ def purge(options: NodeOptions, name: str, yes: bool) -> None:
     Its dead letters stay: they are the store NAME-dead. A job that a worker has begun runs on.
     """
     if not yes:
-        found: stores.PurgeAnswer = ask(options, stores.PURGE, stores.PurgeRequest(name, dry_run=True))
-        has = f"{name} has {_counted(found.messages, 'message')}"
-        if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)):
+        planned: stores.PurgeAnswer = ask(options, stores.PURGE, stores.PurgeRequest(name, dry_run=True))
+        has = f"{name} has {_counted(planned.messages, 'message')}"
+        if not can_ask():
             raise InvalidRequest(f"{has}; without a terminal to ask at, only --yes deletes them")
         click.confirm(f"{has}. Delete all for good?", abort=True, err=True)
 

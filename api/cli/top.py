@@ -43,23 +43,24 @@ async def _top(options: NodeOptions, *, once: bool, interval_s: float) -> None:
     is_screen = is_terminal(sys.stdout) and not options.as_json and not once
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(connect(options))
-        found = await _fetch(client, options)
+        nodes, links = await _fetch(client, options)
         if is_screen:
             stack.enter_context(_screen())
         error: MajulaError | None = None
         while True:
             if is_screen:
-                _draw(*found, error)
+                _draw(nodes, links, error)
             elif options.as_json:
-                print_json({"nodes": found[0].nodes, "links": found[1].links}, is_line=not once)
+                print_json({"nodes": nodes.nodes, "links": links.links}, is_line=not once)
             else:
-                _print(*found, error)
+                _print(nodes, links, error)
             if once:
                 return
             sys.stdout.flush()
             await asyncio.sleep(interval_s)
             try:
-                found, error = await _fetch(client, options), None
+                nodes, links = await _fetch(client, options)
+                error = None
             except MajulaError as caught:
                 error = caught  # the client connects again by itself
 
@@ -74,9 +75,10 @@ def headline(nodes: Sequence[routing.NodeLine], links: Iterable[routing.LinkLine
     """The state of the mesh in one line."""
     own = next((line.node for line in nodes if line.is_self), "")
     up = [line for line in links if line.state == "up"]
-    sent, received = sum(line.sent_bytes_per_s for line in up), sum(line.received_bytes_per_s for line in up)
-    there = sum(line.is_reachable for line in nodes)
-    return f"{own}: {there} of {len(nodes)} nodes, {len(up)} links up, out {size(sent)}/s, in {size(received)}/s"
+    sent = sum(line.sent_bytes_per_s for line in up)
+    received = sum(line.received_bytes_per_s for line in up)
+    reachable = sum(line.is_reachable for line in nodes)
+    return f"{own}: {reachable} of {len(nodes)} nodes, {len(up)} links up, out {size(sent)}/s, in {size(received)}/s"
 
 
 def _print(nodes: routing.NodesAnswer, links: routing.LinksAnswer, error: MajulaError | None) -> None:

@@ -145,7 +145,9 @@ async def _feed_loss(ending: Ending, arrived: asyncio.Queue[Any]) -> None:
 def _print_message(options: NodeOptions, message: Any) -> None:
     if options.as_json:
         line = {"topic": message.topic, "payload": payload_as_json(message.payload), "retained": message.retained}
-        print_json(line | ({"headers": message.headers} if message.headers else {}), is_line=True)
+        if message.headers:
+            line["headers"] = message.headers
+        print_json(line, is_line=True)
     else:
         click.echo(f"{printable(message.topic)}  {printable(payload_as_text(message.payload))}")
 
@@ -230,7 +232,11 @@ def send(
     except (NoRoute, PermissionDenied) as error:
         from majula.api.cli.access import send_denials  # noqa: PLC0415  # a delivered message does not need it
 
-        if client is None or {"scope", "nodes"} & error.detail.keys() or not (denials := send_denials(options, client, node)):
+        is_explained = "scope" in error.detail or "nodes" in error.detail  # `exits` has a hint for each
+        if client is None or is_explained:
+            raise
+        denials = send_denials(options, client, node)
+        if not denials:
             raise
         cause = f"mesh.remote_policy of this node denies {'; '.join(denials)}, and `majula deny` lists the rules"
         raise type(error)(f"there is no client {client!r} that may get the message: {cause}", client=client) from None

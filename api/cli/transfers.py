@@ -9,6 +9,7 @@ import stat
 import sys
 from collections import deque
 from collections.abc import Callable, Sequence
+from itertools import chain
 from operator import methodcaller
 from shutil import get_terminal_size
 from typing import TYPE_CHECKING, Any
@@ -61,7 +62,7 @@ def cp(options: NodeOptions, sources: tuple[str, ...], target: str, *, outward_l
     """
     to_node, to_path = _split_unless_local(target)
     if to_node:
-        sources = tuple(path for word in sources for path in matching_paths(with_home(word)))
+        sources = tuple(chain.from_iterable(matching_paths(with_home(word)) for word in sources))
     else:
         to_path = with_home(to_path)
     how["exclude"] = tuple(map(with_slashes, how["exclude"]))
@@ -88,7 +89,8 @@ def _split(word: str) -> tuple[str, str]:
     if not word:
         raise InvalidRequest("a path cannot be empty; . is the current directory")
     node, colon, path = word.partition(":")
-    return (node, with_slashes(path)) if node and colon and "/" not in with_slashes(node) else ("", word)
+    is_remote = bool(node and colon) and "/" not in with_slashes(node)
+    return (node, with_slashes(path)) if is_remote else ("", word)
 
 
 def _split_unless_local(word: str) -> tuple[str, str]:
@@ -96,8 +98,10 @@ def _split_unless_local(word: str) -> tuple[str, str]:
 
 
 def _absolute(path: str) -> str:
-    found = os.path.realpath(path) if ".." in path.split("/") else os.path.abspath(path)
-    return os.path.join(found, "") if os.path.basename(path) in ("", ".", "..") else found
+    # `abspath` would drop the name before a `..`, which is wrong if that name is a symbolic link.
+    absolute = os.path.realpath(path) if ".." in path.split("/") else os.path.abspath(path)
+    names_folder = os.path.basename(path) in ("", ".", "..")
+    return os.path.join(absolute, "") if names_folder else absolute
 
 
 @click.command(cls=Command)
@@ -184,7 +188,8 @@ def cancel(options: NodeOptions, ids: tuple[str, ...], peer: str) -> None:
 
 async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], Transfer]]) -> int:
     """Returns the exit code of the first failure; the others go on."""
-    waiting, code = deque(starts), 0
+    code = 0
+    waiting = deque(starts)
     started: deque[tuple[TransferLine, Transfer]] = deque()
 
     def on_state(state: State) -> None:
@@ -194,29 +199,33 @@ async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], 
     async with connect(options, on_state=on_state) as client:
         try:
             while waiting or started:
+                starts_next = bool(waiting) and len(started) < _AHEAD
                 try:
-                    if waiting and len(started) < _AHEAD:
-                        one = waiting[0](client)
-                        started.append((await one.start(), one))
-                        waiting.popleft()
+                    if starts_next:
+                        copy = waiting[0](client)
+                        started.append((await copy.start(), copy))
                     else:
                         await _follow(options, started[0][1])
-                        started.popleft()
                 except MajulaError as error:
-                    (waiting if waiting and len(started) < _AHEAD else started).popleft()
                     print_error(error)
                     code = code or (FAILED if isinstance(error, Cancelled) else exit_code(error))
+                # Only now: after a signal, the user is told of the transfer that was in hand, too.
+                if starts_next:
+                    waiting.popleft()
+                else:
+                    started.popleft()
         except asyncio.CancelledError:  # a signal
             _print_how_to_go_on(options, [line for line, _ in started], len(waiting))
             raise
     return code
 
 
-async def _follow(options: NodeOptions, one: Transfer) -> None:
-    has_bar, reason = is_terminal(sys.stderr) and not options.as_json, ""
+async def _follow(options: NodeOptions, copy: Transfer) -> None:
+    has_bar = is_terminal(sys.stderr) and not options.as_json
+    reason = ""  # of the last wait: each is told once
     line: TransferLine | None = None
     try:
-        async for line in one:
+        async for line in copy:
             if options.as_json:
                 print_json(line, is_line=True)
             elif line.state == "waiting" and line.error != reason:
@@ -260,8 +269,10 @@ def _note(text: str) -> None:
 def _print_how_to_go_on(options: NodeOptions, lines: list[TransferLine], not_started: int) -> None:
     if lines:
         words = [line.id for line in lines]
-        words += ["--peer", lines[0].peer] if len({line.peer for line in lines}) == 1 else []
-        words += ["--address", options.address] if options.address else []
+        if len({line.peer for line in lines}) == 1:
+            words += ["--peer", lines[0].peer]
+        if options.address:
+            words += ["--address", options.address]
         _note("The node goes on copying.")
         for verb in ("watch", "cancel"):
             _note(f"  majula transfers {verb} {' '.join(map(quoted, words))}")
@@ -294,7 +305,8 @@ def _summary(line: TransferLine) -> str:
         parts = [f"dry run: {_count(line.total_changes, 'change')}"]
     else:
         parts = [_count(line.files, "file"), size(line.bytes)]
-        parts += [_count(line.links, "link")] if line.links else []
+        if line.links:
+            parts.append(_count(line.links, "link"))
     if line.skipped:
         parts.append(f"{line.skipped:,} there already")
     if line.left_out:

@@ -62,7 +62,8 @@ def _integer(text: str) -> int:
 
 def _float(text: str) -> float:
     number = float(text)
-    has_vanished = not number and text.lower().partition("e")[0].strip("-0.")
+    digits = text.lower().partition("e")[0]
+    has_vanished = number == 0 and digits.strip("-0.") != ""  # as 1e-400
     if has_vanished or not math.isfinite(number):
         raise ValueError("beyond 64 bits")
     return number
@@ -104,26 +105,30 @@ async def _lines() -> AsyncIterator[bytes]:
 
 async def _read_in_thread() -> bytes:
     """Not by `asyncio.to_thread`: Python would wait for that thread at the end, so Ctrl-C would wait for the next line."""
-    found: Future[bytes] = Future()
+    chunk: Future[bytes] = Future()
 
     def read() -> None:
         try:
-            found.set_result(read_input())
+            chunk.set_result(read_input())
         except OSError as error:
-            found.set_exception(error)
+            chunk.set_exception(error)
 
-    found.set_running_or_notify_cancel()
+    chunk.set_running_or_notify_cancel()
     Thread(target=read, daemon=True).start()
-    return await asyncio.wrap_future(found)
+    return await asyncio.wrap_future(chunk)
 
 
 def read_line() -> str:
     """The next line of standard input, as a token or password. Byte by byte: what follows it may be the message."""
-    line, end = b"", b"\n"
-    while len(line) < _LINE_BYTES and (len(line) % len(end) or not line.endswith(end)) and (byte := read_input(1)):
+    line = b""
+    end = b"\n"
+    while len(line) < _LINE_BYTES and (byte := read_input(1)):
         line += byte
         if len(line) == len(BOM_UTF16_LE) and is_utf16(line):
             end = "\n".encode("utf-16-le" if line == BOM_UTF16_LE else "utf-16-be")
+        is_whole_unit = len(line) % len(end) == 0  # in UTF-16, the halves of two characters may look like a line end
+        if is_whole_unit and line.endswith(end):
+            break
     if is_utf16(line):
         _unread.extend(line[:2])  # the rest is UTF-16 too, and must not pass for UTF-8
     return decode_saved(line, "replace")
@@ -158,7 +163,7 @@ def read_arguments(words: Sequence[str]) -> object:
     """Arguments of a call: one JSON value, or `name=value` each; an empty map without words."""
     if not words:
         return {}
-    if len(words) == 1 and "=" not in words[0].partition("{")[0]:
+    if len(words) == 1 and "=" not in words[0].partition("{")[0]:  # a = within a JSON object makes no pair
         return read_value(words[0], raw=False)
     return {name: read_value(value, raw=False) for name, value in _pairs(words).items()}
 
@@ -240,13 +245,17 @@ class Size(click.ParamType[int, Any]):
 class Duration(click.ParamType[float, Any]):
     """`90`, `500ms`, `15m`, `1h30m`, `30d`, `2w` as seconds, by the rules of the node's file.
 
-    lasts: refuse 0, which users would read as "for ever". at_least_s, at_most_s: the shortest and longest duration allowed.
+    Args:
+        lasts: refuse 0, which users would read as "for ever".
+        at_least_s, at_most_s: the shortest and longest duration allowed.
     """
 
     name = "duration"
 
     def __init__(self, *, lasts: bool = False, at_least_s: float = 0.0, at_most_s: float = math.inf) -> None:
-        self._lasts, self._at_least_s, self._at_most_s = lasts, at_least_s, at_most_s
+        self._lasts = lasts
+        self._at_least_s = at_least_s
+        self._at_most_s = at_most_s
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         if isinstance(value, int | float):
