@@ -41,7 +41,7 @@ class Bounded(click.ParamType[float, Any]):
 class Integer(Bounded):
     """A whole number. Help calls it COUNT, unless the option has a `metavar`."""
 
-    name = "integer"
+    name = "integer range"  # as that of click, for those who read `to_info_dict`; help never shows it
     _read = int
     _noun = "a whole number"
 
