@@ -32,7 +32,6 @@ nav:
       - docs/guides/console.md
       - docs/coming-from.md
       - docs/README.md
-  - More: [docs/tour.md, docs/guides/clusters.md, docs/guides/removing.md]
   - Python programs:
       - docs/guides/sdk.md
       - docs/guides/sync.md

@@ -18,26 +18,25 @@ DOCUMENTS = sorted(
 RUN_BY = {
     # document: (the test that runs its blocks, languages of the blocks that it runs or holds their output against)
     "README.md": ("documents/test_guides.py", "python text"),  # and netns/test_machines.py its five commands
-    "docs/tour.md": ("documents/test_tutorial.py", "console python"),
     "docs/tutorial/README.md": ("documents/test_tutorial.py", "console python"),
     "docs/coming-from.md": ("documents/test_guides.py", "python text"),
     "docs/guides/backups.md": ("netns/test_backup.py", "console"),
     "docs/guides/cli.md": ("documents/test_guides.py", "console"),
-    "docs/guides/configuration.md": ("documents/test_guides.py", "console yaml"),
+    "docs/guides/configuration.md": ("documents/test_operation.py", "console yaml"),
     "docs/guides/elections.md": ("documents/test_groups.py", "console python"),
     "docs/guides/http.md": ("documents/test_guides.py", "console python text"),
     "docs/guides/identity.md": ("documents/test_linking.py", "console yaml"),
-    "docs/guides/insight.md": ("documents/test_guides.py", "console python"),
+    "docs/guides/insight.md": ("documents/test_operation.py", "console python"),
     "docs/guides/javascript.md": ("javascript/test_guide.py", "console html js"),
-    "docs/guides/jetstream.md": ("documents/test_configurations.py", "yaml"),
-    "docs/guides/links.md": ("documents/test_configurations.py", "yaml"),
+    "docs/guides/jetstream.md": ("documents/test_from_nothing.py", "console yaml"),
+    "docs/guides/links.md": ("netns/test_machines.py", "console yaml"),
     "docs/guides/machines.md": ("netns/test_machines.py", "console"),
     "docs/guides/mesh.md": ("documents/test_linking.py", "console yaml"),
     "docs/guides/messages.md": ("documents/test_guides.py", "python text"),
     "docs/guides/middleware.md": ("documents/test_guides.py", "python text"),
-    "docs/guides/nats.md": ("documents/test_configurations.py", "yaml"),
+    "docs/guides/nats.md": ("documents/test_from_nothing.py", "console yaml"),
     "cluster_configs/nats/README.md": ("documents/test_from_nothing.py", "console python"),
-    "docs/guides/operations.md": ("documents/test_guides.py", "console yaml"),
+    "docs/guides/operations.md": ("documents/test_operation.py", "console yaml"),
     "docs/guides/presence.md": ("documents/test_guides.py", "python text"),
     "docs/guides/proxies.md": ("documents/test_from_nothing.py", "console python text yaml"),
     "docs/guides/raft.md": ("documents/test_groups.py", "console python text"),
@@ -45,18 +44,19 @@ RUN_BY = {
     "docs/guides/raft-operations.md": ("documents/test_groups.py", "console yaml"),
     "docs/guides/rpc.md": ("documents/test_guides.py", "python text"),
     "docs/guides/sdk.md": ("documents/test_guides.py", "python text"),
-    "docs/guides/security.md": ("documents/test_guides.py", "console yaml"),
-    "docs/guides/signaling.md": ("documents/test_configurations.py", "yaml"),
-    "docs/guides/stores.md": ("documents/test_guides.py", "console python text"),
+    "docs/guides/security.md": ("documents/test_operation.py", "console yaml"),
+    "docs/guides/signaling.md": ("netns/test_machines.py", "console yaml"),
+    "docs/guides/stores.md": ("documents/test_from_nothing.py", "console python text"),
     "docs/guides/streams.md": ("documents/test_guides.py", "console python text"),
     "docs/guides/sync.md": ("documents/test_guides.py", "python text"),
+    "docs/guides/systems.md": ("netns/test_machines.py", "console"),
     "docs/guides/testing.md": ("documents/test_testing.py", "python text"),
     "docs/guides/topics.md": ("documents/test_guides.py", "python text"),
-    "docs/guides/files.md": ("documents/test_from_nothing.py", "console python yaml"),
+    "docs/guides/files.md": ("documents/test_from_nothing.py", "console python text yaml"),
     "docs/guides/tunnels.md": ("documents/test_from_nothing.py", "console python text yaml"),
     "docs/guides/types.md": ("documents/test_guides.py", "python text"),
     "docs/guides/web-services.md": ("documents/test_web_services.py", "console python"),
-    "docs/guides/websocket.md": ("documents/test_guides.py", "python text"),
+    "docs/guides/websocket.md": ("documents/test_guides.py", "console python text"),
     "docs/migration.md": ("documents/test_configurations.py", "yaml"),
     "examples/shop/README.md": ("documents/test_web_services.py", "console"),
     "docs/protocol.md": ("unit/wire/test_vectors.py", "python"),
@@ -65,7 +65,7 @@ RUN_BY = {
     "docs/reference/sdk.md": ("unit/sdk/test_reference.py", "text"),
 }
 
-NOT_RUN = 14
+NOT_RUN = 12
 """Blocks that no test runs, each with its reason above it. A new one is a decision: raise this number with it."""
 
 

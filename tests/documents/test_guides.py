@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-import signal
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing
@@ -18,16 +17,14 @@ import majula
 from majula.api.sdk.address import find_address
 from majula.testing import SyncNode
 from tests.cluster.homes import Home
-from tests.cluster.node_rig import NodeRig, free_ports
 from tests.cluster.shared_node import until_deserted
-from tests.documents.blocks import Block, replaced
+from tests.documents.blocks import Block
 from tests.documents.walking import document, environment_of, put_commands, said_by, walk
 from tests.named import REPOSITORY
 
 PORT = "18080"
 GUIDES = (
     "cli",  # the first: it shows all topics that have a retained value
-    *("insight", "operations"),
     "../../README",
 )
 GUIDES_AFTER_UP = (
@@ -103,26 +100,6 @@ async def test_a_result_is_streamed_over_a_websocket_with_json(node_of_up: NodeO
             assert [item async for item in reader.stream("count")] == list(range(100))
 
 
-async def test_the_program_of_the_guide_to_insight_names_the_role_that_dies(
-    node: SyncNode, environment: dict[str, str], tmp_path: Path
-) -> None:
-    (program,) = [block.text for block in document("docs/guides/insight.md") if block.file_name]
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", program, stdout=asyncio.subprocess.PIPE, env=environment, cwd=tmp_path
-    )
-    assert process.stdout is not None
-    try:
-        assert await process.stdout.readline() == b"watching\n"
-        os.kill(node.pid("router"), signal.SIGKILL)
-        assert await process.stdout.readline() == b"router killed by SIGKILL\n"
-        assert await process.wait() == 0
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-    node.wait_ready()
-
-
 async def test_the_stock_of_the_example_serves_an_order(node: SyncNode, environment: dict[str, str]) -> None:
     folder = REPOSITORY / "examples" / "stock"
     service = await asyncio.create_subprocess_exec(sys.executable, "-B", "stock.py", cwd=folder, env=environment)
@@ -134,34 +111,3 @@ async def test_the_stock_of_the_example_serves_an_order(node: SyncNode, environm
     finally:
         service.kill()
         await service.wait()
-
-
-async def test_the_guides_to_a_node_with_tokens_are_true(tmp_path: Path) -> None:
-    """Two guides, whose first files are the same but for a limit; the end of the second one is about TLS."""
-    if shutil.which("openssl") is None:
-        pytest.skip("a command of the guide is openssl")
-    configuration, security = document("docs/guides/configuration.md"), document("docs/guides/security.md")
-    _, with_tls, *_ = [block.text for block in security if block.language == "yaml"]
-    (with_limit, *_) = [block.text for block in configuration if block.language == "yaml"]
-    commands = [[block for block in guide if block.language == "console"] for guide in (configuration, security)]
-    by_tls = commands[1].pop()
-    await at_a_node(tmp_path, with_limit, [*commands[0], *commands[1]])
-    await at_a_node(tmp_path, with_tls, [by_tls])
-
-
-async def test_the_guide_to_stores_is_true(tmp_path: Path) -> None:
-    """It changes the configuration, so it has a node of its own."""
-    await at_a_node(tmp_path, f"node_id: node1\nmajula_servers: [{{port: {PORT}}}]\n", document("docs/guides/stores.md"))
-
-
-async def at_a_node(folder: Path, text: str, blocks: Sequence[Block]) -> None:
-    """Walk through the blocks where the node with this configuration runs, on another port."""
-    node = NodeRig(folder / "n", module="majula.runner")
-    (port,) = node.ports = free_ports(1)
-    replace = {PORT: str(port)}
-    node.config = folder / "garage.yaml"
-    directories = f"data_dir: {node.data_dir}\nrun_dir: {node.run_dir}\nlog: {{format: json}}\n"
-    certificate = {name: f"{folder}/{name}" for name in ("garage.crt", "garage.key")}  # which the guide makes
-    node.config.write_text(replaced(text, replace | certificate) + directories)
-    async with node:
-        await walk(blocks, folder, environment_of(put_commands(folder / "bin"), MAJULA_RUN_ROOT=str(node.folder)), replace)
