@@ -7,7 +7,7 @@ the next entries gather.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -146,12 +146,14 @@ class RaftMember:
     def woke(self) -> None:
         """The machine has slept: keys may have expired, and another member may lead."""
         self._stale_until = self._transport.wake() + _BUFFERED_S
-        self._has_slept, self._confirmation = True, None
+        self._has_slept = True
+        self._confirmation = None
 
     def _confirm_leadership(self) -> None:
         def answered(error: object) -> None:
             if self._confirmation is answered:
-                self._has_slept, self._confirmation = error is not None, None
+                self._has_slept = error is not None
+                self._confirmation = None
 
         self._confirmation = answered
         self.core.read(answered, self._transport.now)
@@ -172,15 +174,15 @@ class RaftMember:
         """What keeps this member from working."""
         if self.disk_is_full and not self.core.has_diverged:
             return Problem("disk_full", "its disk is full")
-        found = self.core.problem(self._transport.now, name=self.settings.group, path=self.settings.path)
-        if found is None and not self.freshness.has_copy:
+        problem = self.core.problem(self._transport.now, name=self.settings.group, path=self.settings.path)
+        if problem is None and not self.freshness.has_copy:
             return Problem("no_copy", "it has no complete copy of the group yet")
-        return found
+        return problem
 
     def standing(self) -> tuple[object, ...] | None:
         """See `RaftCore.standing`."""
-        found = self.core.standing(self._transport.now)
-        return found and (found, self.disk_is_full, self.freshness.has_copy)
+        standing = self.core.standing(self._transport.now)
+        return standing and (standing, self.disk_is_full, self.freshness.has_copy)
 
     @property
     def file_bytes(self) -> int:
@@ -234,16 +236,16 @@ class RaftMember:
                 if now >= self._stale_until:
                     self.freshness.committed(message.commit, clock.now())
         elif kind == SNAPSHOT_TYPE:
-            found = decode_transfer(data)
-            if isinstance(found, SnapshotWanted):
-                self._send_part(node, self._snapshots.wanted(node, found, now))
+            transfer = decode_transfer(data)
+            if isinstance(transfer, SnapshotWanted):
+                self._send_part(node, self._snapshots.wanted(node, transfer, now))
             elif self.core.trusts(node):
-                self._receive_part(node, found)
+                self._receive_part(node, transfer)
 
-    def _compare(self, node: str, told: messages.Hashes) -> None:
+    def _compare(self, node: str, message: messages.Hashes) -> None:
         core = self.core
-        if node in core.peers and told.group == core.founding.group:
-            self._comparison.compare(node, told.hashes, (self.state.revision, self.state.hash))
+        if node in core.peers and message.group == core.founding.group:
+            self._comparison.compare(node, message.hashes, (self.state.revision, self.state.hash))
             core.is_outvoted = self._comparison.is_outvoted(
                 self._actor.node_id, core.leader, core.peers, was_outvoted=core.is_outvoted
             )
@@ -325,20 +327,22 @@ class RaftMember:
 
         self._disk.run(store_part, partial(self._snapshot_stored, node, part))
 
-    def _snapshot_stored(self, node: str, part: SnapshotPart, found: State | Exception) -> None:
+    def _snapshot_stored(self, node: str, part: SnapshotPart, state: State | Exception) -> None:
         self._is_busy = False
-        if isinstance(found, State):
-            before, self.state = self.state.revision, found
-            self._unsaved, self._save_at = 0, self._transport.now + _SAVE_S
+        if isinstance(state, State):
+            revision_before = self.state.revision
+            self.state = state
+            self._unsaved = 0
+            self._save_at = self._transport.now + _SAVE_S
             self.core.installed(part.snapshot, self._transport.now)
-            self._on_applied(before)
-            self._part_stored(node, part, found.summary.length)
-        elif isinstance(found, DiskFull):
+            self._on_applied(revision_before)
+            self._part_stored(node, part, state.summary.length)
+        elif isinstance(state, DiskFull):
             self._is_busy = True
             self._actor.loop.call_later(_FULL_S, self._replace_state, node, part)
         else:
             # The log waits for this snapshot, and only a new start can say what is on disk.
-            self._actor.crash(found)
+            self._actor.crash(state)
 
     # --- a turn
 
@@ -362,46 +366,35 @@ class RaftMember:
     def turn(self) -> None:
         """Do what the core asks for."""
         self._actor.notice_wake()
-        core, transport, state = self.core, self._transport, self.state
+        core = self.core
+        state = self.state
         if self._has_slept and core.is_leader and self._confirmation is None:
             self._confirm_leadership()
-        revision, has_sent = state.revision, False
-        while state.revision < revision + _TURN_ENTRIES and (ready := core.take()) is not None:
-            encoded: dict[int, bytes] = {}
-            for node, message in ready.send:  # followers that are equally far get the same one
-                data = encoded.get(id(message))
-                if data is None:
-                    data = encoded[id(message)] = encode_message(message)
-                if type(message) is messages.Append and self._lanes.is_bulk(node, message, len(data)):
-                    transport.send_message(node, data, is_bulk=True)
-                    if not message.entries:
-                        transport.send_message(node, encode_message(self._lanes.twin(node, message)))
-                else:
-                    transport.send_message(node, data)
-            has_sent = has_sent or bool(ready.send)
-            self._write = ready.write or self._write
-            for entry in ready.committed:
-                outcome = state.apply(entry)
-                if not entry.index % CHECKPOINT:
-                    self._comparison.checkpoint(entry.index, state.hash)
-                on_write = self._writes.pop(entry.index, None)
-                if on_write is not None:
-                    on_write(outcome)
-            self._unsaved += len(ready.committed)
+
+        revision_before = state.revision
+        last_of_turn = revision_before + _TURN_ENTRIES
+        has_sent = False
+        while state.revision < last_of_turn and (ready := core.take()) is not None:
+            if ready.send:
+                self._send_messages(ready.send)
+                has_sent = True
+            if ready.write is not None:
+                self._write = ready.write
+            if ready.committed:
+                self._apply(ready.committed)
             for on_read in ready.readable:
                 on_read(None)  # type: ignore[operator]
             if ready.lost or ready.superseded:
                 self._refuse(ready.lost, ready.superseded)
             for node in ready.snapshot_for:
-                self._send_part(node, self._snapshots.needed(node, core.first_index, transport.now))
-        if self._is_current:
-            self.freshness.committed(state.revision, clock.now())
-        self.freshness.applied(state.revision)
-        if state.revision >= revision + _TURN_ENTRIES:
-            self._actor.loop.call_soon(transport.turn_or_crash)
-        if state.revision != revision:
-            self._save_at = min(self._save_at, transport.now + _SAVE_S)
-            self._on_applied(revision)
+                self._send_part(node, self._snapshots.needed(node, core.first_index, self._transport.now))
+
+        self._note_freshness()
+        if state.revision >= last_of_turn:  # the core may have more
+            self._actor.loop.call_soon(self._transport.turn_or_crash)
+        if state.revision != revision_before:
+            self._save_at = min(self._save_at, self._transport.now + _SAVE_S)
+            self._on_applied(revision_before)
         self._expire_keys()
         if len(self._snapshots) and core.leader != self._actor.node_id:  # a founder with a restored state sends snapshots too
             self._snapshots.end()
@@ -410,6 +403,37 @@ class RaftMember:
             self._actor.loop.call_soon(self._use_disk_or_crash)
         else:
             self._use_disk()
+
+    def _send_messages(self, outgoing: Iterable[tuple[str, messages.AnyMessage]]) -> None:
+        transport = self._transport
+        encoded: dict[int, bytes] = {}  # by the message's `id`: followers that are equally far get the same object
+        for node, message in outgoing:
+            data = encoded.get(id(message))
+            if data is None:
+                data = encoded[id(message)] = encode_message(message)
+            if type(message) is messages.Append and self._lanes.is_bulk(node, message, len(data)):
+                transport.send_message(node, data, is_bulk=True)
+                if not message.entries:  # a heartbeat must not wait behind large entries
+                    transport.send_message(node, encode_message(self._lanes.twin(node, message)))
+            else:
+                transport.send_message(node, data)
+
+    def _apply(self, committed: Sequence[messages.Entry]) -> None:
+        """Apply entries to the state, and answer the writes that have proposed them here."""
+        state = self.state
+        for entry in committed:
+            outcome = state.apply(entry)
+            if entry.index % CHECKPOINT == 0:
+                self._comparison.checkpoint(entry.index, state.hash)
+            on_write = self._writes.pop(entry.index, None)
+            if on_write is not None:
+                on_write(outcome)
+        self._unsaved += len(committed)
+
+    def _note_freshness(self) -> None:
+        if self._is_current:  # a follower learns what is committed from its leader: see `receive`
+            self.freshness.committed(self.state.revision, clock.now())
+        self.freshness.applied(self.state.revision)
 
     def _expire_keys(self) -> None:
         core = self.core
@@ -451,12 +475,14 @@ class RaftMember:
         changed: StateWrite | None = None
         if self._must_save():
             changed = self.state.take_changed(_SWEEP_BYTES if self._store.has_old_rows else 0)
-            self._unsaved, self._save_at = 0, inf
+            self._unsaved = 0
+            self._save_at = inf
         write, self._write = self._write, None
         if write is not None or changed is not None:
             self._commit(write, changed)
         elif self._last_part is not None:
-            (node, part), self._last_part = self._last_part, None
+            node, part = self._last_part
+            self._last_part = None
             self._store_last_part(node, part)
 
     def _commit(self, write: Write | None, changed: StateWrite | None) -> None:

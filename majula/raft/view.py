@@ -89,7 +89,8 @@ class Groups:
         """Move members between `announced` and `refused`. Returns whether any has moved."""
         view = self._views[group]
         members = view.announced | view.refused
-        before, view.refused = view.refused, {}
+        before = view.refused
+        view.refused = {}
         for node, member in members.items():
             if node != self._node_id and not self._admits(node, group) and not self.is_member(group, node):
                 view.refused[node] = member
@@ -114,9 +115,12 @@ class Groups:
             return (0, self._node_id)
         members = self.members(group)
         # Without one that works, another can still say what its problem is.
-        works = sorted(node for node, member in members.items() if not member.problem) or sorted(members)
-        node = next((node for node in (self._node_id, self.leader(group)[1], *works) if node in works), "")
-        return (0, node) if node else NOBODY
+        usable = sorted(node for node, member in members.items() if not member.problem) or sorted(members)
+        _, leader = self.leader(group)
+        for node in (self._node_id, leader):
+            if node in usable:
+                return (0, node)
+        return (0, usable[0]) if usable else NOBODY
 
     def members(self, group: str) -> Mapping[str, Member]:
         """The reachable members by node."""
@@ -156,31 +160,28 @@ class Groups:
 
 
 class GroupView:
-    """The groups of one name. After a change of `announced`, call `update`.
-
-    Attributes:
-        announced: all reachable members of this name, by node, except
-        refused: those that `mesh.remote_policy` keeps out.
-        tombstones: by node, the identities of its `Tombstone`.
-        members: those of the group that the gateway uses.
-        voters: of that group, as last known.
-        switches: how often the gateway has gone over to another group.
-        is_used: the gateway has sent a request to it.
-    """
+    """The groups of one name. After a change of `announced`, call `update`."""
 
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
         self.announced: dict[str, Member] = {}
+        """The reachable members of this name, by node, except those in `refused`."""
         self.refused: dict[str, Member] = {}
+        """The members that `mesh.remote_policy` keeps out, by node."""
         self.tombstones: dict[str, tuple[int, ...]] = {}
+        """By node, the identities of its `Tombstone`."""
         self.members: dict[str, Member] = {}
+        """Those of `announced` that belong to the group that the gateway uses."""
         self.leader = NOBODY
         self.voters: tuple[str, ...] = ()
+        """The voters of that group, as last known."""
         self.switches = 0
+        """How often the gateway has gone over to another group."""
         self.is_used = False
+        """The gateway has sent a request to the group."""
         self._known: Member | None = None  # a member of the group, as it was when the gateway chose it
-        self._left: deque[int] = deque(maxlen=PREDECESSORS_MAX)
-        self._voters_term = -1
+        self._left: deque[int] = deque(maxlen=PREDECESSORS_MAX)  # identities of the groups that it has gone over from
+        self._voters_term = -1  # of the member from which `voters` was taken
         self._has_stopped = False  # the chosen group, as it was seen last
 
     @property
@@ -203,12 +204,13 @@ class GroupView:
         known = self._known
         if known is None or self.leader != NOBODY or self._can_elect():
             return
-        successor = next((one for one in self._strangers().values() if one.is_leader and self._succeeds(one, known)), None)
-        if successor is not None:
-            self._left.append(known.identity)
-            self.switches += 1
-            self._choose(successor)
-            self._follow()
+        for stranger in self._strangers().values():
+            if stranger.is_leader and self._succeeds(stranger, known):
+                self._left.append(known.identity)
+                self.switches += 1
+                self._choose(stranger)
+                self._follow()
+                return
 
     def give_up(self) -> None:
         """Let the next `update` choose anew: the voters of the chosen group are refused, or gone for good."""
@@ -226,9 +228,9 @@ class GroupView:
 
     def problems(self) -> dict[str, str]:
         """By node: what keeps its member from working, or else that it is of another group."""
-        found = dict.fromkeys(self._strangers(), self.problem())
-        found |= {node: member.problem for node, member in self.announced.items() if member.problem}
-        return dict(sorted(found.items()))
+        problems = dict.fromkeys(self._strangers(), self.problem())
+        problems |= {node: member.problem for node, member in self.announced.items() if member.problem}
+        return dict(sorted(problems.items()))
 
     def problem(self) -> str:
         """Names the other groups of this name and the way out; empty: there are none."""
@@ -252,9 +254,9 @@ class GroupView:
     def _forget_stopped(self) -> None:
         if self._known is None:
             return
-        founded = [one for one in self.announced.values() if one.identity and one.identity == self._known.identity]
+        founded = [member for member in self.announced.values() if member.identity and member.identity == self._known.identity]
         if founded:
-            self._has_stopped = any(one.is_split for one in founded) and not any(one.is_leader for one in founded)
+            self._has_stopped = self._known.identity in _stopped_groups(founded)
         if self._has_stopped and not self.is_used:
             self._choose(None)
         elif self._has_stopped and not founded:
@@ -272,15 +274,17 @@ class GroupView:
         own = self.announced.get(self._node_id)
         if own is not None and own.identity:
             return own
-        founded = [one for one in self.announced.values() if one.identity or one.is_leader]
+        founded = [member for member in self.announced.values() if member.identity or member.is_leader]
         if own is not None:
-            founded = [one for one in founded if _overlap(one.peers, own.peers)]
-        founded = [one for one in founded if not self._is_destroyed(one.identity, one.peers)] or founded
-        founded = [one for one in founded if not one.is_learner] or founded  # a learner may be left over from a former group
-        stopped = {one.identity for one in founded if one.is_split} - {one.identity for one in founded if one.is_leader}
-        founded = [one for one in founded if one.identity not in stopped] or founded
-        first = max(founded, key=lambda one: (one.is_leader, -len(one.predecessors)), default=None)
-        return first if first is not None and all(_are_related(first, one) for one in founded) else None
+            founded = [member for member in founded if _overlap(member.peers, own.peers)]
+        if not founded:
+            return None
+        founded = _prefer(founded, lambda member: not self._is_destroyed(member.identity, member.peers))
+        founded = _prefer(founded, lambda member: not member.is_learner)  # a learner may be left over from a former group
+        stopped = _stopped_groups(founded)
+        founded = _prefer(founded, lambda member: member.identity not in stopped)
+        choice = max(founded, key=lambda member: (member.is_leader, -len(member.predecessors)))
+        return choice if all(_are_related(choice, member) for member in founded) else None
 
     def _is_destroyed(self, identity: int, voters: Collection[str]) -> bool:
         gone = [node for node in voters if _overlap(self.tombstones.get(node, ()), (0, identity))]
@@ -311,29 +315,60 @@ class GroupView:
     # --- its leader and voters
 
     def _follow(self) -> None:
-        if self._known is not None and not self._known.identity:  # the first member that is updated tells it
-            voting = (one for node, one in self.announced.items() if node in self.voters)
-            self._known = next((one for one in voting if one.identity and self._belongs(one)), self._known)
-            if self._known.predecessors:  # or the group was restored on the same nodes
-                self.switches += 1
-        members = self.members = {node: member for node, member in self.announced.items() if self._belongs(member)}
-        # A leader that was cut off may believe for a moment that it still leads. The later term counts.
-        leader = max(
-            ((one.term, node) for node, one in members.items() if one.is_leader and self._may_lead(node)), default=NOBODY
-        )
-        term, named = self.leader
-        is_ahead_of_table = self.leader > leader and named in members and members[named].term < term
-        if not is_ahead_of_table:
-            self.leader = leader
+        """Find the members, the leader and the voters of the chosen group."""
+        self._learn_identity()
+        self.members = {node: member for node, member in self.announced.items() if self._belongs(member)}
+        announced_leader = self._announced_leader()
+        if not self._knows_later_leader(announced_leader):
+            self.leader = announced_leader
         if self._known is None:
-            self.voters = tuple(sorted({peer for member in members.values() for peer in member.peers})) or self.voters
+            self._guess_voters()
+        else:
+            self._follow_voters(announced_leader)
+
+    def _learn_identity(self) -> None:
+        """A group that was chosen by a member of version 1 has no identity here. The first voter that is updated tells it."""
+        if self._known is None or self._known.identity:
             return
-        # Removed and lagging members announce former voters. Without a leader, only a later term says more than the last one.
-        later = [(one.term, node) for node, one in members.items() if one.identity and one.term > self._voters_term]
-        term, node = leader if leader != NOBODY else max(later, default=NOBODY)
+        for node, member in self.announced.items():
+            if node in self.voters and member.identity and self._belongs(member):
+                self._known = member
+                break
+        if self._known.predecessors:  # it was not just updated, but restored on the same nodes
+            self.switches += 1
+
+    def _announced_leader(self) -> Leader:
+        """The leader by the table. One that was cut off may believe for a moment that it still leads: the later term counts."""
+        claims = [(member.term, node) for node, member in self.members.items() if member.is_leader and self._may_lead(node)]
+        return max(claims, default=NOBODY)
+
+    def _knows_later_leader(self, announced_leader: Leader) -> bool:
+        """Whether `learn` was told of a leader whose entry in the table is still of an earlier term."""
+        term, node = self.leader
+        return self.leader > announced_leader and node in self.members and self.members[node].term < term
+
+    def _guess_voters(self) -> None:
+        """While no group is chosen, each node counts that any member lists."""
+        listed: set[str] = set()
+        for member in self.members.values():
+            listed.update(member.peers)
+        if listed:
+            self.voters = tuple(sorted(listed))
+
+    def _follow_voters(self, announced_leader: Leader) -> None:
+        """Take the voters from the leader, because removed and lagging members announce former ones."""
+        term, node = announced_leader
+        if announced_leader == NOBODY:
+            term, node = self._member_of_later_term()
         if node:
             self._voters_term = term
-            self.voters = tuple(sorted(members[node].peers))
+            self.voters = tuple(sorted(self.members[node].peers))
+
+    def _member_of_later_term(self) -> tuple[int, str]:
+        """Term and node of the member that is furthest ahead of the term from which `voters` is; NOBODY: none is ahead."""
+        terms = [(member.term, node) for node, member in self.members.items() if member.identity]
+        latest = max(terms, default=NOBODY)
+        return latest if latest[0] > self._voters_term else NOBODY
 
     def _may_lead(self, node: str) -> bool:
         """Any node can claim to lead a group. A working voter knows better: it lists the leader, or one of its peers does."""
@@ -345,6 +380,18 @@ class GroupView:
         if any(node in self.members[peer].peers for peer in own.peers if peer in self.members):
             return True
         return bool(self.members[node].identity) and (own.is_learner or bool(own.problem))
+
+
+def _prefer(members: list[Member], is_preferred: Callable[[Member], bool]) -> list[Member]:
+    """The preferred members, or all if none is."""
+    return [member for member in members if is_preferred(member)] or members
+
+
+def _stopped_groups(members: list[Member]) -> set[int]:
+    """The identities of the groups in which a member has stopped for another group, and none leads."""
+    split = {member.identity for member in members if member.is_split}
+    led = {member.identity for member in members if member.is_leader}
+    return split - led
 
 
 def _are_related(one: Member, other: Member) -> bool:
