@@ -7,17 +7,14 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Generic, TypeVar
-from zlib import crc32
 
 import msgspec
+
+from majula.sqlite_file import PAGE_BYTES, placed_crc
 
 SPARE_BYTES: Final = 2 << 20
 """So much unused room in a file is not worth any work."""
 
-FULL_SYNCS: Final = "PRAGMA fullfsync=ON"
-"""Else a commit on macOS ends in the cache of the drive. Other systems ignore it."""
-
-_PAGE_BYTES: Final = 4_096
 # A file shrinks by so much at once, as writes wait meanwhile.
 _STEP_BYTES: Final = 32 << 20
 
@@ -73,14 +70,14 @@ class LogTable(Generic[T]):
         self._run(f"INSERT INTO {self._table} VALUES (?, ?, ?, ?)", (self.next, last, data, placed_crc(self.next, last, data)))
         self.next += 1
         self.size_bytes += len(data)
-        return 1 + len(data) // _PAGE_BYTES
+        return 1 + len(data) // PAGE_BYTES
 
     def drop(self, before: int) -> None:
         """Delete the rows before the first one whose `last` is not below `before`. Without such a one, delete nothing."""
-        found = self._run(f"SELECT number FROM {self._table} WHERE last >= ? ORDER BY number LIMIT 1", (before,)).fetchone()
-        if found:
-            self.size_bytes -= self._bytes_before(found[0])
-            self._run(f"DELETE FROM {self._table} WHERE number < ?", found)
+        first_kept = self._run(f"SELECT number FROM {self._table} WHERE last >= ? ORDER BY number LIMIT 1", (before,)).fetchone()
+        if first_kept:
+            self.size_bytes -= self._bytes_before(first_kept[0])
+            self._run(f"DELETE FROM {self._table} WHERE number < ?", first_kept)
 
     def read(self, order: str = "ASC") -> Iterator[tuple[int, T]]:
         """`last` and value of each row.
@@ -98,14 +95,9 @@ class LogTable(Generic[T]):
             yield last, self._decode(data)
 
 
-def placed_crc(key: object, last: int, data: bytes) -> int:
-    """Of a row, with its place."""
-    return crc32(data, crc32(f"{key} {last}".encode()))
-
-
 def free_bytes(connection: sqlite3.Connection, *, live_bytes: int) -> int:
     """The free room in a file, if that is worth giving back; else 0. live_bytes: the size of its data."""
-    free = _pragma(connection, "freelist_count") * _PAGE_BYTES
+    free = _pragma(connection, "freelist_count") * PAGE_BYTES
     # A file without `auto_vacuum` has to be copied as a whole.
     least = min(live_bytes // 2, _STEP_BYTES // 2) if _pragma(connection, "auto_vacuum") else live_bytes
     return free if free > least + SPARE_BYTES else 0
@@ -118,7 +110,7 @@ def shrink(connection: sqlite3.Connection, *, needed_bytes: int, live_bytes: int
         return
     if _pragma(connection, "auto_vacuum"):
         # `execute` would stop after the first page.
-        connection.executescript(f"PRAGMA incremental_vacuum({min(surplus, _STEP_BYTES) // _PAGE_BYTES})")
+        connection.executescript(f"PRAGMA incremental_vacuum({min(surplus, _STEP_BYTES) // PAGE_BYTES})")
     else:
         # The copy is made in memory, as the node may have no directory for temporary files.
         connection.executescript("PRAGMA temp_store=MEMORY; PRAGMA auto_vacuum=INCREMENTAL; VACUUM")

@@ -35,12 +35,12 @@ from majula.raft.effects import Stored, Write
 from majula.raft.messages import COMMAND, Entry
 from majula.raft.rows import Row, row_crc
 from majula.raft.splits import SPLIT, Claim
-from majula.raft.sqlite import FULL_SYNCS, SPARE_BYTES, LogTable, free_bytes, placed_crc, shrink
+from majula.raft.sqlite import SPARE_BYTES, LogTable, free_bytes, shrink
 from majula.raft.state import IDS_KEPT, Remembered, State, StateWrite, Summary, Sweep, decode_part
-from majula.raft.wal import has_lost_commits
+from majula.sqlite_file import DAMAGE_CODES, SqliteFile, log_of, placed_crc
 from majula.storage import not_stored, read_file, sync_directory, write_file
 from majula.system import files
-from majula.system.databases import OpenDatabase, close_file
+from majula.system.databases import close_file
 
 FORMAT: Final = 2
 FILE: Final = "raft.sqlite3"
@@ -55,7 +55,6 @@ _WAL_BYTES: Final = 16 << 20
 # Applied entries take no more than the state, or than this. For a member that lacks more, a snapshot is the shorter way.
 _LOG_BYTES: Final = 4 << 20
 
-_DAMAGED: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR)  # the last one: no such table
 _NOT_ACCESSIBLE: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_PERM)
 
 T = TypeVar("T")
@@ -118,7 +117,6 @@ class Store:
 
     def __init__(self, directory: Path, *, group: str = "") -> None:
         self.path = directory / FILE
-        self._wal = directory / f"{FILE}-wal"
         self._pages = 0  # written since the last checkpoint
         self._logged_bytes = 0  # since the state was saved
         self.has_old_rows = False
@@ -134,8 +132,8 @@ class Store:
             self.is_returning = (directory / RETURNING).exists()
             self.claim = _read_claim(directory / SPLIT)
             """When the file was opened: see `set_claim`."""
-            self._database = OpenDatabase(self.path)
-            self._connection = sqlite3.connect(self.path, isolation_level=None, timeout=0)
+            self._database = SqliteFile(self.path)
+        self._connection = self._database.connection
         self._run = self._connection.execute
         self._writes: LogTable[_Write] = LogTable(self._run, "writes", _Write)
         self._rows: LogTable[_Rows] = LogTable(self._run, "rows", _Rows)
@@ -147,42 +145,26 @@ class Store:
             with self._explained():
                 self._open(group)
                 self._load()
-                self._database.add_log()
+                self._database.record_log()
         except BaseException:
             self.close()
             raise
 
     def close(self) -> None:
-        self._connection.close()
         self._database.close()
 
     # --- open
 
     def _open(self, group: str) -> None:
-        self._run("PRAGMA locking_mode=EXCLUSIVE")
-        self._run(FULL_SYNCS)
         if not self.path.stat().st_size:
             self._run("PRAGMA auto_vacuum=INCREMENTAL")
-        self._run("PRAGMA journal_mode=WAL")
-        self._run(f"PRAGMA journal_size_limit={_WAL_BYTES}")
-        self._run("PRAGMA synchronous=FULL")
+        self._database.use_log(limit_bytes=_WAL_BYTES)
         self._run("PRAGMA wal_autocheckpoint=0")  # it would ignore a disk that fails
-        self._run("PRAGMA secure_delete=OFF")  # on Debian it is on: deleted rows would be overwritten
-        version = self._run("PRAGMA user_version").fetchone()[0]
-        if version > FORMAT:
-            raise ConfigError(
-                f"{self.path} was written by a newer version of Majula (it has format {version}, this one reads {FORMAT}): "
-                "start that version"
-            )
-        if version > 0 and has_lost_commits(self._wal, self._run("PRAGMA wal_checkpoint(PASSIVE)").fetchone()[1]):
-            self._run("PRAGMA user_version=-1")  # SQLite deletes the log when the file is closed
-            version = -1
-        if version < 0:
-            raise ValueError("the last writes are lost")
+        version = self._database.read_format(newest=FORMAT, refusal=ConfigError)
         if version == 0:
             self._create(group)
-        elif self._run("PRAGMA quick_check(1)").fetchone()[0] != "ok":
-            raise ValueError("its structure is broken")
+        else:
+            self._database.check(version)
         self._format = version or 1
         self.file = self._about("file", _File)
         if group and self.file.group != group:
@@ -444,7 +426,7 @@ class Store:
             code = getattr(error, "sqlite_errorcode", 0)
             if code == sqlite3.SQLITE_FULL or (code == sqlite3.SQLITE_IOERR_WRITE and self._is_full()):
                 raise self._full() from error
-            if code & 0xFF in _DAMAGED:
+            if code & 0xFF in DAMAGE_CODES:
                 raise self._damaged(str(error)) from error
             if code & 0xFF == sqlite3.SQLITE_BUSY:
                 raise ConfigError(f"{self.path} is in use by another process") from error
@@ -457,7 +439,7 @@ class Store:
         """Whether a write has failed because of a quota, or the limit of a file's size: SQLite does not tell."""
         try:
             with TemporaryFile(dir=self.path.parent) as file:
-                files.write_at(file.fileno(), bytes(64 << 10), self._wal.stat().st_size)
+                files.write_at(file.fileno(), bytes(64 << 10), log_of(self.path).stat().st_size)
         except OSError as error:
             return isinstance(not_stored(error), DiskFull)
         return False

@@ -23,14 +23,13 @@ from typing import Final
 import msgspec
 
 from majula.errors import DiskFull, MajulaError, Unavailable
-from majula.raft.sqlite import FULL_SYNCS, placed_crc
-from majula.raft.wal import has_lost_commits
+from majula.sqlite_file import DAMAGE_CODES, FULL_SYNCS, HEADER_BYTES, PAGE_BYTES, SqliteFile, log_of, placed_crc
 from majula.storage import not_stored, other_case_of, sync_directory
 from majula.store.lineage import Counter, is_foreign
 from majula.store.operations import Kind, accept_command
 from majula.store.progress import Progress
 from majula.system import files
-from majula.system.databases import OpenDatabase, close_file
+from majula.system.databases import close_file
 
 FORMAT: Final = 2
 TOTALS: Final = ""
@@ -58,14 +57,12 @@ CREATE TABLE about (name TEXT PRIMARY KEY, data BLOB, crc INTEGER);
 {_TO_FORMAT_2}
 """
 _RESERVE_BYTES: Final = 4 << 20
-_PAGE_BYTES: Final = 4_096
 _WAL_BYTES: Final = 8 << 20
 # Free pages that stay in the file for the next messages (16 MiB), and those that one step gives back, as requests wait meanwhile.
 _SPARE_PAGES: Final = 4_096
 _STEP_PAGES: Final = 4_096
 # SQLite locks these bytes and stores nothing in them. Windows lets nobody read what is locked.
 _LOCKED: Final = range(1 << 30, (1 << 30) + 512)
-_DAMAGED: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR)  # the last one: no such table
 
 FAILURES: Final = (sqlite3.Error, OSError, ValueError)
 """What the use of a file raises. ValueError: its content is invalid."""
@@ -131,7 +128,7 @@ class StoreFile:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.is_full = False
-        self._wal = path.with_name(f"{path.name}-wal")
+        self._wal = log_of(path)
         self._new = path.with_suffix(".new")
         self._reserve = path.with_suffix(".reserve")
         self._inode = 0
@@ -169,7 +166,7 @@ class StoreFile:
     def set_aside(self, suffix: str) -> Path:
         """Give the closed file a second name. It keeps the first, because a store without a file starts empty."""
         kept = self.path.with_name(f"{self.path.name}.{suffix}")
-        for source, target in ((self.path, kept), (self._wal, kept.with_name(f"{kept.name}-wal"))):
+        for source, target in ((self.path, kept), (self._wal, log_of(kept))):
             if source.exists():
                 try:
                     os.link(source, target)
@@ -189,24 +186,19 @@ class StoreFile:
     def open(self) -> sqlite3.Connection:
         """A connection that has the file for itself, and syncs each commit."""
         self.check_place()
-        found = self.path.stat()
-        if not found.st_size:
+        status = self.path.stat()
+        if not status.st_size:
             raise ValueError("it is empty")
-        self._inode, self._room_bytes = found.st_ino, None
+        self._inode = status.st_ino
+        self._room_bytes = None
         with ExitStack() as on_failure:
-            database = on_failure.enter_context(closing(OpenDatabase(self.path)))
             descriptor = files.open_to_read(self.path)
             on_failure.callback(close_file, descriptor)
-            if is_foreign(self._wal, files.read_at(descriptor, 100, 0)):
-                files.replace(self._wal, self._wal.with_name(f"{self._wal.name}.foreign"))
-            connection = on_failure.enter_context(closing(sqlite3.connect(self.path, isolation_level=None, timeout=0)))
-            connection.execute("PRAGMA locking_mode=EXCLUSIVE")
-            connection.execute(FULL_SYNCS)
-            version = self._check(connection)
-            database.add_log()
-            connection.execute(f"PRAGMA journal_size_limit={_WAL_BYTES}")
+            self._set_foreign_log_aside(files.read_at(descriptor, HEADER_BYTES, 0))
+            database = on_failure.enter_context(closing(SqliteFile(self.path)))
+            version = self._check(database)
+            connection = database.connection
             connection.execute("PRAGMA temp_store=MEMORY")  # to make an index; the node may have no folder for temporary files
-            connection.execute("PRAGMA secure_delete=OFF")  # on Debian it is on: deleted rows would be overwritten
             self._reserve_bytes = min(_RESERVE_BYTES, files.disk_of(self.path.parent).size_bytes // 16) or _RESERVE_BYTES
             self._resume_checkpoints(connection)
             counter = Counter(connection)
@@ -217,35 +209,30 @@ class StoreFile:
             # In one step: the status reads it from another thread, and a new store has no reserve yet.
             self.is_full = not (self._reserve.exists() or self._make_reserve())
             self._closing = on_failure.pop_all()
-        self._open, self._descriptor, self._changes = (connection, counter), descriptor, connection.total_changes
+        self._open = (connection, counter)
+        self._descriptor = descriptor
+        self._changes = connection.total_changes
         return connection
+
+    def _set_foreign_log_aside(self, header: bytes) -> None:
+        """SQLite would apply the log to this file, although it is of another one: see `lineage`."""
+        if is_foreign(self._wal, header):
+            files.replace(self._wal, self._wal.with_name(f"{self._wal.name}.foreign"))
 
     def close(self) -> None:
         """An open transaction is rolled back."""
         self._open = None
         self._closing.close()
 
-    def _check(self, connection: sqlite3.Connection) -> int:
-        """Returns the format."""
-        run = connection.execute
-        version = run("PRAGMA user_version").fetchone()[0]
-        if version > FORMAT:
-            raise Damaged(
-                f"{self.path} was written by a newer version of Majula (it has format {version}, this one reads {FORMAT}): "
-                "start that version"
-            )
+    def _check(self, database: SqliteFile) -> int:
+        """Returns the format. A file that is not a store's is refused before anything is written to it."""
+        version = database.read_format(newest=FORMAT, refusal=Damaged)
         if version == 0:
             raise ValueError("it is not the file of a store")
-        run("PRAGMA journal_mode=WAL")
-        run("PRAGMA synchronous=FULL")
-        if version > 0 and has_lost_commits(self._wal, run("PRAGMA wal_checkpoint(PASSIVE)").fetchone()[1]):
-            run("PRAGMA user_version=-1")  # SQLite deletes the log when the file is closed
-            version = -1
-        if version < 0:
-            raise ValueError("the last writes are lost")
-        if run("PRAGMA quick_check(1)").fetchone()[0] != "ok":
-            raise ValueError("its structure is broken")
-        return int(version)
+        database.use_log(limit_bytes=_WAL_BYTES)
+        database.check(version)
+        database.record_log()
+        return version
 
     def commit(self) -> None:
         """Raises OSError if the open file was deleted or replaced: what was written to it would be gone at the next start."""
@@ -286,7 +273,7 @@ class StoreFile:
 
     def _resume_checkpoints(self, connection: sqlite3.Connection) -> None:
         # The reserve has to hold SQLite's log, and the copy of it in the file.
-        connection.execute(f"PRAGMA wal_autocheckpoint={1 + self._reserve_bytes // 3 // _PAGE_BYTES}")
+        connection.execute(f"PRAGMA wal_autocheckpoint={1 + self._reserve_bytes // 3 // PAGE_BYTES}")
         self._is_frozen = False
 
     def stamp(self) -> tuple[int, int] | None:
@@ -351,7 +338,7 @@ class StoreFile:
         if code == sqlite3.SQLITE_FULL or (isinstance(error, OSError) and isinstance(not_stored(error), DiskFull)):
             return self.no_room()
         # Without a code: the module itself refuses a value, such as text that is not UTF-8.
-        if code in _DAMAGED or (not code and not isinstance(error, OSError)):
+        if code in DAMAGE_CODES or (not code and not isinstance(error, OSError)):
             command = accept_command(self.path.stem)
             return Corrupt(f"{self.path} is damaged ({error}): `{command}` keeps all that is readable; or put a backup there")
         reason = error.strerror if isinstance(error, OSError) else error

@@ -12,7 +12,7 @@ import sqlite3
 from pathlib import Path
 from typing import Final
 
-from majula.raft.wal import committed_headers
+from majula.sqlite_file import committed_headers
 
 _FORMAT, _COUNTER = slice(60, 64), slice(68, 72)
 _NUMBERS: Final = 1 << 31

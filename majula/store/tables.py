@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from majula.errors import Conflict, InvalidRequest, LimitReached, TooLarge
-from majula.raft.sqlite import placed_crc
+from majula.sqlite_file import placed_crc
 from majula.store.attempts import WAITING, Attempts
 from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, Contents, Delivery, Record
 from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from majula.raft.sqlite import placed_crc
+from majula.sqlite_file import placed_crc
 from majula.store.file import checked_row
 from majula.store.progress import Lease
 
