@@ -271,19 +271,19 @@ class ElectionGroupActor(MajulaActor):
         if completed:
             changes, self._mesh_changes = self._mesh_changes, {}
             elections.mesh_changed(changes.items(), clock.now())
-        found: list[TableEffect] = []
+        table_effects: list[TableEffect] = []
         effects = elections.take_effects(clock.now())
         for effect in effects:
-            found += self._carry_out(effect, now)
+            table_effects += self._carry_out(effect, now)
         if not self._is_recovered.is_set():
             self._is_recovered.set()
-            found += self._tables.open_table(_OWN, now)
+            table_effects += self._tables.open_table(_OWN, now)
         if any(isinstance(effect, Put) for effect in effects):
             # The gateways have a row before its candidate hears of it.
-            found += self._tables.flush(CANDIDATES, now)
+            table_effects += self._tables.flush(CANDIDATES, now)
         for complete in completed:
-            found += self._tables.acknowledge(complete)
-        return found
+            table_effects += self._tables.acknowledge(complete)
+        return table_effects
 
     def _carry_out(self, effect: Effect, now: float) -> list[TableEffect]:
         match effect:

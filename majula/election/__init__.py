@@ -7,7 +7,8 @@ Read in this order:
 
 - `operations`: what clients can ask for.
 - `rows`: what nodes know of each other's candidates, and the form of tokens.
+- `candidates`: what a node keeps of its own ones, and of each group.
 - `core`: who is on duty. `effects`: what it asks its actor to do.
-- `lease`: duty as a key of a Raft group. `handover`: who gets it next.
+- `lease`: duty as a key of a Raft group. `releases`: that key when the duty is over. `handover`: who gets it next.
 - `hidden`: candidates that `mesh.remote_policy` keeps out.
 """

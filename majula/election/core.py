@@ -19,9 +19,7 @@ A node that is itself the candidate, as in the Go API, pauses for one timeout af
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
 from itertools import count
 from math import inf
 from typing import Final
@@ -32,15 +30,15 @@ from sortedcontainers import SortedList
 
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.auth.withdrawal import Withdrawals
+from majula.election.candidates import Candidate, Group, Pause
 from majula.election.effects import Announce, Ask, Confirm, Effect, Put, ReportEvent, Wake
 from majula.election.handover import line_now
 from majula.election.hidden import HiddenCandidates
-from majula.election.lease import DRIFT, REFUSALS, Lease
+from majula.election.lease import DRIFT, Lease
 from majula.election.operations import (
     JOIN,
     MOST_CANDIDATES,
     MOST_GROUPS,
-    PASS,
     CandidateAnswer,
     CandidateLine,
     ElectionEndRequest,
@@ -48,14 +46,12 @@ from majula.election.operations import (
     Line,
     PassRequest,
     State,
-    duty_key,
 )
+from majula.election.releases import Releases
 from majula.election.rows import CLOCK, LogicalClock, Row, decode_clock, decode_row, encode, full_name, token_of
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
 from majula.messages.base import DECODE_ERRORS
 from majula.messages.operations import Caller
-from majula.operations import Operation
-from majula.raft import operations as raft
 from majula.tables.mesh import split_mesh_key
 from majula.wire.headers import check_name
 
@@ -63,86 +59,15 @@ from majula.wire.headers import check_name
 LINKING_S: Final = 10.0
 # While a node has another waiter ahead, the rows of a lock are announced together after this time: `handover` does without them.
 _LATER_S: Final = 0.2
-_MOST_RELEASES: Final = 4 * MOST_GROUPS  # a key that is not freed expires
-_RELEASE_AGAIN_S: Final = 0.25
-_MOST_RELEASE_TRIES: Final = 200
 
 
 class ElectionSettings(Struct, frozen=True):
-    """has_channels: there may be other nodes. remote_policy: the rules of `mesh.remote_policy`."""
+    """What the configuration says of elections."""
 
     has_channels: bool = False
+    """There may be other nodes."""
     remote_policy: tuple[RemoteRule, ...] = ()
-
-
-_Name = tuple[str, str]
-"""Node and name of a candidate."""
-
-
-class _Pause(Struct):
-    """The standby after giving up. ahead: the candidates that go first. until: inf until the rules are applied."""
-
-    ahead: set[_Name]
-    until: float = inf
-
-
-class _Candidate(Struct):
-    """A candidate of this node. awaited: number of its `Confirm` or `Ask`. problem: why the Raft group has last refused.
-
-    line: as the node of the former holder has passed it on.
-    """
-
-    group: _Group
-    name: str
-    row: Row
-    heard_at: float
-    busy_until: float
-    lease: Lease | None = None
-    pause: _Pause | None = None
-    line: Line = Line()
-    awaited: int = 0
-    problem: str = ""
-    heartbeats: int = 0
-    state_changes: int = 0
-
-    @property
-    def expires_at(self) -> float:
-        return self.heard_at + self.row.overtime_s if self.name else inf
-
-
-class _Release(Struct):
-    """The key of a candidate that has ended, until it is passed on or deleted. revision: 0 while its lease is in doubt."""
-
-    candidate: _Candidate
-    lease: Lease
-    revision: int = 0
-    is_deleting: bool = False
-    tries: int = 0
-
-
-class _Group:
-    """One group, as this node sees it.
-
-    rows: of all nodes. own: the candidates of this node. vanished: nodes that have become unreachable with a holder, and until
-    when the others wait for it. holder: full name of the candidate on duty. due: when to apply the rules again.
-    warning: the last one about hidden candidates.
-    """
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.rows: dict[_Name, Row] = {}
-        self.own: dict[str, _Candidate] = {}
-        self.vanished: dict[str, float] = {}
-        self.holder = ""
-        self.warning = ""
-        self.due = inf
-
-    def in_line(self) -> list[_Name]:
-        """Holders first, with the highest token in front; then the others by their places."""
-        holders = [name for name, row in self.rows.items() if row.counter]
-        # A merge can mix both modes. Then the holder without a lease has to yield, as the other one never does.
-        holders.sort(key=lambda name: (bool(self.rows[name].backed_by), token_of(self.rows[name].counter, *name)), reverse=True)
-        return holders + [name for _, name in sorted((row.place, name) for name, row in self.rows.items() if not row.counter)]
+    """The rules of `mesh.remote_policy`."""
 
 
 class Elections:
@@ -169,13 +94,11 @@ class Elections:
         self._policy = RemotePolicy(settings.remote_policy)
         self._has_channels = settings.has_channels
         self._started_at = started_at if settings.has_channels else -inf
-        self._groups: dict[str, _Group] = {}
-        self._joined: dict[str, _Group] = {}  # those with candidates here
-        self._changed: dict[str, _Group] = {}
+        self._groups: dict[str, Group] = {}
+        self._joined: dict[str, Group] = {}  # those with candidates here
+        self._changed: dict[str, Group] = {}  # those to which the rules have to be applied
         self._timers: SortedList[tuple[float, str]] = SortedList()
-        self._awaited: dict[int, _Candidate] = {}
-        self._releases: dict[int, _Release] = {}  # by the number of their `Ask`
-        self._postponed: deque[tuple[float, _Release]] = deque(maxlen=_MOST_RELEASES)  # with the time of their next try
+        self._awaited: dict[int, Candidate] = {}  # by the number of their `Confirm` or `Ask`
         self._has_news = bool(rows)  # rows that are not announced
         self._announce_at = inf
         self._numbers = count(1)
@@ -186,6 +109,14 @@ class Elections:
         self._clock = LogicalClock(wall_clock, decode_clock(rows[CLOCK]) if CLOCK in rows else 0)
         self._refused = 0
         self._hidden = HiddenCandidates()
+        self._releases = Releases(
+            node_id,
+            numbers=self._numbers,
+            emit=self._effects.append,
+            announce=self._announce,
+            line_after=self._line_after,
+            take_over=self.take_over,
+        )
         for key, value in rows.items():
             if key != CLOCK:
                 group, _, name = key.partition("\n")
@@ -202,7 +133,7 @@ class Elections:
             LimitReached: there are too many groups or candidates.
         """
         name = check_name(request.candidate, what="candidate", may_be_empty=True)
-        group = self._groups.get(check_name(request.group, what="group")) or _Group(request.group)
+        group = self._groups.get(check_name(request.group, what="group")) or Group(request.group)
         former = group.own.get(name)
         if former and caller.session and former.row.client == caller.client_id and former.row.session != caller.session:
             self._remove(former, "its client has connected again")
@@ -234,7 +165,9 @@ class Elections:
         """The state of a candidate, for a request that came at `asked_at`. Raises as `heartbeat`."""
         candidate = self._find(group, name, caller)
         row = candidate.row
-        until = min(candidate.expires_at, asked_at + row.overtime_s, candidate.lease.valid_until if candidate.lease else inf)
+        until = min(candidate.expires_at, asked_at + row.overtime_s)
+        if candidate.lease is not None:
+            until = min(until, candidate.lease.valid_until)
         return CandidateAnswer(
             group=group,
             candidate=full_name(self._node_id, name),
@@ -255,7 +188,7 @@ class Elections:
         if candidate.row.counter and request.token in ("", self._token(candidate)):
             self._set(candidate, "standby", reason="it has given up")
             if not candidate.name:
-                candidate.pause = _Pause(set(candidate.group.rows))
+                candidate.pause = Pause(set(candidate.group.rows))
             self._end_lease(candidate, has_stopped=bool(request.token))
 
     def leave(self, request: ElectionEndRequest, caller: Caller) -> bool:
@@ -269,20 +202,18 @@ class Elections:
 
     def is_releasing(self, group: str, name: str) -> bool:
         """Whether the key of a duty of this candidate is still being freed. A `Wake` follows when that is over."""
-        return any((one.candidate.group.name, one.candidate.name) == (group, name) for one in self._releases.values())
+        return self._releases.is_under_way(group, name)
 
     def take_over(self, request: PassRequest) -> None:
         """Let the first candidate of this node overwrite the key of a holder that has stopped. Raises NotFound."""
-        wanted = (request.line.firsts.get(self._node_id), request.backed_by)
-        own = self._joined[request.group].own.values() if request.group in self._joined else ()
-        candidate = next((one for one in own if (one.row.place, one.row.backed_by) == wanted), None)
+        candidate = self._addressee(request)
         if candidate is None or not candidate.row.backed_by or candidate.row.counter or candidate.pause is not None:
             raise NotFound(f"that candidate of {self._node_id} no longer waits in {request.group!r}", group=request.group)
         if candidate.problem:  # the key would stay until it expires
             raise NotFound(f"{self._node_id} cannot use the Raft group {request.backed_by!r}", group=request.group)
         self._awaited.pop(candidate.awaited, None)
         if candidate.lease is not None and candidate.lease.is_writing:  # that write may yet get the key, for nobody
-            self._keep(candidate.awaited, _Release(candidate, candidate.lease))
+            self._releases.begin(candidate, candidate.lease)
         candidate.line = request.line
         candidate.lease = self._new_lease(candidate, -inf)
         candidate.lease.give(request.revision)
@@ -364,8 +295,7 @@ class Elections:
 
     def answered(self, number: int, answer: bytes | None, now: float, *, code: str = "", message: str = "") -> None:
         """The answer to an `Ask`; None: it has failed, with this error."""
-        if number in self._releases:
-            self._go_on(self._releases.pop(number), answer, code, now)
+        self._releases.answered(number, answer, code, now)
         candidate = self._take_awaited(number)
         if candidate is None or candidate.lease is None:
             return
@@ -379,15 +309,14 @@ class Elections:
     def requests_lost(self, now: float) -> None:
         """No `Ask` that is under way will be answered."""
         numbers = [number for number, candidate in self._awaited.items() if candidate.lease is not None]
-        for number in (*numbers, *self._releases):
+        for number in numbers + self._releases.awaited():
             self.answered(number, None, now)
 
     def take_effects(self, now: float) -> list[Effect]:
         """Apply the rules to the groups that have changed or are due, and return what to do, in order."""
         while self._timers and self._timers[0][0] <= now:
             self._touch(self._timers.pop(0)[1])
-        while self._postponed and self._postponed[0][0] <= now:
-            self._try_again(self._postponed.popleft()[1], now)
+        self._releases.on_timer(now)
         while self._changed:
             _, group = self._changed.popitem()
             self._timers.discard((group.due, group.name))
@@ -400,14 +329,14 @@ class Elections:
             self._announce()
         elif self._has_news:
             self._announce_at = min(self._announce_at, now + _LATER_S)
-        effects, self._effects = self._effects, []
+        effects = self._effects.copy()
+        self._effects.clear()  # `Releases` appends to this very list
         return effects
 
     def next_deadline(self) -> float:
         """When to call `take_effects` at the latest; inf: not needed."""
         rules_at = self._timers[0][0] if self._timers else inf
-        release_at = self._postponed[0][0] if self._postponed else inf
-        return min(self._announce_at, rules_at, release_at)
+        return min(self._announce_at, rules_at, self._releases.next_deadline())
 
     @property
     def has_candidates(self) -> bool:
@@ -420,40 +349,59 @@ class Elections:
 
     # --- the rules
 
-    def _decide(self, group: _Group, now: float) -> float:
+    def _decide(self, group: Group, now: float) -> float:
         """Change the candidates of this node. Returns when to look again. Each change marks the group for another round."""
         for candidate in list(group.own.values()):
-            if now >= candidate.expires_at:
-                # No answer has promised it a duty beyond this time.
-                self._remove(candidate, "it has sent no heartbeat", has_stopped=True)
-            elif now >= candidate.busy_until:
-                candidate.busy_until = inf
-                self._awaited.pop(candidate.awaited, None)
-                self._set(candidate, "standby")
-            elif candidate.pause is not None:
-                self._follow_pause(candidate, candidate.pause, now)
+            self._apply_timeouts(candidate, now)
         self._report_hidden(group)
-        group.vanished = {node: until for node, until in group.vanished.items() if until > now and node not in self._reachable}
-        for node in self._removed_nodes.intersection(group.vanished):  # no path to it comes back
-            del group.vanished[node]
-        deadlines = [*group.vanished.values()]
-        line = group.in_line() if group.own else []
-        group.holder = full_name(*line[0]) if line and group.rows[line[0]].counter else ""
-        for rank, candidate in enumerate([group.own[name] for node, name in line if node == self._node_id]):
-            is_first, row = line[0] == (self._node_id, candidate.name), candidate.row
-            deadlines += (candidate.expires_at, candidate.busy_until)
-            if candidate.pause is not None:
-                deadlines.append(candidate.pause.until)
-            elif row.backed_by:
-                if rank == 0 or candidate.lease is not None:  # one for the node is enough
-                    deadlines.append(self._follow_lease(candidate, now, is_next=is_first))
-            elif row.counter and not is_first:
-                self._set(candidate, "standby", reason=f"{group.holder} is on duty with a higher token")
-            elif row.state == "standby" and is_first and self._is_mesh_known and not group.vanished:
-                self._set(candidate, "on_duty", counter=self._tick())
-        return min(deadlines, default=inf)
+        self._end_waits_for_vanished(group, now)
+        due = min(group.vanished.values(), default=inf)
+        if not group.own:
+            group.holder = ""
+            return due
 
-    def _follow_pause(self, candidate: _Candidate, pause: _Pause, now: float) -> None:
+        line = group.in_line()
+        first = line[0]
+        group.holder = full_name(*first) if group.rows[first].counter else ""
+        own_line = [group.own[name] for node, name in line if node == self._node_id]
+        for candidate in own_line:
+            is_first = first == (self._node_id, candidate.name)
+            due = min(due, candidate.expires_at, candidate.busy_until)
+            if candidate.pause is not None:
+                due = min(due, candidate.pause.until)
+            elif not candidate.row.backed_by:
+                self._follow_line(candidate, is_first=is_first)
+            elif candidate is own_line[0] or candidate.lease is not None:  # one lease for the node is enough
+                due = min(due, self._follow_lease(candidate, now, is_next=is_first))
+        return due
+
+    def _apply_timeouts(self, candidate: Candidate, now: float) -> None:
+        if now >= candidate.expires_at:
+            # No answer has promised it a duty beyond this time.
+            self._remove(candidate, "it has sent no heartbeat", has_stopped=True)
+        elif now >= candidate.busy_until:
+            candidate.busy_until = inf
+            self._awaited.pop(candidate.awaited, None)
+            self._set(candidate, "standby")
+        elif candidate.pause is not None:
+            self._follow_pause(candidate, candidate.pause, now)
+
+    def _end_waits_for_vanished(self, group: Group, now: float) -> None:
+        for node, until in list(group.vanished.items()):
+            # The rows of a reachable node say who is on duty there. To a removed node no path comes back.
+            if now >= until or node in self._reachable or node in self._removed_nodes:
+                del group.vanished[node]
+
+    def _follow_line(self, candidate: Candidate, *, is_first: bool) -> None:
+        """Without `backed_by`, the first in line is on duty."""
+        group = candidate.group
+        may_miss_holder = not self._is_mesh_known or bool(group.vanished)
+        if candidate.row.counter and not is_first:
+            self._set(candidate, "standby", reason=f"{group.holder} is on duty with a higher token")
+        elif candidate.row.state == "standby" and is_first and not may_miss_holder:
+            self._set(candidate, "on_duty", counter=self._tick())
+
+    def _follow_pause(self, candidate: Candidate, pause: Pause, now: float) -> None:
         pause.until = min(pause.until, now + candidate.row.overtime_s)
         if now >= pause.until:
             candidate.pause = None
@@ -462,13 +410,13 @@ class Elections:
             candidate.row = replace(candidate.row, place=self._tick())
             self._publish(candidate, candidate.row)
 
-    def _report_hidden(self, group: _Group) -> None:
+    def _report_hidden(self, group: Group) -> None:
         warning = self._hidden.warning(group.name, self._node_id) if group.own else ""
         if warning and warning != group.warning:
             self._effects.append(ReportEvent("election.split", {"group": group.name, "reason": warning}))
         group.warning = warning
 
-    def _follow_lease(self, candidate: _Candidate, now: float, *, is_next: bool) -> float:
+    def _follow_lease(self, candidate: Candidate, now: float, *, is_next: bool) -> float:
         row = candidate.row
         lease = candidate.lease = candidate.lease or self._new_lease(candidate, now)
         if request := lease.take_request(now, is_next=is_next):
@@ -478,12 +426,12 @@ class Elections:
             self._set(candidate, "on_duty" if lease.counter else "standby", counter=lease.counter, reason=reason)
         return lease.next_deadline()
 
-    def _new_lease(self, candidate: _Candidate, now: float) -> Lease:
-        row, holder = candidate.row, full_name(self._node_id, candidate.name)
+    def _new_lease(self, candidate: Candidate, now: float) -> Lease:
+        row = candidate.row
         return Lease(
             raft_group=row.backed_by,
             group=candidate.group.name,
-            holder=holder,
+            holder=full_name(self._node_id, candidate.name),
             place=row.place,
             overtime_ms=row.overtime_ms,
             counter=row.counter,
@@ -492,32 +440,48 @@ class Elections:
 
     # --- candidates of this node
 
-    def _candidates(self) -> list[_Candidate]:
+    def _candidates(self) -> list[Candidate]:
         return [candidate for group in self._joined.values() for candidate in group.own.values()]
 
-    def _find(self, group: str, name: str, caller: Caller | None) -> _Candidate:
+    def _find(self, group: str, name: str, caller: Caller | None) -> Candidate:
         candidate = self._joined[group].own.get(name) if group in self._joined else None
-        who = full_name(self._node_id, name)
         if candidate is None:
-            more = ", or was silent for too long" if name else ""
-            for node, other in self._groups[group].rows if group in self._groups else ():
-                if other and name in (other, full_name(node, other)):
-                    more += f"; the node {node} has the candidate {other!r}"
-                    break
-            raise NotFound(f"{who} has not joined the election group {group!r}{more}", group=group)
+            raise self._not_joined(group, name)
         if caller is not None and candidate.row.session not in ("", caller.session):
+            who = full_name(self._node_id, name)
             raise NotFound(f"{who} has joined the election group {group!r} by another connection", group=group)
         return candidate
 
+    def _not_joined(self, group: str, name: str) -> NotFound:
+        message = f"{full_name(self._node_id, name)} has not joined the election group {group!r}"
+        if name:
+            message += ", or was silent for too long"
+        if group in self._groups:
+            for node, other in self._groups[group].rows:  # the caller may have asked the wrong node
+                if other and name in (other, full_name(node, other)):
+                    message += f"; the node {node} has the candidate {other!r}"
+                    break
+        return NotFound(message, group=group)
+
+    def _addressee(self, request: PassRequest) -> Candidate | None:
+        """The candidate that the line of the request has as the first of this node."""
+        if request.group not in self._joined:
+            return None
+        place = request.line.firsts.get(self._node_id)
+        for candidate in self._joined[request.group].own.values():
+            if candidate.row.place == place and candidate.row.backed_by == request.backed_by:
+                return candidate
+        return None
+
     def _add(self, group_name: str, name: str, row: Row, now: float) -> None:
         group = self._joined[group_name] = self._touch(group_name)
-        candidate = group.own[name] = _Candidate(group, name, row, now, inf)
+        candidate = group.own[name] = Candidate(group, name, row, now, inf)
         self._publish(candidate, row, may_wait=True)
         if row.state == "busy":
             candidate.busy_until = now + row.overtime_s
             self._effects.append(Confirm(self._await(candidate), row.overtime_s))
 
-    def _set(self, candidate: _Candidate, state: State, *, counter: int = 0, reason: str = "") -> None:
+    def _set(self, candidate: Candidate, state: State, *, counter: int = 0, reason: str = "") -> None:
         """reason: why its present duty ends."""
         row = replace(candidate.row, state=state, counter=counter)
         if candidate.row.counter:
@@ -529,7 +493,7 @@ class Elections:
         if counter:
             self._report("election.won", candidate, token=self._token(candidate))
 
-    def _remove(self, candidate: _Candidate, reason: str, *, has_stopped: bool = False) -> None:
+    def _remove(self, candidate: Candidate, reason: str, *, has_stopped: bool = False) -> None:
         group = candidate.group
         if candidate.row.counter:
             self._report("election.lost", candidate, token=self._token(candidate), reason=reason)
@@ -539,7 +503,7 @@ class Elections:
         self._publish(candidate, None, may_wait=has_stopped and bool(candidate.row.counter))
         self._end_lease(candidate, has_stopped=has_stopped or not candidate.row.counter)
 
-    def _publish(self, candidate: _Candidate, row: Row | None, *, may_wait: bool = False) -> None:
+    def _publish(self, candidate: Candidate, row: Row | None, *, may_wait: bool = False) -> None:
         """may_wait: the other nodes need not know at once, if the line of a lock has another candidate of this node."""
         group = self._touch(candidate.group.name)
         if row is None:
@@ -549,133 +513,67 @@ class Elections:
         value = None if row is None else encode(row)
         self._effects += (Put(f"{group.name}\n{candidate.name}", value), Wake(group.name, candidate.name))
         self._has_news = True
-        others = (one for one in group.own.values() if one is not candidate)
-        if not (may_wait and candidate.row.backed_by and any(not one.row.counter for one in others)):
-            self._announce()
+        if may_wait and candidate.row.backed_by and _has_other_waiter(group, candidate):
+            return
+        self._announce()
 
     def _announce(self) -> None:
         if self._has_news:
             self._effects.append(Announce())
-        self._has_news, self._announce_at = False, inf
+        self._has_news = False
+        self._announce_at = inf
 
-    def _await(self, candidate: _Candidate) -> int:
+    def _await(self, candidate: Candidate) -> int:
         self._awaited.pop(candidate.awaited, None)
         candidate.awaited = next(self._numbers)
         self._awaited[candidate.awaited] = candidate
         return candidate.awaited
 
-    def _take_awaited(self, number: int) -> _Candidate | None:
+    def _take_awaited(self, number: int) -> Candidate | None:
         candidate = self._awaited.pop(number, None)
         if candidate is not None:
             self._touch(candidate.group.name)
         return candidate
 
-    def _token(self, candidate: _Candidate) -> str:
+    def _token(self, candidate: Candidate) -> str:
         return token_of(candidate.row.counter, self._node_id, candidate.name)
 
-    def _report(self, event: str, candidate: _Candidate, **fields: str) -> None:
+    def _report(self, event: str, candidate: Candidate, **fields: str) -> None:
         named = {"group": candidate.group.name, "candidate": full_name(self._node_id, candidate.name)}
         self._effects.append(ReportEvent(event, named | fields))
 
     # --- the key of a duty that is over
 
-    def _end_lease(self, candidate: _Candidate, *, has_stopped: bool) -> None:
+    def _end_lease(self, candidate: Candidate, *, has_stopped: bool) -> None:
         """Stop renewing. The key is freed only if the holder relies on it no more, or never has."""
-        lease, candidate.lease = candidate.lease, None
+        lease = candidate.lease
+        candidate.lease = None
         self._awaited.pop(candidate.awaited, None)
-        if lease is None or not has_stopped:
-            self._announce()
-        elif lease.is_writing:
-            self._keep(candidate.awaited, _Release(candidate, lease))
-        elif lease.is_in_doubt:
-            self._announce()
-            self._try_again(_Release(candidate, lease), candidate.heard_at)
+        if lease is not None and has_stopped:
+            self._releases.begin(candidate, lease)
         else:
-            self._pass_on(_Release(candidate, lease))
-
-    def _go_on(self, release: _Release, answer: bytes | None, code: str, now: float) -> None:
-        """The last request of a release is answered."""
-        if not release.revision:
-            release.lease.answered(answer, now, code=code)
-            if release.lease.is_in_doubt:
-                self._postpone(release, now)
-            else:
-                self._pass_on(release)
-        elif answer is None and not release.is_deleting:  # that candidate cannot take it, or its node is of an older version
-            self._delete(release)
-        elif answer is None and code not in REFUSALS:
-            self._postpone(release, now)
-        else:
-            self._finish(release)
-
-    def _postpone(self, release: _Release, now: float) -> None:
-        """The Raft group has not answered. When it is back, the key may still name the candidate."""
-        self._announce()
-        self._finish(release)
-        release.tries += 1
-        if release.tries < _MOST_RELEASE_TRIES:
-            self._postponed.append((now + _RELEASE_AGAIN_S, release))
-
-    def _try_again(self, release: _Release, now: float) -> None:
-        if release.is_deleting:
-            self._delete(release)
-        else:
-            self._ask_for(release, *release.lease.read(now))
-
-    def _pass_on(self, release: _Release) -> None:
-        candidate = release.candidate
-        release.revision = release.lease.end()
-        if not release.revision:
             self._announce()
-            self._finish(release)
-            return
+
+    def _line_after(self, candidate: Candidate) -> Line:
         group = self._touch(candidate.group.name)
         waiting = ((node, row.place) for (node, _), row in group.rows.items() if not row.counter)
-        line = line_now(candidate.line, waiting, own_node=self._node_id, reachable=self._reachable, clock=self._clock.highest)
-        request = PassRequest(group.name, candidate.row.backed_by, release.revision, line)
-        node = min(line.firsts, key=lambda node: (line.firsts[node], node), default="")
-        if node == self._node_id:
-            with suppress(NotFound):  # it pauses, or is stalled
-                self.take_over(request)
-                self._finish(release)
-                return
-        elif node:
-            self._ask_for(release, PASS, request, node)
-            return
-        self._delete(release)
-
-    def _delete(self, release: _Release) -> None:
-        """The rows decide who tries next."""
-        self._announce()
-        release.is_deleting = True
-        key = duty_key(release.candidate.group.name)
-        self._ask_for(release, raft.DELETE, raft.DeleteRequest(release.candidate.row.backed_by, key, release.revision))
-
-    def _ask_for(self, release: _Release, operation: Operation, request: Struct, node: str = "") -> None:
-        number = next(self._numbers)
-        self._keep(number, release)
-        self._effects.append(Ask(number, operation, request, node))
-
-    def _keep(self, number: int, release: _Release) -> None:
-        self._releases[number] = release
-        if len(self._releases) > _MOST_RELEASES:
-            self._finish(self._releases.pop(next(iter(self._releases))))
-
-    def _finish(self, release: _Release) -> None:
-        self._effects.append(Wake(release.candidate.group.name, release.candidate.name))
+        return line_now(candidate.line, waiting, own_node=self._node_id, reachable=self._reachable, clock=self._clock.highest)
 
     # --- groups, and rows of other nodes
 
-    def _touch(self, group_name: str) -> _Group:
+    def _touch(self, group_name: str) -> Group:
         """The group, marked for the rules."""
-        group = self._groups[group_name] = self._changed[group_name] = self._groups.get(group_name) or _Group(group_name)
+        if group_name not in self._groups:
+            self._groups[group_name] = Group(group_name)
+        group = self._changed[group_name] = self._groups[group_name]
         return group
 
     def _put_remote(self, node: str, key: str, value: bytes | None, now: float) -> None:
         group_name, separator, name = key.partition("\n")
         self._hidden.discard(group_name, node, name)
         row = self._read_row(node, group_name, name, value) if value is not None and separator else None
-        self._refused += value is not None and row is None
+        if value is not None and row is None:
+            self._refused += 1
         group = self._touch(group_name)
         old = group.rows.pop((node, name), None)
         if row is not None:
@@ -713,8 +611,10 @@ class Elections:
         grants = self._policy.rights(node).grants
         if grants.allows("elect", "") or any(grants.allows("elect", group) for group in self._groups):
             try:
-                self._refused += not self._clock.witness(decode_clock(value))
+                is_accepted = self._clock.witness(decode_clock(value))
             except DECODE_ERRORS:
+                is_accepted = False
+            if not is_accepted:
                 self._refused += 1
 
     def _tick(self) -> int:
@@ -722,3 +622,8 @@ class Elections:
         self._effects.append(Put(CLOCK, encode(number)))
         self._has_news = True
         return number
+
+
+def _has_other_waiter(group: Group, candidate: Candidate) -> bool:
+    """Whether another candidate of this node is not on duty."""
+    return any(other is not candidate and not other.row.counter for other in group.own.values())

@@ -31,7 +31,9 @@ class HiddenCandidates:
             return ""
         nodes = sorted({node for node, _ in self._groups[group]})
         named = ", ".join(nodes[:_MOST_NAMED]) + (" and more" if len(nodes) > _MOST_NAMED else "")
-        scopes = [f"{verb}:{group}" for verb in (("elect", "register") if is_reserved(group) else ("elect",))]
+        scopes = [f"elect:{group}"]
+        if is_reserved(group):
+            scopes.append(f"register:{group}")
         command = command_line(("majula", "allow", ",".join(nodes[:_MOST_NAMED]), *scopes))
         return (
             f"mesh.remote_policy of node {own_node} hides the candidates of {named} in the group {group!r}."

@@ -37,15 +37,14 @@ RaftRequest = tuple[Operation, msgspec.Struct]
 
 
 class _Value(msgspec.Struct, frozen=True):
-    """The value of the key. counter: of the duty's token; 0 in the first write, whose revision it becomes.
-
-    place: tells the holder from others that have had its name. Older nodes write none.
-    """
+    """The value of the key."""
 
     holder: str
     counter: int
+    """Of the duty's token; 0 in the first write, whose revision it becomes."""
     overtime_ms: Overtime
     place: int = 0
+    """Tells the holder from others that have had its name. Older nodes write none."""
 
 
 class Lease:
@@ -55,24 +54,25 @@ class Lease:
         holder: the candidate's full name.
         place: of the candidate's row.
         counter: of a duty that the candidate had before the actor restarted.
-
-    Attributes:
-        counter: of its duty; 0: it has none.
-        valid_until: nobody else is on duty before this time.
-        is_in_doubt: the outcome of its last write is not known.
     """
 
     def __init__(
         self, *, raft_group: str, group: str, holder: str, place: int, overtime_ms: int, counter: int, now: float
     ) -> None:
         self.counter = counter
+        """Of its duty; 0: it has none."""
         self.valid_until = -inf
+        """Nobody else is on duty before this time."""
         self.is_in_doubt = False
-        self._raft_group, self._key = raft_group, duty_key(group)
-        self._holder, self._place = holder, place
-        self._overtime_ms, self._overtime_s = overtime_ms, overtime_ms / 1_000
+        """The outcome of its last write is not known."""
+        self._raft_group = raft_group
+        self._key = duty_key(group)
+        self._holder = holder
+        self._place = place
+        self._overtime_ms = overtime_ms
+        self._overtime_s = overtime_ms / 1_000
         self._ends_at = now + self._overtime_s if counter else inf
-        self._revision = -1
+        self._revision = -1  # of the key, as last seen; 0: there was no key; -1: not seen yet
         self._given = 0  # the revision that a former holder has passed on
         self._seen_until = 0  # the group's revision at the last read
         self._free_at = inf  # if the key still has `_revision` then
@@ -88,6 +88,11 @@ class Lease:
         """Whether a write is under way, so that the key may name this candidate, at an unknown revision."""
         return self._sent is raft.PUT
 
+    @property
+    def _is_given(self) -> bool:
+        """Whether the key is still as a former holder has passed it on."""
+        return self._given != 0 and self._given == self._revision
+
     def take_request(self, now: float, *, is_next: bool) -> RaftRequest | None:
         """The request to send now. It replaces one that is still without an answer.
 
@@ -97,13 +102,13 @@ class Lease:
         """
         if now >= self._ends_at:
             self._lose()
-        is_next = is_next or self._given == self._revision != 0
-        has_tried, self._has_tried = self._has_tried, is_next
+        is_next = is_next or self._is_given
+        has_tried = self._has_tried
+        self._has_tried = is_next
         if is_next and not (has_tried or self.counter or self.is_writing):
             return self._write(0, now)
         write_at = self._write_at(is_next=is_next)
-        # After a failure, a candidate that holds the key or is next reads soon, as each pause risks or delays its duty.
-        read_at = self._sent_at + (min(self._overtime_s / 20, 1.0) if is_next or self.counter else self._overtime_s / 3)
+        read_at = self._read_at(is_next=is_next)
         if self._sent is raft.CHANGES:
             self._due = write_at
         elif self._sent is not None:
@@ -111,7 +116,9 @@ class Lease:
         elif not self._is_current:
             self._due = now if self._is_outdated else read_at
         elif is_next and not self.counter and now < write_at:
-            self._sent, self._sent_at, self._due = raft.CHANGES, now, write_at
+            self._sent = raft.CHANGES
+            self._sent_at = now
+            self._due = write_at
             return raft.CHANGES, raft.ChangesRequest(self._raft_group, self._seen_until, self._key, limit=1, wait_s=_WATCH_S)
         else:
             self._due = write_at if self.counter else min(write_at, read_at)
@@ -152,17 +159,19 @@ class Lease:
                 return True
         except msgspec.DecodeError:
             return True  # from another node, and as good as no answer
-        self._is_current, self.is_in_doubt = True, False
+        self._is_current = True
+        self.is_in_doubt = False
         return True
 
     def give(self, revision: int) -> None:
         """For a lease without a duty: the one that the key has recorded at this revision is over."""
-        self._revision, self._given, self._free_at = revision, revision, -inf
+        self._revision = self._given = revision
+        self._free_at = -inf
         self._is_current = self._has_tried = True
 
     def end(self) -> int:
         """Give up the key, when it is not in doubt. Returns its revision; 0: it was not held, nor given to this candidate."""
-        revision = max(self._revision, 0) if self.counter or self._given == self._revision else 0
+        revision = max(self._revision, 0) if self.counter or self._is_given else 0
         self._lose()
         return revision
 
@@ -174,7 +183,9 @@ class Lease:
         return raft.PUT, raft.PutRequest(self._raft_group, self._key, value, expected, ttl_s=ttl_s)
 
     def _send(self, operation: Operation, now: float) -> None:
-        self._sent, self._sent_at, self._due = operation, now, now + self._overtime_s
+        self._sent = operation
+        self._sent_at = now
+        self._due = now + self._overtime_s
         self._is_current = self._is_outdated = False
 
     def _write_at(self, *, is_next: bool) -> float:
@@ -184,27 +195,37 @@ class Lease:
         was_renewed = self.valid_until >= self._sent_at + DRIFT * self._overtime_s  # by the last request
         return self._sent_at + (self._overtime_s / 3 if was_renewed else 0)
 
+    def _read_at(self, *, is_next: bool) -> float:
+        """When to read the key again."""
+        if is_next or self.counter:  # after a failure, each pause risks or delays its duty
+            return self._sent_at + min(self._overtime_s / 20, 1.0)
+        return self._sent_at + self._overtime_s / 3
+
     def _written(self, revision: int) -> None:
         self.counter = self.counter or revision
-        self._revision, self._free_at = revision, self._sent_at + self._overtime_s
+        self._revision = revision
+        self._free_at = self._sent_at + self._overtime_s
         self.valid_until = self._ends_at = self._sent_at + DRIFT * self._overtime_s
 
-    def _read(self, found: raft.GetAnswer, now: float) -> None:
+    def _read(self, key: raft.GetAnswer, now: float) -> None:
         try:
-            value = msgspec.convert(found.value, _Value)
+            value = msgspec.convert(key.value, _Value)
         except msgspec.ValidationError:
             value = _Value("", 0, self._overtime_ms)
-        self._seen_until = found.at
-        if found.revision != self._revision:
-            self._revision = found.revision
-            self._free_at = now + value.overtime_ms / 1_000 if found.revision else now
+        self._seen_until = key.at
+        if key.revision != self._revision:
+            self._revision = key.revision
+            self._free_at = now + value.overtime_ms / 1_000 if key.revision else now
         is_own_first_write = (value.holder, value.place, value.counter) == (self._holder, self._place, 0)
         if is_own_first_write and self.is_in_doubt and not self.counter:
-            self.give(found.revision)
-        if (value.holder, value.counter or found.revision) != (self._holder, self.counter):
+            self.give(key.revision)
+        counter = value.counter or key.revision  # the first write of a duty cannot know its own revision
+        if value.holder != self._holder or counter != self.counter:
             self._lose()
 
     def _lose(self) -> None:
         if self.counter:
             self._sent = None  # a renewal that succeeds after all must not revive the duty
-        self.counter, self.valid_until, self._ends_at = 0, -inf, inf
+        self.counter = 0
+        self.valid_until = -inf
+        self._ends_at = inf

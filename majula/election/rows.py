@@ -30,24 +30,21 @@ _AHEAD_MS: Final = 10**14
 
 
 class Row(msgspec.Struct, frozen=True, array_like=True):
-    """One candidate.
-
-    Args:
-        place: the candidate with the lowest one is next.
-        counter: of its token; 0: it is not on duty.
-        gateway, client, session: the connection with which it ends; empty: it has none.
-        who: has joined it, as in `Caller`. It ends with the right of this caller.
-    """
+    """One candidate."""
 
     state: State
     place: Counter
+    """The candidate with the lowest one is next."""
     counter: Counter
+    """Of its token; 0: it is not on duty."""
     overtime_ms: Overtime
     backed_by: ClientName = ""
     gateway: str = ""
+    """With `client` and `session`, the connection with which it ends; empty: it has none."""
     client: str = ""
     session: str = ""
     who: str = ""
+    """The caller that has joined it, as in `Caller`. It ends with the right of this caller."""
 
     @property
     def overtime_s(self) -> float:

@@ -1,6 +1,6 @@
 """The key of a candidate that has ended: to whom it goes, and that the node does not keep it without end."""
 
-from majula.election import core
+from majula.election import releases
 from majula.election.handover import line_now
 from majula.election.operations import Line
 from tests.simulation.election import GROUP, World
@@ -32,7 +32,7 @@ def test_release_whose_request_is_lost_with_the_gateway_ends():
 
 
 def test_oldest_release_is_dropped_when_too_many_have_no_answer(monkeypatch):
-    monkeypatch.setattr(core, "_MOST_RELEASES", 2)
+    monkeypatch.setattr(releases, "_MOST_RELEASES", 2)
     world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
     for name in "xyz":
         world.nodes["a"].join(name)

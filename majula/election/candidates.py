@@ -1,0 +1,80 @@
+"""What a node keeps of its own candidates, and of each election group. `core` changes them."""
+
+from __future__ import annotations
+
+from math import inf
+
+from msgspec import Struct
+
+from majula.election.lease import Lease
+from majula.election.operations import Line
+from majula.election.rows import Row, token_of
+
+Name = tuple[str, str]
+"""Node and name of a candidate."""
+
+
+class Pause(Struct):
+    """The standby after giving up."""
+
+    ahead: set[Name]
+    """The candidates that go first."""
+    until: float = inf
+    """inf until the rules are applied."""
+
+
+class Candidate(Struct):
+    """A candidate of this node."""
+
+    group: Group
+    name: str
+    """Empty: the node itself is the candidate, and needs no heartbeats."""
+    row: Row
+    heard_at: float
+    busy_until: float
+    """inf: it is not busy."""
+    lease: Lease | None = None
+    pause: Pause | None = None
+    line: Line = Line()
+    """As the node of the former holder has passed it on."""
+    awaited: int = 0
+    """The number of its `Confirm` or `Ask`."""
+    problem: str = ""
+    """Why the Raft group has last refused."""
+    heartbeats: int = 0
+    state_changes: int = 0
+
+    @property
+    def expires_at(self) -> float:
+        return self.heard_at + self.row.overtime_s if self.name else inf
+
+
+class Group:
+    """One group, as this node sees it."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.rows: dict[Name, Row] = {}
+        """Of all nodes."""
+        self.own: dict[str, Candidate] = {}
+        """The candidates of this node, by name."""
+        self.vanished: dict[str, float] = {}
+        """Nodes that have become unreachable with a holder, and until when the others wait for it."""
+        self.holder = ""
+        """The full name of the candidate on duty."""
+        self.warning = ""
+        """The last one about hidden candidates."""
+        self.due = inf
+        """When to apply the rules again."""
+
+    def in_line(self) -> list[Name]:
+        """Holders first, with the highest token in front; then the others by their places."""
+        holders = [name for name, row in self.rows.items() if row.counter]
+        holders.sort(key=self._strength, reverse=True)
+        waiting = sorted((row.place, name) for name, row in self.rows.items() if not row.counter)
+        return holders + [name for _, name in waiting]
+
+    def _strength(self, holder: Name) -> tuple[bool, str]:
+        row = self.rows[holder]
+        # A merge can mix both modes. Then the holder without a lease has to yield, as the other one never does.
+        return bool(row.backed_by), token_of(row.counter, *holder)
