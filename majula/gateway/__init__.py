@@ -15,6 +15,8 @@ Read in this order:
 - `session_changes`: subscriptions, functions, retained values.
 - `local_requests`: operations, answered here or by an actor. `mesh_requests`: the same between nodes. `operations`: operations
 for clients that have only HTTP.
+- `group_requests`: requests of clients to Raft groups. `incoming_group_requests`: those of other nodes to the members here.
+`group_members`, `group_errors`: what both share.
 - `accounts`: tokens and users. `permissions`: what a session may do. `rates`: how much it may send. `load`: when the gateway
 accepts no more clients.
 - `client_reports`: figures of the clients for telemetry. `mapped_paths`: HTTP requests that go on to a service.

@@ -1,4 +1,4 @@
-"""Requests to Raft groups: a gateway sends each one to the node of the group's leader, and again if the leadership changes.
+"""Requests of clients to Raft groups: their gateway sends each one to the leader's node, and again if the leadership changes.
 
     client  --REQUEST-->  gateway  --OperationRequest-->  raft_group:NAME                 the leader is at this node
     client  --REQUEST-->  gateway  --ASK-->  gateway  --OperationRequest-->  raft_group:NAME
@@ -12,12 +12,10 @@ another node is also sent again when its answer is 4 s late.
 
 A repeated request for changes waits only for the rest of its time, and begins where a leader that stepped down has left it.
 
-Only the gateway of the client repeats. The gateway at the leader's node passes `not_leader` back.
+Only the gateway of the client repeats. The gateway at the leader's node passes `not_leader` back: see `incoming_group_requests`.
 
 A write that fails was not applied if each attempt was refused before it reached a log. Else its outcome is unknown, and it is not
 sent to a group that has replaced the first.
-
-Parameters go to the actor as the client has sent them, and the actor checks them. Here only the fields of `_Address` are read.
 """
 
 from __future__ import annotations
@@ -30,13 +28,10 @@ from typing import Any, Final
 import msgspec
 
 from majula import roles
-from majula.auth.grants import Grants
-from majula.auth.remote_policy import RemotePolicy, Rights
+from majula.auth.remote_policy import RemotePolicy
 from majula.errors import (
     Compacted,
     Conflict,
-    DeadlineExceeded,
-    DiskFull,
     InvalidRequest,
     LimitReached,
     MajulaError,
@@ -46,24 +41,24 @@ from majula.errors import (
     PermissionDenied,
     TooLarge,
     Unavailable,
-    from_code,
 )
+from majula.gateway import group_errors
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress, Endpoint
+from majula.gateway.group_members import ANSWER_S, GROUP_OPERATIONS, LocalMembers, read_address, require_rights
+from majula.gateway.incoming_group_requests import INCOMING_NUMBERS, IncomingGroupRequests
 from majula.gateway.mesh_egress import MeshEgress
 from majula.gateway.peers import RemoteGateway
-from majula.gateway.permissions import denied_to_node
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import DECODE_ERRORS, Role
 from majula.messages.operations import Caller, OperationRequest, OperationResponse
-from majula.operations import Operation
 from majula.raft import operations as raft
 from majula.raft.groups import NOBODY, PROVIDER, Leader, NotLeader
 from majula.raft.member_operations import ADD_MEMBER, LEAD
 from majula.raft.status import with_problems
 from majula.raft.values import answer_to_json, check_page, put_as_write, result_of
-from majula.raft.view import Groups
+from majula.raft.view import Groups, GroupView
 from majula.rpc.operations import Service
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
 from majula.wire.frames import encode_frame
@@ -75,8 +70,6 @@ from majula.wire.outcomes import NOT_APPLIED, UNKNOWN, outcome_of, with_outcome
 LEADER_S: Final = 2.0
 # A gateway that has just started may not have heard of all groups. Until then it refuses none as unknown.
 _SETTLING_S: Final = 5.0
-# Seconds for an answer, beyond those that the request itself asks for.
-ANSWER_S: Final = 10.0
 # A request to another node is sent again when its answer is so late: twice within `ANSWER_S`.
 _SILENCE_S: Final = 4.0
 # All requests are searched for late ones at most this often.
@@ -85,13 +78,6 @@ _SEARCH_S: Final = 0.5
 _LATE_BYTES: Final = 256 << 10
 # Parameters of all requests under way. They are kept to send them again.
 _KEPT_BYTES: Final = 64 << 20
-# Requests of one other gateway: those of all its clients.
-_OF_ONE_GATEWAY: Final = 1 << 20
-
-GROUP_OPERATIONS: Final = {
-    operation.name: operation for operation in raft.OPERATIONS if operation.role.startswith(roles.RAFT_GROUPS)
-}
-"""The operations that the actor of a group answers."""
 
 FUNCTIONS: Final = {"put": raft.PUT, "get": raft.GET, "delete": raft.DELETE}
 """The functions of the provider `raft`, for programs of the Go API."""
@@ -101,55 +87,41 @@ _REFUSALS: Final = {
     error.code for error in (Conflict, InvalidRequest, LimitReached, NotFound, Overloaded, PermissionDenied, TooLarge)
 }
 
-_NAMED: Final = 16
-"""Groups or reasons in one error."""
-
-
-class _Address(msgspec.Struct):
-    """What a gateway has to know of a request: the fields that say who answers, and when. id: None: the operation has none, or it
-    is missing."""
-
-    group: raft.GroupName
-    local: bool = False
-    id: str | None = None
-    wait_s: raft.WaitSeconds = 0.0
-    ttl_s: float | None = None
-    member: str = ""
-
 
 class _Asked(msgspec.Struct):
-    """A request under way.
-
-    Attributes:
-        number: of the sender. is_call: it is that of a CALL.
-        parameters: empty: this gateway does not send them again.
-        only: the member that shall answer; empty: the leader, or with `is_any` another one.
-        node: where the request is; empty: it waits for a leader.
-        sent_to: the leader to which it was sent last. tried: the last one that has refused it.
-        wait_until: when it stops to wait for a leader.
-        repeat_at: when it is sent again, if another node has it.
-        attempts: how often it was sent and not refused. switches: of the `GroupView`, when it was sent last.
-        unchanged_until: a former leader had no changes for it up to this revision.
-    """
+    """A request under way."""
 
     number: int
+    """The client's own number of it."""
     operation: str
     encoding: Encoding
     is_call: bool = False
+    """`number` is that of a CALL."""
     parameters: bytes = b""
     began_at: float = 0.0
     within_s: float = 0.0
+    """`ANSWER_S`, and the time for which it asks to wait."""
     is_write: bool = False
     is_any: bool = False
+    """Any member can answer it."""
     only: str = ""
+    """The member that shall answer; empty: the leader, or with `is_any` another one."""
     node: str = ""
+    """Where the request is; empty: it waits for a leader."""
     sent_to: Leader = NOBODY
+    """The leader to which it was sent last."""
     tried: Leader = NOBODY
+    """The last leader that has refused it."""
     wait_until: float = inf
+    """When it stops to wait for a leader."""
     repeat_at: float = inf
+    """When it is sent again, if another node has it."""
     attempts: int = 0
+    """How often it was sent and not refused."""
     switches: int = 0
+    """Those of the `GroupView` when it was sent last."""
     unchanged_until: int = 0
+    """A former leader had no changes for it up to this revision."""
 
 
 _Pending = PendingCall[Endpoint, str]
@@ -157,12 +129,11 @@ _Pending = PendingCall[Endpoint, str]
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _decode_json = msgspec.json.Decoder().decode
-_address = msgspec.msgpack.Decoder(_Address, strict=False).decode
 _changes_request = msgspec.msgpack.Decoder(raft.ChangesRequest, strict=False).decode
 
 
 class GroupRequests:
-    """Requests of this gateway's clients to groups, and those of other nodes' clients to the members here.
+    """Requests of this gateway's clients to groups. It passes each event on to `incoming` too.
 
     Args:
         limits: `pending_calls` of a client applies to its requests.
@@ -173,19 +144,22 @@ class GroupRequests:
         self, *, node_id: str, egress: Egress, chores: Chores, mesh: MeshEgress, limits: GatewayLimits, random: Random, now: float
     ) -> None:
         self.groups = Groups(node_id)
+        self._members = LocalMembers(chores)
+        self.incoming = IncomingGroupRequests(
+            node_id=node_id, groups=self.groups, members=self._members, egress=egress, limits=limits
+        )
+        """The requests of other nodes' clients."""
         self._node_id = node_id
         self._egress = egress
         self._chores = chores
         self._mesh = mesh
         self._limits = limits
-        self._pending: PendingCalls[Endpoint, str] = PendingCalls()  # from a client or gateway, to a group
+        self._pending: PendingCalls[Endpoint, str] = PendingCalls()  # from a client, to a group
         self._last = 0
-        self._to_send: list[tuple[Role, OperationRequest]] = []
-        self._waiting: dict[int, _Pending] = {}
+        self._waiting: dict[int, _Pending] = {}  # those that wait for a leader
         self._wait_until = inf
         """Not later than the first `wait_until` of those that wait."""
         self._repeat_at = inf
-        self._here: set[Role] = set()
         self._kept_bytes = 0
         self._settled_at = now + _SETTLING_S
         self._writer = f"{random.getrandbits(80):020x}"
@@ -219,10 +193,10 @@ class GroupRequests:
             body = _from_json(operation.name, body)
         elif encoding == RAW and body:
             raise InvalidRequest(f"the parameters of {operation.name} are MessagePack or JSON")
-        address = _read_address(operation.name, body)
+        address = read_address(operation.name, body)
         group = address.group
         if session.grants is not None:
-            _require(session.grants, operation, group)
+            require_rights(session.grants, operation, group)
         self._check_known(group, now)
         if operation is ADD_MEMBER or operation is LEAD:
             self._check_ready(group, address.member)
@@ -234,7 +208,9 @@ class GroupRequests:
             body = put_as_write(body)
         if self._kept_bytes + len(body) > _KEPT_BYTES:
             raise Overloaded("too many requests to Raft groups are under way", retry_after_s=1.0)
-        asked.parameters, asked.began_at, asked.within_s = body, now, ANSWER_S + address.wait_s
+        asked.parameters = body
+        asked.began_at = now
+        asked.within_s = ANSWER_S + address.wait_s
         asked.is_any = address.local or operation is raft.STATUS
         if asked.is_any and node:
             if node not in self.groups.view(group).announced and now >= self._settled_at:
@@ -245,29 +221,6 @@ class GroupRequests:
         self._chores.are_due = True
         self._kept_bytes += len(body)
         self._send(pending, asked, now)
-
-    def ask(self, end: RemoteGateway, rights: Rights, header: Ask, body: bytes, now: float) -> None:
-        """The same from a gateway of another node, for the member here. Raises the error for that gateway."""
-        operation = GROUP_OPERATIONS[header.operation]
-        if len(body) > self._limits.message_bytes:
-            limit = self._limits.message_bytes
-            raise TooLarge(f"the parameters are larger than node {self._node_id!r} accepts", limit_bytes=limit)
-        address = _read_address(operation.name, body)
-        group = address.group
-        # A member has all values anyway, and may lead tomorrow. Its clients may use the keys whatever the policy says,
-        # and change the members unless it denies that.
-        if not self.groups.is_member(group, end.node):
-            _require(rights.grants, operation, group)
-        elif operation.scope == "admin":
-            rights.grants.require_not_denied("admin", "raft")
-            rights.grants.require_not_denied("raft", group)
-        if roles.RAFT_GROUPS + group not in self._here:
-            raise NotLeader(f"node {self._node_id!r} has no member of the group {group!r} at the moment", outcome=NOT_APPLIED)
-        within_s = ANSWER_S + address.wait_s
-        asked = _Asked(header.number, operation.name, MSGPACK, began_at=now, within_s=within_s, node=self._node_id)
-        self._last += 1
-        pending = self._pending.add(end, self._last, group, now + within_s, asked, limit=_OF_ONE_GATEWAY)
-        self._perform(pending, asked, body, Caller(f"node:{end.node}", header.source, f"node:{end.node}"))
 
     def list_groups(self, _: Session, __: raft.GroupsRequest) -> raft.GroupsAnswer:
         """Answer `raft.list`."""
@@ -290,20 +243,23 @@ class GroupRequests:
             key = (Parameter("group", "string"), Parameter("key", "string"))
             value = Parameter("value", "any")
             done = (Parameter("success", "boolean"), Parameter("message", "string"))
-            found = (Parameter("success", "boolean", "whether the key exists"), value)
+            lookup = (Parameter("success", "boolean", "whether the key exists"), value)
             yield Service("delete", PROVIDER, self._node_id, "delete a key of a Raft group", key, done, idempotent=True)
-            yield Service("get", PROVIDER, self._node_id, "the value of a key of a Raft group", key, found, idempotent=True)
+            yield Service("get", PROVIDER, self._node_id, "the value of a key of a Raft group", key, lookup, idempotent=True)
             yield Service("put", PROVIDER, self._node_id, "set a key of a Raft group", (*key, value), done, idempotent=True)
 
     # --- answers
 
     def receive_response(self, message: OperationResponse, now: float) -> None:
         """The actor of a group here has answered."""
+        if message.number >= INCOMING_NUMBERS:
+            self.incoming.receive_response(message, now)
+            return
         pending = self._pending.get(message.number - NUMBERS)
         if pending is None:
             return
         if message.code:
-            self._failed(pending, self._node_id, _error(message.code, message.message, message.detail), now)
+            self._failed(pending, self._node_id, group_errors.from_member(message.code, message.message, message.detail), now)
         else:
             self._answer(pending, self._node_id, message.answer, now)
 
@@ -313,7 +269,7 @@ class GroupRequests:
         if pending is None:
             return
         if isinstance(header, Error):
-            self._failed(pending, node, _error(header.code, header.message, header.detail), now)
+            self._failed(pending, node, group_errors.from_member(header.code, header.message, header.detail), now)
         else:
             self._answer(pending, node, body, now)
 
@@ -346,28 +302,26 @@ class GroupRequests:
     def set_policy(self, policy: RemotePolicy, now: float) -> None:
         """Use no member at a node that is denied its group, and refuse the waiting reads that this policy does not allow."""
         self._groups_changed(self.groups.admit(lambda node, group: not policy.rights(node).grants.denial("raft", group)), now)
-        for pending in list(self._pending):
-            end, operation = pending.origin, GROUP_OPERATIONS[_asked(pending).operation]
-            if not isinstance(end, RemoteGateway) or operation.method != "GET" or self.groups.is_member(pending.target, end.node):
-                continue
-            if scope := policy.rights(end.node).grants.missing(operation.scope, pending.target):
-                self._refuse(pending, denied_to_node(end.node, scope), now)
+        self.incoming.refuse_denied_reads(policy, now)
 
     def role_here(self, role: Role, now: float) -> None:
         """An actor runs, or its queue has room again."""
         if not role.startswith(roles.RAFT_GROUPS):
             return
-        self._here.add(role)
-        self._retry([pending for pending in self._waiting.values() if roles.RAFT_GROUPS + pending.target == role], now)
+        group = role.removeprefix(roles.RAFT_GROUPS)
+        self._members.running.add(group)
+        self._retry([pending for pending in self._waiting.values() if pending.target == group], now)
 
     def role_gone(self, role: Role, now: float) -> None:
         """An actor has ended. It is not known what it has carried out."""
-        if role not in self._here:
+        group = role.removeprefix(roles.RAFT_GROUPS)
+        if not role.startswith(roles.RAFT_GROUPS) or group not in self._members.running:
             return
-        self._here.remove(role)
-        for pending in self._pending.find_target(role.removeprefix(roles.RAFT_GROUPS)):
+        self._members.running.remove(group)
+        for pending in self._pending.find_target(group):
             if _asked(pending).node == self._node_id:
-                self._failed(pending, self._node_id, NotLeader(f"{role} has ended"), now)
+                self._failed(pending, self._node_id, group_errors.member_ended(group), now)
+        self.incoming.member_gone(group, now)
 
     def end(self, end: Endpoint) -> None:
         """A client or a gateway of another node is gone, and nobody waits for its answers."""
@@ -375,60 +329,50 @@ class GroupRequests:
             self._forget(pending)
             if _asked(pending).is_call:
                 self._egress.failed_calls.count_abandoned(end)
+        self.incoming.end(end)
 
     def take(self) -> list[tuple[Role, OperationRequest]]:
         """Requests to send to actors. Call `hold` if one is refused."""
-        found, self._to_send = self._to_send, []
-        return found
+        return self._members.take()
 
     def hold(self, message: OperationRequest, now: float) -> None:
         """The actor has just ended, or its queue is full. `role_here` follows, or another leader."""
-        pending = self._pending.get(message.number - NUMBERS)
-        if pending is None:
+        if message.number >= INCOMING_NUMBERS:
+            self.incoming.not_taken(message, now)
             return
-        if isinstance(pending.origin, RemoteGateway):
-            self._refuse(
-                pending, NotLeader(f"the member at {self._node_id!r} takes no requests at the moment", outcome=NOT_APPLIED), now
-            )
-        else:
+        pending = self._pending.get(message.number - NUMBERS)
+        if pending is not None:
             _asked(pending).attempts -= 1
             self._wait(pending, _asked(pending), now)
 
     def has_waiting(self) -> bool:
         """Whether `take` has something to return."""
-        return bool(self._to_send)
+        return self._members.has_waiting()
 
     def under_way(self) -> int:
         """Requests that will be answered soon. One that waits for changes may be cut off."""
-        return sum(_asked(pending).within_s <= ANSWER_S for pending in self._pending)
+        of_clients = sum(1 for pending in self._pending if _asked(pending).within_s <= ANSWER_S)
+        return of_clients + self.incoming.under_way()
 
     def next_deadline(self) -> float:
         """When `on_timer` has something to do; inf: never."""
-        return min(self._pending.next_deadline(), self._wait_until, self._repeat_at)
+        return min(self._pending.next_deadline(), self._wait_until, self._repeat_at, self.incoming.next_deadline())
 
     def on_timer(self, now: float) -> None:
         """Refuse requests whose deadline has come, and those that have waited too long for a leader. Repeat late ones."""
         for pending in self._pending.expire(now):
-            error = DeadlineExceeded(f"the group {pending.target!r} did not answer in time", group=pending.target)
-            self._refuse(pending, error, now)
+            self._refuse(pending, group_errors.too_late(pending.target), now)
+        self.incoming.on_timer(now)
         if now >= self._repeat_at:
             self._repeat_late(now)
-        if now < self._wait_until:
-            return
-        self._wait_until = inf
-        for pending in list(self._waiting.values()):
-            until = _asked(pending).wait_until
-            if until <= now:
-                is_full = _asked(pending).is_write and self.groups.has_full_disks(pending.target)
-                self._refuse(pending, (self._disk_full if is_full else self._unavailable)(pending.target), now)
-            else:
-                self._wait_until = min(self._wait_until, until)
+        if now >= self._wait_until:
+            self._end_long_waits(now)
 
     def statistics(self) -> dict[str, int]:
         return {
-            "group_requests": len(self._pending),
+            "group_requests": len(self._pending) + len(self.incoming),
             "group_requests_waiting": len(self._waiting),
-            "group_requests_total": self._last,
+            "group_requests_total": self._last + self.incoming.total,
             "group_requests_repeated_total": self._repeated,
         }
 
@@ -439,34 +383,12 @@ class GroupRequests:
         if view.refused and not view.announced:
             raise NotFound(f"there is no Raft group {group!r} that this node may use: {view.refusal()}", group=group)
         if not self.groups.is_known(group) and now >= self._settled_at:
-            names = self.groups.names()
-            known = f"the groups are {', '.join(names[:_NAMED])}" if names else "no reachable node has any"
-            raise NotFound(f"there is no Raft group {group!r}; {known}", group=group, groups=names[:_NAMED])
+            raise group_errors.unknown_group(self.groups, group)
 
     def _check_ready(self, group: str, node: str) -> None:
         """The leader does not know the problems of others, and takes no writes while it tries to hand over."""
         if problem := self.groups.view(group).problems().get(node):
             raise Unavailable(f"{node} is not ready: {problem}", retry_after_s=1.0, node=node)
-
-    def _disk_full(self, group: str) -> DiskFull:
-        members = self.groups.members(group)
-        full = sorted(node for node, member in members.items() if member.disk_is_full)
-        return DiskFull(f"the group {group!r} cannot store anything: the disks of {', '.join(full)} are full", group=group)
-
-    def _unavailable(self, group: str) -> Unavailable:
-        if not self.groups.is_known(group):
-            return Unavailable(f"this node has just started and knows no group {group!r} yet", retry_after_s=1.0, group=group)
-        members, missing = self.groups.members(group), list(self.groups.describe(group).missing)
-        view = self.groups.view(group)
-        reasons = [problem] if (problem := view.problem()) else []
-        reasons += [view.refusal()] if view.refused else []
-        reasons += [f"{node} cannot be reached" for node in missing if node not in view.announced and node not in view.refused]
-        nodes_with: dict[str, list[str]] = {}
-        for node in sorted(members):
-            nodes_with.setdefault(members[node].problem, []).append(node)
-        reasons += [f"{', '.join(nodes)}: {text}" for text, nodes in nodes_with.items() if text]
-        why = "; ".join(reasons[:_NAMED]) or "an election is under way"
-        return Unavailable(f"the group {group!r} has no leader: {why}", retry_after_s=1.0, group=group, missing=missing)
 
     def _send(self, pending: _Pending, asked: _Asked, now: float) -> None:
         """Send a request to the leader, or to the nearest member if any can answer. Without one, let it wait."""
@@ -478,21 +400,10 @@ class GroupRequests:
                 return
             asked.switches = view.switches
             asked.tried = NOBODY
-        leader = to = view.leader
-        if asked.only:
-            to = (0, asked.only)
-        elif asked.operation == raft.STATUS.name and self._node_id in view.announced:
-            to = (0, self._node_id)
-        elif asked.is_any:
-            to = self.groups.nearest(group)
-        elif leader == asked.tried or (asked.is_write and self.groups.has_full_disks(group)):
-            to = NOBODY
-        node = to[1]
-        if node == self._node_id and roles.RAFT_GROUPS + group in self._here:
-            session = pending.origin
-            assert isinstance(session, Session)
-            caller = Caller(session.who, session.client_id, session.identity.address)
-            self._perform(pending, asked, _parameters(asked, now), caller)
+        to = self._receiver(asked, group, view)
+        _, node = to
+        if node == self._node_id and group in self._members.running:
+            self._ask_here(pending, asked, now)
         elif node != self._node_id and (ingress := self._mesh.ingress(node)) is not None:
             if not self._ask_node(ingress, pending, asked, now):
                 self._refuse(pending, Overloaded(f"the queue to node {node!r} is full", retry_after_s=0.25), now)
@@ -500,10 +411,32 @@ class GroupRequests:
         else:
             self._wait(pending, asked, now)
             return
-        asked.node, asked.sent_to = node, to
+        asked.node = node
+        asked.sent_to = to
         view.is_used = True
         if self._waiting.pop(pending.id, None) is not None:
             asked.wait_until = inf
+
+    def _receiver(self, asked: _Asked, group: str, view: GroupView) -> Leader:
+        """Who shall get a request now, with the term 0 if it need not lead; NOBODY: the request has to wait."""
+        if asked.only:
+            return (0, asked.only)
+        if asked.operation == raft.STATUS.name and self._node_id in view.announced:
+            return (0, self._node_id)
+        if asked.is_any:
+            return self.groups.nearest(group)
+        if view.leader == asked.tried or (asked.is_write and self.groups.has_full_disks(group)):
+            return NOBODY
+        return view.leader
+
+    def _ask_here(self, pending: _Pending, asked: _Asked, now: float) -> None:
+        """Send a request to the member at this node."""
+        session = pending.origin
+        assert isinstance(session, Session)
+        caller = Caller(session.who, session.client_id, session.identity.address)
+        message = OperationRequest(pending.id + NUMBERS, asked.operation, _parameters(asked, now), caller, asked.within_s)
+        asked.attempts += 1
+        self._members.send(pending.target, message)
 
     def _ask_node(self, ingress: RemoteGateway, pending: _Pending, asked: _Asked, now: float) -> bool:
         """Send a request to another node. False: the queue to it is full."""
@@ -514,7 +447,8 @@ class GroupRequests:
             self._repeat_at = asked.repeat_at
         ask = Ask(pending.id + NUMBERS, asked.operation, MSGPACK, pending.origin.client_id)
         is_sent = self._egress.call(ingress, encode_frame(ask, _parameters(asked, now)), now)
-        asked.attempts += is_sent
+        if is_sent:
+            asked.attempts += 1
         return is_sent
 
     def _repeat_late(self, now: float) -> None:
@@ -525,16 +459,11 @@ class GroupRequests:
             ingress = self._mesh.ingress(asked.node)
             if ingress is None:
                 continue  # it is at this node, or waits for a leader
-            if asked.repeat_at <= now and ingress.outbox.bytes + len(asked.parameters) <= _LATE_BYTES:
-                self._repeated += self._ask_node(ingress, pending, asked, now)
+            may_repeat = asked.repeat_at <= now and ingress.outbox.bytes + len(asked.parameters) <= _LATE_BYTES
+            if may_repeat and self._ask_node(ingress, pending, asked, now):
+                self._repeated += 1
             next_at = min(next_at, asked.repeat_at)
         self._repeat_at = max(next_at, now + _SEARCH_S)
-
-    def _perform(self, pending: _Pending, asked: _Asked, parameters: bytes, caller: Caller) -> None:
-        message = OperationRequest(pending.id + NUMBERS, asked.operation, parameters, caller, asked.within_s)
-        asked.attempts += 1
-        self._chores.are_due = True
-        self._to_send.append((roles.RAFT_GROUPS + pending.target, message))
 
     def _wait(self, pending: _Pending, asked: _Asked, now: float) -> None:
         asked.node = ""
@@ -547,12 +476,23 @@ class GroupRequests:
         self._waiting[pending.id] = pending
         self._wait_until = min(self._wait_until, asked.wait_until)
 
+    def _end_long_waits(self, now: float) -> None:
+        self._wait_until = inf
+        for pending in list(self._waiting.values()):
+            asked = _asked(pending)
+            if asked.wait_until > now:
+                self._wait_until = min(self._wait_until, asked.wait_until)
+            elif asked.is_write and self.groups.has_full_disks(pending.target):
+                self._refuse(pending, group_errors.disk_full(self.groups, pending.target), now)
+            else:
+                self._refuse(pending, group_errors.no_leader(self.groups, pending.target), now)
+
     def _follow_leader(self, group: str, now: float) -> None:
         """Repeat the requests that a former leader still has. If it is frozen, it does not refuse them."""
         view = self.groups.view(group)
         for pending in self._pending.find_target(group):
             asked = _asked(pending)
-            if not asked.parameters or not asked.node or asked.only:
+            if not asked.node or asked.only:
                 continue
             has_left = asked.node in view.announced and asked.node not in view.members
             is_deposed = asked.node != view.leader[1] and view.leader > asked.sent_to
@@ -573,7 +513,7 @@ class GroupRequests:
             return  # it was sent elsewhere since
         if error.code in _REFUSALS or outcome_of(error) == NOT_APPLIED:
             asked.attempts -= 1
-        if not isinstance(error, NotLeader) or isinstance(pending.origin, RemoteGateway):
+        if not isinstance(error, NotLeader):
             self._refuse(pending, error, now)
             return
         self._repeated += 1
@@ -589,12 +529,12 @@ class GroupRequests:
             self._send(pending, asked, now)
 
     def _answer(self, pending: _Pending, node: str, answer: bytes, now: float) -> None:
-        """Send the answer of the member at `node`, which is msgpack, to the client or gateway that has asked."""
+        """Send the answer of the member at `node`, which is msgpack, to the client."""
         asked = _asked(pending)
         if asked.node != node:
             return  # it was sent elsewhere since
         try:
-            if asked.operation == raft.SCAN.name and asked.parameters:
+            if asked.operation == raft.SCAN.name:
                 check_page(asked.parameters, answer)
             if asked.is_call:
                 answer = result_of(asked.operation, answer)
@@ -605,7 +545,7 @@ class GroupRequests:
             self._refuse(pending, error, now)
             return
         except (MajulaError, AttributeError, TypeError, *DECODE_ERRORS):  # another node may send a value of any type
-            self._refuse(pending, Unavailable(f"the answer of node {node!r} is malformed", group=pending.target), now)
+            self._refuse(pending, group_errors.malformed_answer(pending.target, node), now)
             return
         self._end(pending)
         if asked.is_call:
@@ -654,32 +594,11 @@ def _parameters(asked: _Asked, now: float) -> bytes:
     return _encode(msgspec.structs.replace(request, after=after, wait_s=min(request.wait_s, _left_s(asked, now))))
 
 
-def _require(grants: Grants, operation: Operation, group: str) -> None:
-    """Raises PermissionDenied."""
-    if operation.scope == "admin":
-        grants.require("admin", "raft")
-    grants.require("raft", group)
-
-
 def _stated(error: MajulaError, asked: _Asked) -> MajulaError:
     """The error for the client; that of a write states its outcome."""
-    return with_outcome(error, UNKNOWN if asked.attempts else NOT_APPLIED) if asked.is_write else error
-
-
-def _error(code: str, message: str, detail: dict[str, object]) -> MajulaError:
-    if code != NotLeader.code:
-        return from_code(code, message, detail)
-    error = NotLeader(message)
-    error.detail = detail
-    return error
-
-
-def _read_address(operation: str, body: bytes) -> _Address:
-    """Raises InvalidRequest if the parameters are not msgpack, or lack the group."""
-    try:
-        return _address(body)
-    except DECODE_ERRORS as error:
-        raise InvalidRequest(f"{operation}: {error}") from None
+    if not asked.is_write:
+        return error
+    return with_outcome(error, UNKNOWN if asked.attempts else NOT_APPLIED)
 
 
 def _with_id(operation: str, body: bytes, id: str) -> bytes:

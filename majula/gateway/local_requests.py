@@ -27,7 +27,8 @@ from majula.errors import (
 )
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
-from majula.gateway.group_requests import GROUP_OPERATIONS, GroupRequests
+from majula.gateway.group_members import GROUP_OPERATIONS
+from majula.gateway.group_requests import GroupRequests
 from majula.gateway.permissions import check_operation, denied_to_node, is_left_to_role
 from majula.gateway.session import Session
 from majula.messages.auth import Audit

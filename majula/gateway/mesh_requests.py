@@ -22,7 +22,8 @@ from majula.errors import (
 from majula.gateway.accounts import Identity
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress, error_frame
-from majula.gateway.group_requests import GROUP_OPERATIONS, GroupRequests
+from majula.gateway.group_members import GROUP_OPERATIONS
+from majula.gateway.group_requests import GroupRequests
 from majula.gateway.local_requests import ANSWER_S, LISTEN_S, LocalRequests, OnAnswer
 from majula.gateway.mesh_egress import MeshEgress
 from majula.gateway.peers import RemoteGateway
@@ -168,7 +169,7 @@ class IncomingRequests:
         self._total += 1
         if header.operation in GROUP_OPERATIONS:
             try:
-                self._groups.ask(end, rights, header, body, now)
+                self._groups.incoming.ask(end, rights, header, body, now)
             except MajulaError as refusal:
                 self._refuse(end, end, header, refusal, now)
             return

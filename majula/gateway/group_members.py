@@ -1,0 +1,80 @@
+"""The members of Raft groups at this node, as a gateway asks them for its own clients and for those of other nodes.
+
+Parameters go to the actor as the client has sent them, and the actor checks them. A gateway reads only the fields of `Address`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from majula import roles
+from majula.auth.grants import Grants
+from majula.errors import InvalidRequest
+from majula.gateway.chores import Chores
+from majula.messages.base import DECODE_ERRORS, Role
+from majula.messages.operations import OperationRequest
+from majula.operations import Operation
+from majula.raft import operations as raft
+
+ANSWER_S: Final = 10.0
+"""Seconds for an answer, beyond those that the request itself asks for."""
+
+GROUP_OPERATIONS: Final = {
+    operation.name: operation for operation in raft.OPERATIONS if operation.role.startswith(roles.RAFT_GROUPS)
+}
+"""The operations that the actor of a group answers."""
+
+
+class Address(msgspec.Struct):
+    """What a gateway has to know of a request: the fields that say who answers, and when."""
+
+    group: raft.GroupName
+    local: bool = False
+    id: str | None = None
+    """None: the operation has none, or it is missing."""
+    wait_s: raft.WaitSeconds = 0.0
+    ttl_s: float | None = None
+    member: str = ""
+
+
+_decode_address = msgspec.msgpack.Decoder(Address, strict=False).decode
+
+
+def read_address(operation: str, body: bytes) -> Address:
+    """Raises InvalidRequest if the parameters are not msgpack, or lack the group."""
+    try:
+        return _decode_address(body)
+    except DECODE_ERRORS as error:
+        raise InvalidRequest(f"{operation}: {error}") from None
+
+
+def require_rights(grants: Grants, operation: Operation, group: str) -> None:
+    """Raises PermissionDenied."""
+    if operation.scope == "admin":
+        grants.require("admin", "raft")
+    grants.require("raft", group)
+
+
+class LocalMembers:
+    """The actors of groups that run at this node, and the requests that wait to be sent to them."""
+
+    def __init__(self, chores: Chores) -> None:
+        self._chores = chores
+        self.running: set[str] = set()
+        """The names of their groups."""
+        self._to_send: list[tuple[Role, OperationRequest]] = []
+
+    def send(self, group: str, message: OperationRequest) -> None:
+        self._chores.are_due = True
+        self._to_send.append((roles.RAFT_GROUPS + group, message))
+
+    def has_waiting(self) -> bool:
+        """Whether `take` has something to return."""
+        return bool(self._to_send)
+
+    def take(self) -> list[tuple[Role, OperationRequest]]:
+        """The requests since the last call, each with its receiver."""
+        requests, self._to_send = self._to_send, []
+        return requests
