@@ -104,7 +104,8 @@ class RaftGroupActor(MajulaActor):
 
     async def _keep_open(self) -> None:
         """Open the file, and close it when the actor ends, which in a shared process is not the end of the process."""
-        config, disk = self.settings, RaftDisk(self, self.settings)
+        config = self.settings
+        disk = RaftDisk(self, config)
         try:
             while self._member is None:
                 try:
@@ -351,14 +352,14 @@ class RaftGroupActor(MajulaActor):
         return peers_warning(self.settings.group, self.node_id, self.settings.peers, self._voters or ())
 
     def statistics(self) -> dict[str, int | float | str]:
-        found: dict[str, int | float | str] = {
+        figures: dict[str, int | float | str] = {
             **self._transport.tables.statistics(),
             **self._keys.statistics(),
             "messages_malformed_total": self._transport.core.malformed,
             "is_working": int(self._problem() is None),
             "has_leader": 0,
         }
-        return found if self._member is None else found | self._member.statistics()
+        return figures if self._member is None else figures | self._member.statistics()
 
     def findings(self) -> Iterator[Finding]:
         member = self._member
@@ -366,15 +367,19 @@ class RaftGroupActor(MajulaActor):
             yield findings.RAFT_NOT_WORKING(problem.text)
         elif member is not None and not member.core.leader:
             yield findings.RAFT_NO_LEADER(f"{self.role} has no leader")
-        if member is not None and (missing := member.missing_voters()):
-            if unreachable := [node for node in missing if node not in self._splits.apart]:
-                yield findings.RAFT_MEMBERS_MISSING(f"{self.role} cannot reach {' '.join(unreachable)}")
-            for node in sorted(self._splits.apart.intersection(missing)):
-                text = f"{self.role} lacks the vote of {node}, which belongs to another group of this name"
-                yield findings.RAFT_MEMBERS_MISSING(text, subject=node)
+        if member is not None:
+            yield from self._missing_voters(member.missing_voters())
         yield from self._other_groups()
         if warning := self._warning():
             yield findings.RAFT_PEERS_BEHIND(warning)
+
+    def _missing_voters(self, missing: list[str]) -> Iterator[Finding]:
+        apart = self._splits.apart
+        if unreachable := [node for node in missing if node not in apart]:
+            yield findings.RAFT_MEMBERS_MISSING(f"{self.role} cannot reach {' '.join(unreachable)}")
+        for node in sorted(apart.intersection(missing)):
+            text = f"{self.role} lacks the vote of {node}, which belongs to another group of this name"
+            yield findings.RAFT_MEMBERS_MISSING(text, subject=node)
 
     # --- operations
 
@@ -425,7 +430,8 @@ class RaftGroupActor(MajulaActor):
 
     @serves(raft.BACKUP, bound=_REQUESTS)
     def backup(self, request: raft.BackupRequest, caller: Caller) -> raft.BackupAnswer | Later[raft.BackupAnswer]:
-        now, backups = self._transport.now, self._backups
+        now = self._transport.now
+        backups = self._backups
         if request.copy:
             if request.copy not in backups:
                 raise NotFound("this copy is not kept any more: begin again", copy=request.copy)
@@ -473,7 +479,7 @@ class RaftGroupActor(MajulaActor):
             return replace(stopped, problem=self._file_problem, problem_kind="file", configured=config.peers)
         core, state = member.core, member.state
         problem = self._problem()
-        warnings = [self._warning(), *(one.text for one in self._other_groups())]
+        warnings = [self._warning(), *(finding.text for finding in self._other_groups())]
         kind = problem.kind if problem else ""
         text = problem.text if problem else ""
         lines = {node: raft.MemberLine(node, role, behind) for node, (role, behind) in core.members().items()}

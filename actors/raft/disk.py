@@ -78,13 +78,13 @@ class RaftDisk:
         """What a job returns or raises."""
         result: asyncio.Future[T] = self._actor.loop.create_future()
 
-        def finish(found: T | Exception) -> None:
+        def finish(outcome: T | Exception) -> None:
             if result.cancelled():
                 return
-            if isinstance(found, Exception):
-                result.set_exception(found)
+            if isinstance(outcome, Exception):
+                result.set_exception(outcome)
             else:
-                result.set_result(found)
+                result.set_result(outcome)
 
         self._jobs.put(partial(self._do, job, finish))
         return await result
@@ -98,12 +98,12 @@ class RaftDisk:
         gc.unfreeze()  # `load_state` has frozen the actor too, which would keep its state as long as the process lives
 
     def _do(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
-        found: T | Exception
+        outcome: T | Exception
         try:
-            found = job()
+            outcome = job()
         except Exception as error:
-            found = error
-        self._actor.loop.call_soon_threadsafe(done, found)
+            outcome = error
+        self._actor.loop.call_soon_threadsafe(done, outcome)
 
     def _open(self) -> tuple[Store, State]:
         settings = self._settings
@@ -123,10 +123,10 @@ class RaftDisk:
 
     def _stamp(self) -> tuple[int, int] | None:
         try:
-            found = (self._path / FILE).stat()
+            status = (self._path / FILE).stat()
         except OSError:
             return None
-        return found.st_ino, found.st_mtime_ns
+        return status.st_ino, status.st_mtime_ns
 
     def _close(self) -> None:
         if self._store is not None:

@@ -23,16 +23,15 @@ _ASIDE: Final = "destroyed-"
 
 
 class Copy(msgspec.Struct, frozen=True):
-    """The files in one directory.
-
-    identity, voters: by its log; 0 and empty: it was never founded, or cannot be read.
-    obstacle: why the files must not be moved now, such as a process that has them open; empty: they may.
-    """
+    """The files in one directory."""
 
     directory: Path
     identity: int = 0
+    """By its log; 0: the group was never founded, or the log cannot be read."""
     voters: tuple[str, ...] = ()
+    """By its log; empty in the same cases."""
     obstacle: str = ""
+    """Why the files must not be moved now, such as a process that has them open; empty: they may."""
 
 
 def find_copy(directory: Path, group: str) -> Copy | None:
@@ -45,7 +44,8 @@ def find_copy(directory: Path, group: str) -> Copy | None:
         return None
     try:
         with closing(Store(directory)) as store:
-            owner, stored = store.file.group, store.stored
+            owner = store.file.group
+            stored = store.stored
     except (Damaged, DiskFull):
         return Copy(directory)
     except ConfigError as error:

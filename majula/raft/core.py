@@ -142,7 +142,7 @@ class RaftCore:
         """The other members: what each is (`missing`: unreachable or `apart`), and how many entries it is known to lack."""
         member = self._member
         known = self._leader.members if self._leader is not None else {}
-        found: dict[str, tuple[str, int | None]] = {}
+        others: dict[str, tuple[str, int | None]] = {}
         for node in dict.fromkeys((*member.others, *known)):
             progress = known.get(node)
             role = "follower" if node in member.peers else "learner"
@@ -154,8 +154,9 @@ class RaftCore:
                 role = "joining"
             elif progress is not None and progress.is_stalled:
                 role = "stalled"
-            found[node] = role, member.log.last_index - progress.match if progress is not None else None
-        return found
+            behind = member.log.last_index - progress.match if progress is not None else None
+            others[node] = (role, behind)
+        return others
 
     @property
     def peers(self) -> tuple[str, ...]:
@@ -208,9 +209,11 @@ class RaftCore:
             return Problem("disk_stalled", f"the disk of {path} at {member.me} does not answer: check or replace it")
         if member.leader:
             return None
-        found = problem_without_leader(member, self._founding.answers, name=name, path=path)
+        problem = problem_without_leader(member, self._founding.answers, name=name, path=path)
         has_waited = self._seeks_since is not None and now > self._seeks_since + self._timing.election_s
-        return None if found is not None and found.kind == "no_majority" and not has_waited else found
+        if problem is not None and problem.kind == "no_majority" and not has_waited:  # the others may still answer
+            return None
+        return problem
 
     def older_nodes(self) -> list[str]:
         """The members and learners that may not understand all of `VERSION`, as this leader knows."""
@@ -522,15 +525,16 @@ class RaftCore:
         write = member.take_write()
         committed: tuple[Entry, ...] = ()
         # The disk gets the state together with the log, so the state must not be ahead of it.
-        to = min(member.commit, log.handed, member.applied + APPLY_MAX)
+        apply_until = min(member.commit, log.handed, member.applied + APPLY_MAX)
         # Who waits for a proposal must not take the entry in its place for it.
-        if to > member.applied and not self._superseded:
-            committed = log.between(member.applied, to)
-            member.applied = to
+        if apply_until > member.applied and not self._superseded:
+            committed = log.between(member.applied, apply_until)
+            member.applied = apply_until
         readable: list[object] = []
         snapshot_for: tuple[str, ...] = ()
         if leader is not None:
-            readable, snapshot_for = leader.reads.take(), leader.take_snapshots()
+            readable = leader.reads.take()
+            snapshot_for = leader.take_snapshots()
         # More entries can be applied, or the next round of reads can begin.
         self._has_news = member.applied < min(member.commit, log.handed) or bool(readable)
         if not (member.outbox or write or committed or readable or self._lost or self._superseded or snapshot_for):
@@ -538,6 +542,9 @@ class RaftCore:
         ready = Ready(
             tuple(member.outbox), write, committed, tuple(readable), tuple(self._lost), tuple(self._superseded), snapshot_for
         )
-        member.outbox, self._lost, self._superseded = [], [], range(0)
-        log.trim(min(member.applied, log.written), leader.oldest_snapshot if leader is not None else inf)
+        member.outbox = []
+        self._lost = []
+        self._superseded = range(0)
+        oldest_snapshot = leader.oldest_snapshot if leader is not None else inf
+        log.trim(min(member.applied, log.written), oldest_snapshot)
         return ready

@@ -90,7 +90,7 @@ class ForgottenChanges:
         for other, revision in self._prefixes.items():
             if revision > after and (other.startswith(prefix) or prefix.startswith(other)):
                 return True
-        for at in range(bisect_left(self._ranges, prefix, key=lambda one: one.last), len(self._ranges)):
+        for at in range(bisect_left(self._ranges, prefix, key=lambda key_range: key_range.last), len(self._ranges)):
             if self._ranges[at].first[: len(prefix)] > prefix:
                 break
             if self._ranges[at].revision > after:
@@ -118,4 +118,5 @@ def _common_bits(one: str, other: str) -> int:
     """The length of the common start of two keys. A loop over the characters would be slow for long keys."""
     left, right = one.encode(), other.encode()
     size = min(len(left), len(right))
-    return 8 * size - (int.from_bytes(left[:size]) ^ int.from_bytes(right[:size])).bit_length()
+    differing_bits = int.from_bytes(left[:size]) ^ int.from_bytes(right[:size])
+    return 8 * size - differing_bits.bit_length()

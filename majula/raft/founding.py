@@ -46,11 +46,11 @@ class Founding:
     def known(self) -> set[str]:
         """The nodes that may be members: by the log, by the configuration, or by the answer of one of them."""
         member = self._member
-        found = {*member.peers, *member.configured}
+        nodes = {*member.peers, *member.configured}
         for message, _ in self._answers.values():
             if message.group and (message.group == member.group or not member.is_bound):
-                found.update(message.peers)
-        return found
+                nodes.update(message.peers)
+        return nodes
 
     def begin(self, now: float) -> None:
         """Say hello to all who may vote."""

@@ -60,42 +60,37 @@ NOBODY: Leader = (-1, "")
 
 
 class Member(msgspec.Struct, frozen=True, array_like=True):
-    """The member of a group at one node: the value of all four tables.
-
-    Args:
-        group: its name.
-        term: the latest leadership that this member knows.
-        is_leader: it leads in this term, and has committed an entry of it.
-        is_learner: it does not vote.
-        peers: nodes that vote, as far as this member knows.
-        problem: what keeps this member from working, in one sentence; empty: nothing.
-        node: of the member; empty: this one.
-        disk_is_full: it cannot store anything.
-        identity: of its group's founding; 0: there was none yet, or the member is of a version that announces none.
-        predecessors: the identities from whose backups the group was restored, the latest first.
-        is_split: it has stopped, because another group of this name lists its node as a voter.
-    """
+    """The member of a group at one node: the value of all four tables."""
 
     group: str
+    """The name of the group."""
     term: int = 0
+    """The latest leadership that this member knows."""
     is_leader: bool = False
+    """It leads in this term, and has committed an entry of it."""
     is_learner: bool = False
+    """It does not vote."""
     peers: tuple[str, ...] = ()
+    """The nodes that vote, as far as this member knows."""
     problem: str = ""
+    """What keeps this member from working, in one sentence; empty: nothing."""
     node: str = ""
+    """Of the member; empty: this one."""
     disk_is_full: bool = False
+    """It cannot store anything."""
     identity: int = 0
+    """Of its group's founding; 0: there was none yet, or the member is of a version that announces none."""
     predecessors: tuple[int, ...] = ()
+    """The identities from whose backups the group was restored, the latest first."""
     is_split: bool = False
+    """It has stopped, because another group of this name lists its node as a voter."""
 
 
 class Tombstone(msgspec.Struct, frozen=True):
-    """An operator has destroyed a group at one node.
-
-    identities: of the copies that were put aside, the latest first. 0 among them: the node has had no member since.
-    """
+    """An operator has destroyed a group at one node."""
 
     identities: tuple[int, ...]
+    """Of the copies that were put aside, the latest first. 0 among them: the node has had no member since."""
 
 
 decode_tombstone = msgspec.msgpack.Decoder(Tombstone).decode
@@ -124,8 +119,8 @@ class GroupMerge:
     def destroy(self, group: str, identities: Iterable[int]) -> Changes:
         """The group was destroyed at this node, which had copies with these identities."""
         key = group + TOMBSTONE
-        found = dict.fromkeys((0, *identities, *self._tombstones.pop(key, ())))
-        self._tombstones[key] = tuple(found)[:_TOMBSTONES]
+        latest_first = dict.fromkeys((0, *identities, *self._tombstones.pop(key, ())))
+        self._tombstones[key] = tuple(latest_first)[:_TOMBSTONES]
         changes: Changes = {key: self.for_mesh(key)}
         if len(self._tombstones) > _TOMBSTONES:
             oldest = next(iter(self._tombstones))

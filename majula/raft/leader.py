@@ -203,9 +203,10 @@ class Leader:
 
     def greeted(self, node: str, *, is_learner: bool, now: float) -> None:
         """A member without a leader has said hello."""
+        is_welcome = is_learner or node == self._invited
         is_leaving = node in self._member.roster.previous.ids
         has_room = len(self.members) < LEARNERS_MAX
-        if (is_learner or node == self._invited) and node not in self.members and has_room and not is_leaving:
+        if node not in self.members and is_welcome and has_room and not is_leaving:
             self.members[node] = Progress(self._member.log.last_index + 1, now)
         if node in self.members:
             self.members[node].must_send = self.has_to_send = True
@@ -238,8 +239,10 @@ class Leader:
         """How many members that count have an entry on disk."""
         member = self._member
         counted = member.roster.counted
-        others = sum(counted.get(node) == progress.id and progress.match >= index for node, progress in self.members.items())
-        return others + (member.log.written >= index)
+        count = sum(1 for node, progress in self.members.items() if counted.get(node) == progress.id and progress.match >= index)
+        if member.log.written >= index:
+            count += 1
+        return count
 
     def advance(self, now: float) -> None:
         """Commit what a majority has on disk."""
@@ -267,8 +270,9 @@ class Leader:
 
     def take_snapshots(self) -> tuple[str, ...]:
         """Members that need a snapshot."""
-        found, self._needs_snapshot = tuple(self._needs_snapshot), set()
-        return found
+        nodes = tuple(self._needs_snapshot)
+        self._needs_snapshot = set()
+        return nodes
 
     # --- messages
 
@@ -280,25 +284,28 @@ class Leader:
             return
         self.has_to_send = False
         member, log = self._member, self._member.log
-        last, commit = log.last_index, member.commit
-        messages: dict[int, tuple[Append, int]] = {}
+        last = log.last_index
+        commit = member.commit
+        batches: dict[int, tuple[Append, int]] = {}  # message and size, by the index of the first entry
         for node, progress in self.members.items():
             must_send = progress.must_send
             if node in self._spares.held and not must_send:
                 continue
             while log.before_index < progress.next <= last and progress.has_room:
-                found = messages.get(progress.next)
-                if found is None:
+                batch = batches.get(progress.next)
+                if batch is None:
                     entries, size = log.batch(progress.next, MESSAGE_BYTES)
-                    found = messages[progress.next] = self._message(progress.next - 1, entries), size
-                message, size = found
+                    batch = batches[progress.next] = self._message(progress.next - 1, entries), size
+                message, size = batch
                 member.send(node, message)
                 progress.sent(message.entries[-1].index, size)
                 must_send = False
-                progress.must_send, progress.commit_sent = False, commit
+                progress.must_send = False
+                progress.commit_sent = commit
             if must_send:
                 member.send(node, self._message(max(progress.next - 1, log.before_index), ()))
-                progress.must_send, progress.commit_sent = False, commit
+                progress.must_send = False
+                progress.commit_sent = commit
         if self._transferee and not self._is_transferee_asked and self.members[self._transferee].match == last:
             self._is_transferee_asked = True
             member.send(self._transferee, Campaign(member.group, member.id, member.term))

@@ -17,17 +17,19 @@ HOLD_BYTES = 128 << 20
 
 
 class Log:
-    """Entries in order, without gaps. `before_index` and `before_term` are those of the entry before the first one.
-
-    written: entries up to this one are on this member's disk.
-    handed: entries up to this one are on it or on their way to it.
-    """
+    """Entries in order, without gaps."""
 
     def __init__(self, before_index: int, before_term: int, entries: Sequence[Entry]) -> None:
-        self.before_index, self.before_term = before_index, before_term
+        self.before_index = before_index
+        """With `before_term`, of the entry before the first one."""
+        self.before_term = before_term
         self._entries = list(entries)
         self.size_bytes = sum(len(entry.data) + ENTRY_BYTES for entry in entries)
-        self.written = self.handed = self.last_index = before_index + len(entries)
+        self.last_index = before_index + len(entries)
+        self.written = self.last_index
+        """Entries up to this one are on this member's disk."""
+        self.handed = self.last_index
+        """Entries up to this one are on the disk, or on their way to it."""
 
     @property
     def last_term(self) -> int:

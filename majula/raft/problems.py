@@ -27,10 +27,12 @@ Kind = Literal[
 
 
 class Problem(Struct, frozen=True):
-    """What keeps a member from working. kind: for programs. text: the cause and the next step, for people."""
+    """What keeps a member from working."""
 
     kind: Kind
+    """For programs."""
     text: str
+    """The cause and the next step, for people."""
 
 
 def problem_without_leader(member: Member, answers: Mapping[str, HelloAnswer], *, name: str, path: str) -> Problem | None:
@@ -40,8 +42,8 @@ def problem_without_leader(member: Member, answers: Mapping[str, HelloAnswer], *
         answers: the recent ones.
         name, path: of the group, and of its directory at this node.
     """
-    if found := _other_group(member, answers, name, path):
-        return found
+    if problem := _other_group(member, answers, name, path):
+        return problem
     if member.is_bound:  # the log of another group is no copy of this one
         answers = {node: answer for node, answer in answers.items() if answer.group in (0, member.group)}
     return (
@@ -108,21 +110,33 @@ def _lost_majority(member: Member, answers: Mapping[str, HelloAnswer], name: str
     copies = _copies(member, answers)
     if not copies:
         return None
-    best = max(sorted(copies), key=copies.__getitem__)
-    voters = member.peers if best == member.me else answers[best].peers or member.peers
-    files = {member.me: member.id} | {node: answer.member for node, answer in answers.items()}
-    if copies.get(member.me) == copies[best]:  # an older log may lack readmissions
-        lost = [node for node in voters if node in files and member.roster.last.ids.get(node, files[node]) != files[node]]
+    newest = _newest(copies)
+    voters = member.peers
+    if newest != member.me and answers[newest].peers:
+        voters = answers[newest].peers
+    if copies.get(member.me) == copies[newest]:  # an older log may lack readmissions
+        lost = _with_other_file(member, answers, voters)
     else:
-        # A member that has only the founding's entry names no group yet, but it votes.
-        entries = {node: answer.last_index - answer.restored for node, answer in answers.items()}
-        entries[member.me] = member.log.last_index - member.commit
-        lost = [node for node in voters if node not in copies and node in entries and entries[node] <= 0]
+        lost = _without_entries(member, answers, [node for node in voters if node not in copies])
     if 2 * len(lost) < len(voters):
         return None
-    unheard = [node for node in voters if node not in files]
+    unheard = [node for node in voters if node != member.me and node not in answers]
     advice = _where_to_restore(copies, unheard, name)
     return Problem("majority_lost", f"the data of {listed(lost)} is lost, so no majority is left. {advice}")
+
+
+def _with_other_file(member: Member, answers: Mapping[str, HelloAnswer], voters: Iterable[str]) -> list[str]:
+    """The voters whose file is not the one that this member's log records for them."""
+    file_ids = {member.me: member.id} | {node: answer.member for node, answer in answers.items()}
+    recorded = member.roster.last.ids
+    return [node for node in voters if node in file_ids and node in recorded and recorded[node] != file_ids[node]]
+
+
+def _without_entries(member: Member, answers: Mapping[str, HelloAnswer], voters: Iterable[str]) -> list[str]:
+    """The voters that are known to have none. A member with only the founding's entry names no group yet, but it votes."""
+    entries = {node: answer.last_index - answer.restored for node, answer in answers.items()}
+    entries[member.me] = member.log.last_index - member.commit
+    return [node for node in voters if node in entries and entries[node] <= 0]
 
 
 def _all_lost(member: Member, answers: Mapping[str, HelloAnswer], name: str, path: str) -> Problem | None:
@@ -144,7 +158,9 @@ def _absent_members(member: Member, answers: Mapping[str, HelloAnswer], name: st
         return None
     if not member.is_founded and not any(answer.group for answer in answers.values()):
         return Problem("founding", f"the group begins when all members are here; missing: {listed(absent)}")
-    voting = sum(bool(answer.group) for node, answer in answers.items() if node in member.peers) + member.is_listed
+    voting = sum(1 for node, answer in answers.items() if node in member.peers and answer.group)
+    if member.is_listed:
+        voting += 1
     if voting >= member.quorum:
         return None
     return Problem(
@@ -162,9 +178,14 @@ def _copies(member: Member, answers: Mapping[str, HelloAnswer]) -> dict[str, tup
     return copies
 
 
+def _newest(copies: Mapping[str, tuple[int, int]]) -> str:
+    """The node with the newest copy. Of equal ones it is the first by name, so that all members name the same."""
+    return max(sorted(copies), key=copies.__getitem__)
+
+
 def _where_to_restore(copies: Mapping[str, tuple[int, int]], unheard: Collection[str], name: str) -> str:
     """unheard: the voters of whose copies nothing is known."""
-    best = max(sorted(copies), key=copies.__getitem__)
+    best = _newest(copies)
     steps = (
         "stop the members, move each one's directory of this group to OLD, and run"
         f" `majula raft restore {shell_word(name)} OLD CONFIG` at {best}"

@@ -58,11 +58,11 @@ def _step(change: raft.Change) -> Step:
 
 def _check_fields(change: raft.Change) -> None:
     plain = raft.Change(change.key)
-    given = {name for name in change.__struct_fields__ if getattr(change, name) != getattr(plain, name)}
-    kind = next((name for name in _FIELDS if name in given), "value")
-    if others := given - _FIELDS[kind] - {kind}:
+    set_fields = {name for name in change.__struct_fields__ if getattr(change, name) != getattr(plain, name)}
+    kind = next((name for name in _FIELDS if name in set_fields), "value")
+    if others := set_fields - _FIELDS[kind] - {kind}:
         raise InvalidRequest(f"the change of {change.key!r} cannot have `{min(others)}` beside `{kind}`")
-    if given in ({"check"}, {"prefix"}):
+    if set_fields in ({"check"}, {"prefix"}):
         raise InvalidRequest(f"`{kind}` in the change of {change.key!r} needs `{'` or `'.join(sorted(_FIELDS[kind]))}`")
 
 
@@ -160,21 +160,22 @@ def changes(state: State, request: raft.ChangesRequest, *, unchanged_until: int 
     Raises:
         Compacted: some changes after that revision are not kept any more.
     """
-    found = state.changes(max(request.after, unchanged_until), request.prefix, request.limit)
-    count = _count(found)
-    is_all = count == len(found) < request.limit
-    if count < len(found):
+    page = state.changes(max(request.after, unchanged_until), request.prefix, request.limit)
+    fitting = _count(page)
+    is_all = fitting == len(page) and len(page) < request.limit
+    if fitting < len(page):
         # All changes of one write stay together: end before the one that has no room, unless it is the first.
-        cut = found[count].revision
-        whole = [change for change in found if change.revision < cut]
-        found = whole or [change for change in found if change.revision == cut]
-    lines = tuple(
-        raft.ChangeLine(change.key, None, change.revision, True)
-        if isinstance(change, Removed)
-        else raft.ChangeLine(change.key, _value(change), change.revision)
-        for change in found
-    )
-    return raft.ChangesAnswer(lines, max(request.after, state.revision) if is_all else found[-1].revision, origin(state))
+        cut = page[fitting].revision
+        earlier = [change for change in page if change.revision < cut]
+        page = earlier or [change for change in page if change.revision == cut]
+    seen_until = max(request.after, state.revision) if is_all else page[-1].revision
+    return raft.ChangesAnswer(tuple(map(_change_line, page)), seen_until, origin(state))
+
+
+def _change_line(change: Row | Removed) -> raft.ChangeLine:
+    if isinstance(change, Removed):
+        return raft.ChangeLine(change.key, None, change.revision, True)
+    return raft.ChangeLine(change.key, _value(change), change.revision)
 
 
 def backup(snapshot: Snapshot, number: int, position: int) -> raft.BackupAnswer:

@@ -23,6 +23,7 @@ from majula.raft.messages import PREDECESSORS_MAX, Members
 from majula.raft.rows import Row, row_crc
 from majula.raft.state import Part, Snapshot, Summary, decode_part, encode_part
 from majula.raft.store import FILE, Store, read_state
+from majula.sqlite_file import log_of
 from majula.storage import sync_directory
 from majula.system import files
 
@@ -72,8 +73,10 @@ def first_revision(last: int, *, wall_clock_s: float, above: int | None) -> int:
 
 def lineage(members: Members) -> tuple[int, ...]:
     """The predecessors of a group that is restored from this one. The oldest always stays: all its successors share it."""
-    found = (members.group, *members.predecessors) if members.group else members.predecessors
-    return found[:-1][: PREDECESSORS_MAX - 1] + found[-1:]
+    identities = (members.group, *members.predecessors) if members.group else members.predecessors
+    later = identities[:-1]
+    oldest = identities[-1:]
+    return later[: PREDECESSORS_MAX - 1] + oldest
 
 
 def restore(parts: Iterable[bytes], directory: Path, *, group: str, wall_clock_s: float, above: int | None = None) -> Summary:
@@ -87,7 +90,7 @@ def restore(parts: Iterable[bytes], directory: Path, *, group: str, wall_clock_s
         ConfigError: there is a file already, or parts are missing or malformed. DiskFull. Nothing was changed.
     """
     path = directory / FILE
-    for old in (path, directory / f"{FILE}-wal"):  # SQLite would apply an old write-ahead log to the new file
+    for old in (path, log_of(path)):  # SQLite would apply an old write-ahead log to the new file
         if old.exists():
             raise ConfigError(f"{old} exists already: stop its node and move the whole directory away first")
     unfinished = directory / ".restore"

@@ -43,9 +43,12 @@ class Spares:
     def proposed(self, index: int) -> None:
         """The log has a new command."""
         if self._nodes and not self.held:
-            self.held, self.deadline, self._first_held = self._nodes, self._member.now + HOLD_S, index
+            self.held = self._nodes
+            self.deadline = self._member.now + HOLD_S
+            self._first_held = index
         elif not self._nodes and not self._trial:
-            self._trial, self._trial_until = index, self._member.now + _QUICK_S
+            self._trial = index
+            self._trial_until = self._member.now + _QUICK_S
 
     def committed(self, index: int) -> None:
         """The entries up to this one are committed."""

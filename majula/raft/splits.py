@@ -31,26 +31,25 @@ _decode = msgspec.msgpack.Decoder(Member).decode
 
 
 class Claim(msgspec.Struct, frozen=True):
-    """Another group lists this node as a voter.
-
-    own, other: the identities of both groups. voters: of the other one, without this node.
-    """
+    """Another group lists this node as a voter."""
 
     own: int
+    """The identity of this member's group."""
     other: int
+    """The identity of the other group."""
     voters: tuple[str, ...]
+    """Of the other group, without this node."""
 
 
 class OtherGroup(msgspec.Struct, frozen=True):
-    """Another group of the same name.
-
-    latest: its leader, or else its member with the latest term. Others may announce former voters.
-    nodes: its reachable voters. active: those that have not stopped, and that have rights for the group at this node.
-    """
+    """Another group of the same name."""
 
     latest: Member
+    """Its leader, or else its member with the latest term. Others may announce former voters."""
     nodes: tuple[str, ...]
+    """Its reachable voters."""
     active: tuple[str, ...]
+    """Those that have not stopped, and that have rights for the group at this node."""
 
     @property
     def is_serving(self) -> bool:
@@ -58,22 +57,19 @@ class OtherGroup(msgspec.Struct, frozen=True):
 
 
 class Splits:
-    """What one member knows of the other groups of its name. After a change, call `judge`.
-
-    Attributes:
-        others: the groups in sight.
-        apart: the nodes whose members are of no use to this group: they belong to another one, or have stopped.
-        claim: why this member has stopped; None: it has not.
-        lasting: the same, if it outlasts a restart.
-    """
+    """What one member knows of the other groups of its name. After a change, call `judge`."""
 
     def __init__(self, node_id: str, group: str) -> None:
         self._node_id, self._group = node_id, group
         self._announced: dict[str, Member] = {}
         self.others: list[OtherGroup] = []
+        """The groups in sight."""
         self.apart: frozenset[str] = frozenset()
+        """The nodes whose members are of no use to this group: they belong to another one, or have stopped."""
         self.claim: Claim | None = None
+        """Why this member has stopped; None: it has not."""
         self.lasting: Claim | None = None
+        """`claim`, if it outlasts a restart."""
 
     def see(self, entries: Mapping[str, bytes]) -> None:
         """These are all members of this name at other nodes now."""
@@ -87,12 +83,12 @@ class Splits:
         """
         if not own.identity:
             return
-        founded = {node: one for node, one in self._announced.items() if one.identity}
-        self.apart = frozenset(node for node, one in founded.items() if one.identity != own.identity or one.is_split)
+        founded = {node: member for node, member in self._announced.items() if member.identity}
+        self.apart = frozenset(node for node, member in founded.items() if member.identity != own.identity or member.is_split)
         groups: dict[int, dict[str, Member]] = {}
-        for node, one in sorted(founded.items()):
-            if not one.is_learner and (has_rights(node) or not is_denied(node)):
-                groups.setdefault(one.identity, {})[node] = one
+        for node, member in sorted(founded.items()):
+            if not member.is_learner and (has_rights(node) or not is_denied(node)):
+                groups.setdefault(member.identity, {})[node] = member
         own_size = 1 + len(groups.pop(own.identity, {}))
         self.others = [_other_group(members, has_rights) for members in groups.values()]
 
@@ -134,7 +130,9 @@ class Splits:
         claim = self.claim
         if claim is None:
             return None
-        group, node, voters = shell_word(self._group), shell_word(self._node_id), listed(claim.voters)
+        group = shell_word(self._group)
+        node = shell_word(self._node_id)
+        voters = listed(claim.voters)
         cause = (
             f"two groups have the name {self._group}: that of {voters} ({identity(claim.other)}) lists {self._node_id} as a"
             f" voter, so {self._node_id} serves nothing of its own one ({identity(claim.own)}). To keep the other group, run"
@@ -167,7 +165,7 @@ class Splits:
 
 
 def _other_group(members: Mapping[str, Member], has_rights: Callable[[str], bool]) -> OtherGroup:
-    active = [node for node, one in members.items() if has_rights(node) and not one.is_split]
+    active = [node for node, member in members.items() if has_rights(node) and not member.is_split]
     # A node without rights must not speak for a group that has others.
-    latest = max((members[node] for node in active or members), key=lambda one: (one.is_leader, one.term))
+    latest = max((members[node] for node in active or members), key=lambda member: (member.is_leader, member.term))
     return OtherGroup(latest, tuple(members), tuple(active))

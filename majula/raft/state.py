@@ -59,32 +59,33 @@ CLEARED: Final = 5
 
 
 class Outcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What became of a write.
-
-    revision: the index of its entry.
-    result: APPLIED; CONFLICT: `key` has the revision `present`, not the expected one; FULL: the group is at its limit;
-        NO_LEASE: `key` has no lease to renew or end; OFF_DUTY: `key` does not record the duty;
-        CLEARED: `present` keys of a prefix were deleted, and `key` is the first one that is left, if any.
-    """
+    """What became of a write."""
 
     revision: int
+    """The index of its entry."""
     result: int = APPLIED
+    """APPLIED, or one of these:
+
+    CONFLICT: `key` has the revision `present`, not the expected one.
+    FULL: the group is at its limit.
+    NO_LEASE: `key` has no lease to renew or end.
+    OFF_DUTY: `key` does not record the duty.
+    CLEARED: `present` keys of a prefix were deleted, and `key` is the first one that is left, if any.
+    """
     key: str = ""
     present: int = 0
 
 
 class Summary(msgspec.Struct, frozen=True, array_like=True):
-    """All of a state but its rows and ids: stored with them, and sent before a snapshot.
-
-    revision, term: of the last entry applied.
-    members: of the last entry of kind MEMBERS; without one the group is not founded.
-    hash: see `State`.
-    """
+    """All of a state but its rows and ids: stored with them, and sent before a snapshot."""
 
     revision: int = 0
+    """With `term`, of the last entry applied."""
     term: int = 0
     members: Members = Members()
+    """Of the last entry of kind MEMBERS; without one the group is not founded."""
     hash: int = 0
+    """See `State`."""
     rows: Count = 0
     ids: Count = 0
 
@@ -99,21 +100,19 @@ Remembered = tuple[bytes, Outcome]
 
 class Sweep(msgspec.Struct, frozen=True, array_like=True):
     """Each `StateWrite` also repeats some old rows. When all have been repeated, what was written before is not needed any more.
-
     So the disk only appends and deletes the oldest, which is several times faster than to replace each row where it lies.
-
-    after: the rows up to this key have been repeated.
-    since: rows that changed after this revision need not be repeated.
-    obsolete: writes up to this revision are not needed any more.
     """
 
     after: str = ""
+    """The rows up to this key have been repeated."""
     since: int = 0
+    """Rows that changed after this revision need not be repeated."""
     obsolete: int = 0
+    """Writes up to this revision are not needed any more."""
 
 
 class StateWrite(msgspec.Struct, frozen=True):
-    """What changed in a state since the last one: for the disk. live_bytes: what all rows of the state take there."""
+    """What changed in a state since the last one: for the disk."""
 
     summary: Summary
     rows: tuple[Row, ...]
@@ -121,6 +120,7 @@ class StateWrite(msgspec.Struct, frozen=True):
     ids: tuple[Remembered, ...]
     sweep: Sweep = Sweep()
     live_bytes: int = 0
+    """What all rows of the state take on disk."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -294,12 +294,12 @@ class State:
 
     def scan(self, prefix: str = "", after: str = "", limit: int = 1_000) -> list[Row]:
         """Rows whose keys begin with `prefix` and come after the key `after`, in the order of their UTF-8 bytes."""
-        found: list[Row] = []
+        rows: list[Row] = []
         for key in islice(_keys_from(self._keys, prefix, after), limit):
             if not key.startswith(prefix):
                 break
-            found.append(self._rows[key])
-        return found
+            rows.append(self._rows[key])
+        return rows
 
     def scan_at(self, at: int, prefix: str, after: str, limit: int) -> list[Row]:
         """As `scan`, but the rows of a revision: one that `scans` holds, or since which no key of the prefix has changed.
@@ -311,16 +311,16 @@ class State:
             return self.scan(prefix, after, limit)
         if at not in self.scans and (not self._compacted <= at < self.revision or self.changes(at, prefix, 1)):
             raise Compacted(f"the answering member does not keep the keys of revision {at}: begin the scan again")
-        found: list[Row] = []
+        rows: list[Row] = []
         for key, _ in groupby(merge(_keys_from(self._keys, prefix, after), _keys_from(self.scans.keys, prefix, after))):
-            if len(found) == limit or not key.startswith(prefix):
+            if len(rows) == limit or not key.startswith(prefix):
                 break
             row = self._rows.get(key)
             if row is None or row.revision > at:
                 row = self.scans.get(key, at)
             if row is not None:
-                found.append(row)
-        return found
+                rows.append(row)
+        return rows
 
     def changes(self, after: int, prefix: str = "", limit: int = 1_000) -> list[Change]:
         """Changes of keys with that prefix after a revision, the oldest first. All changes of one revision come together, so
@@ -331,19 +331,19 @@ class State:
         """
         if after < self._compacted and self._forgotten.may_have_change(prefix, after):
             raise Compacted(f"the changes after revision {after} are not kept any more, only those after {self._compacted}")
-        found: list[Change] = []
+        changes: list[Change] = []
         start = bisect_right(self._changes, after, key=attrgetter("revision"))
         if prefix and len(self._changes) - start > _SEARCHED:  # after an election, all quiet watches ask at once
             if self._index is None:
                 self._index = KeyRevisions({change.key: change.revision for change in self._changes})
             if not self._index.has_change(prefix, after):
-                return found
+                return changes
         for change in islice(self._changes, start, None):
-            if len(found) >= limit and change.revision != found[-1].revision:
+            if len(changes) >= limit and change.revision != changes[-1].revision:
                 break
             if change.key.startswith(prefix):
-                found.append(change)
-        return found
+                changes.append(change)
+        return changes
 
     # --- disk
 
@@ -366,24 +366,25 @@ class State:
         live_bytes = self.size_bytes + ROW_BYTES * len(self._rows)
         return StateWrite(self.summary, tuple(rows), tuple(removed), tuple(reversed(ids)), self._sweep, live_bytes)
 
-    def _repeated(self, size: int) -> list[Row]:
+    def _repeated(self, left_bytes: int) -> list[Row]:
         """Rows for the sweep, which passes so many bytes of the state. That is as much as has changed, so one round writes twice
         the size of the state at most. The disk has two rounds."""
         sweep = self._sweep
-        found: list[Row] = []
+        rows: list[Row] = []
         after = sweep.after
         for key in islice(self._keys.irange(after, inclusive=(False, True)), _SWEEP_KEYS):
-            after, row = key, self._rows[key]
+            after = key
+            row = self._rows[key]
             if row.revision <= sweep.since and key not in self._unsaved_keys:
-                found.append(row)
-            size -= len(key) + len(row.value) + ROW_BYTES
-            if size < 0:
+                rows.append(row)
+            left_bytes -= len(key) + len(row.value) + ROW_BYTES
+            if left_bytes < 0:
                 break
         if after == sweep.after or after == self._keys[-1]:  # the last key may have been deleted
             self._sweep = Sweep("", self.revision, sweep.since)
         else:
             self._sweep = Sweep(after, sweep.since, sweep.obsolete)
-        return found
+        return rows
 
     def load(self, rows: Sequence[Row]) -> None:
         """Take over stored rows."""
@@ -414,8 +415,8 @@ class State:
                     self._forgotten.add_prefix(prefix, entry.index)
                 elif outcome.result == APPLIED:
                     for change in command.changes:
-                        if (made := _made_by(change, entry.index)) is not None:
-                            self._keep(made)
+                        if (applied := _made_by(change, entry.index)) is not None:
+                            self._keep(applied)
 
     def copy(self) -> Snapshot:
         """The state as it is now. Takes tens of milliseconds for a million keys."""
@@ -438,15 +439,15 @@ class Snapshot:
 
     def rows(self, position: int, *, limit_bytes: int = PART_BYTES) -> list[Row]:
         """Rows from a position on; at least one, if there is one."""
-        found: list[Row] = []
+        rows: list[Row] = []
         size = 0
         for at in range(position, len(self._keys)):
             row = self._rows[self._keys[at]]
             size += len(row.value) + len(row.key) + ROW_BYTES
-            if found and size > limit_bytes:
+            if rows and size > limit_bytes:
                 break
-            found.append(row)
-        return found
+            rows.append(row)
+        return rows
 
     def part_at(self, position: int) -> Part:
         """The part at a position."""

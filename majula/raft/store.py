@@ -65,21 +65,20 @@ class Damaged(ConfigError):
 
 
 class _File(msgspec.Struct, frozen=True, array_like=True):
-    """What never changes in a file.
-
-    member: random; a member that has lost its disk gets another one.
-    """
+    """What never changes in a file."""
 
     group: str
     member: int
+    """Random; a member that has lost its disk gets another one."""
 
 
 class _Saved(msgspec.Struct, frozen=True, array_like=True):
-    """Of the state that `rows` and `ids` make. ids: how many there were ever."""
+    """Of the state that the tables `rows` and `ids` make."""
 
     summary: Summary = Summary()
     sweep: Sweep = Sweep()
     ids: int = 0
+    """How many there were ever."""
 
 
 class _Progress(msgspec.Struct, frozen=True, array_like=True):
@@ -140,7 +139,8 @@ class Store:
         self._ids: LogTable[tuple[Remembered, ...]] = LogTable(self._run, "ids", tuple[Remembered, ...])
         self._new_rows: LogTable[_Rows] = LogTable(self._run, "new_rows", _Rows)
         self._new_ids: LogTable[tuple[Remembered, ...]] = LogTable(self._run, "new_ids", tuple[Remembered, ...])
-        self._logs: tuple[LogTable[Any], ...] = (self._writes, self._rows, self._ids, self._new_rows, self._new_ids)
+        self._lasting_logs: tuple[LogTable[Any], ...] = (self._writes, self._rows, self._ids)
+        self._logs: tuple[LogTable[Any], ...] = (*self._lasting_logs, self._new_rows, self._new_ids)
         try:
             with self._explained():
                 self._open(group)
@@ -173,7 +173,7 @@ class Store:
     def _create(self, group: str) -> None:
         with self._transaction():
             self._run("CREATE TABLE about (name TEXT PRIMARY KEY, data BLOB, crc INTEGER)")
-            for log in self._logs[:3]:
+            for log in self._lasting_logs:
                 log.create()
             self._set_about("file", _File(group, int.from_bytes(os.urandom(8)) >> 2 or 1))
             self._set_about("state", _Saved())
@@ -184,45 +184,55 @@ class Store:
 
     def _load(self) -> None:
         """Read all but rows and ids."""
-        for log in self._logs[:3]:
+        for log in self._lasting_logs:
             log.open()
             log.measure()
         self.was_outvoted = self._has_about("outvoted")
         """When the file was opened: see `set_outvoted`."""
         self._saved = self._about("state", _Saved)
-        self.summary, self.sweep = self._saved.summary, self._saved.sweep
-        self._term, self._vote, self._last = 0, "", 0
+        self.summary = self._saved.summary
+        self.sweep = self._saved.sweep
+        self._term = 0
+        self._vote = ""
+        entries = self._replay_writes()
+        self._last = entries[-1].index if entries else 0
+
+        applied = self.summary.revision
+        before = applied, self.summary.term  # index and term of the entry before `entries`
+        if entries:
+            oldest = entries[0]
+            if not oldest.index - 1 <= applied <= self._last:
+                raise ValueError("entries of the log are missing")
+            if oldest.index == 1:
+                before = 0, 0
+            elif oldest.index <= applied:  # it is kept for its term only
+                before = oldest.index, oldest.term
+                del entries[0]
+        self.stored = Stored(self._term, self._vote, applied, self.summary.members, *before, tuple(entries))
+
+    def _replay_writes(self) -> list[Entry]:
+        """The entries that the stored writes leave in the log. Takes the term and the vote from the last write."""
         entries: list[Entry] = []
         for _, write in self._writes.read():
-            self._term, self._vote = write.term, write.vote
+            self._term = write.term
+            self._vote = write.vote
             if write.entries:
                 # It may begin before the oldest row that is left, and then replaces all.
                 kept = max(0, write.entries[0].index - entries[0].index) if entries else 0
                 if kept > len(entries):
                     raise ValueError("entries of the log are missing")
                 entries[kept:] = write.entries
-        applied = self.summary.revision
-        before = applied, self.summary.term
-        if entries:
-            self._last = entries[-1].index
-            if not entries[0].index - 1 <= applied <= self._last:
-                raise ValueError("entries of the log are missing")
-            if entries[0].index == 1:
-                before = 0, 0
-            elif entries[0].index <= applied:  # the oldest one is kept for its term only
-                before = entries[0].index, entries[0].term
-                del entries[0]
-        self.stored = Stored(self._term, self._vote, applied, self.summary.members, *before, tuple(entries))
+        return entries
 
     def ids(self) -> list[Remembered]:
         """The outcomes of the last writes."""
-        found: list[Remembered] = []
+        outcomes: list[Remembered] = []
         with self._explained():
             for _, ids in self._ids.read():
-                found += ids
-            if len(found) < self.summary.ids:
+                outcomes += ids
+            if len(outcomes) < self.summary.ids:
                 raise ValueError("rows of `ids` are missing")
-        return found[len(found) - self.summary.ids :]
+        return outcomes[len(outcomes) - self.summary.ids :]
 
     def read_rows(self) -> Iterator[list[Row]]:
         """The rows of the state in slices, in no order. Take each slice in the thread of this store.
@@ -320,7 +330,9 @@ class Store:
         before = self._writes.size_bytes
         self._pages += self._writes.append(last, _Write(write.term, write.vote, write.entries))
         self._logged_bytes += self._writes.size_bytes - before
-        self._term, self._vote, self._last = write.term, write.vote, last
+        self._term = write.term
+        self._vote = write.vote
+        self._last = last
 
     def _checkpoint(self) -> None:
         """Call it before a write, never after: it can fill the disk, and `DiskFull` promises that nothing was written."""
@@ -388,10 +400,10 @@ class Store:
         return self._run("SELECT 1 FROM about WHERE name = ?", (name,)).fetchone() is not None
 
     def _about(self, name: str, kind: type[T]) -> T:
-        found = self._run("SELECT data, crc FROM about WHERE name = ?", (name,)).fetchone()
-        if found is None or found[1] != placed_crc(name, 0, found[0]):
+        row = self._run("SELECT data, crc FROM about WHERE name = ?", (name,)).fetchone()
+        if row is None or row[1] != placed_crc(name, 0, row[0]):
             raise ValueError(f"row {name} of `about` is missing or has another checksum")
-        return msgspec.msgpack.decode(found[0], type=kind)
+        return msgspec.msgpack.decode(row[0], type=kind)
 
     def _set_about(self, name: str, value: msgspec.Struct) -> None:
         data = _encode(value)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from itertools import chain
 from typing import Generic, TypeVar
 
 from majula.errors import Compacted, MajulaError
@@ -17,10 +18,11 @@ T = TypeVar("T")
 
 @dataclass(eq=False, slots=True)
 class Watch:
-    """A request for changes. end: called once, with its answer."""
+    """A request for changes."""
 
     request: ChangesRequest
     end: Callable[[ChangesAnswer | MajulaError], None]
+    """Called once, with its answer."""
 
 
 class Watches:
@@ -111,22 +113,22 @@ class Watchers(Generic[T]):
 
     def take(self, keys: Iterable[str]) -> list[T]:
         """Who waits for one of these keys. They do not wait any more."""
-        found: list[T] = []
+        waiting: list[T] = []
         if self._by_prefix:
             for key in keys:
                 for length in list(self._lengths):
                     prefix = key[:length]
                     if len(prefix) == length and prefix in self._by_prefix:
-                        found += self._by_prefix[prefix]
+                        waiting += self._by_prefix[prefix]
                         self._forget(prefix)
-        return found
+        return waiting
 
     def take_all(self) -> list[T]:
         """All that wait. They do not wait any more."""
-        found = [watcher for watchers in self._by_prefix.values() for watcher in watchers]
+        waiting = list(chain.from_iterable(self._by_prefix.values()))
         self._by_prefix.clear()
         self._lengths.clear()
-        return found
+        return waiting
 
     def _forget(self, prefix: str) -> None:
         del self._by_prefix[prefix]

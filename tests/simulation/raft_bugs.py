@@ -95,8 +95,8 @@ BUGS = {
     "new leader leaves no time for renewals": Bug(Expiry._expired, "if now < spared_until:", "if False:"),
     "keys from the disk have no timer": Bug(State.load, "self.untimed[row.key] = row.form", "pass"),
     # Watches
-    "page of changes ends within a write": Bug(State.changes, " and change.revision != found[-1].revision", ""),
-    "full page of changes skips the rest": Bug(requests.changes, " if is_all else found[-1].revision", ""),
+    "page of changes ends within a write": Bug(State.changes, " and change.revision != changes[-1].revision", ""),
+    "full page of changes skips the rest": Bug(requests.changes, " if is_all else page[-1].revision", ""),
     "dropped changes leave no trace": Bug(State._keep, "self._forgotten.add(oldest.key, oldest.revision)", "pass"),
     "snapshot counts as no change": Bug(ForgottenChanges.may_have_change, "after < self.unknown_until", "False"),
     "other keys end a watch": Bug(State.changes, " and self._forgotten.may_have_change(prefix, after)", ""),
