@@ -107,6 +107,7 @@ def other_case_of(path: Path) -> str:
         names = os.listdir(path.parent) if path.exists() else []
     except OSError:  # whoever opens the path says why it cannot
         return ""
-    return (
-        "" if path.name in names else next((name for name in names if files.comparable(name) == files.comparable(path.name)), "")
-    )
+    if path.name in names:
+        return ""
+    wanted = files.comparable(path.name)
+    return next((name for name in names if files.comparable(name) == wanted), "")

@@ -69,7 +69,8 @@ class StoreActor(MajulaActor):
         self._is_connected = False
         self._retrying = asyncio.Lock()
         self._started_at = self.loop.time()
-        self._unread_reported, self._unread_reported_at = 0, -inf
+        self._unread_reported = 0
+        self._unread_reported_at = -inf
         self._forwarder: Forwarder | None = None
         self._engine = self._start_engine()
         self._other_engine = OtherEngine(Path(config.data_dir, "stores"), self._store, self._engine)
@@ -208,10 +209,12 @@ class StoreActor(MajulaActor):
             self._reported = problem
 
     def _report_unread(self) -> None:
-        total, now = self._contents.unread_deleted, self.loop.time()
+        total = self._contents.unread_deleted
+        now = self.loop.time()
         is_new = total != self._unread_reported and self._functions.health.last_loss_at > self._started_at
         if is_new and now >= self._unread_reported_at + _LOSS_EVENT_S:
-            self._unread_reported, self._unread_reported_at = total, now
+            self._unread_reported = total
+            self._unread_reported_at = now
             self.event("store.lost_unread", store=self._store.name, messages=total)
 
     @serves(declared.ACCEPT_LOSS, bound=Bound(4, "the store is already dealing with its loss"))
@@ -224,15 +227,16 @@ class StoreActor(MajulaActor):
 
     @serves(declared.RETRY, bound=_REPAIRS)
     async def retry(self, request: declared.RetryRequest, caller: Caller) -> declared.RetryAnswer:
-        client, function = self._client, declared.function_of(request.name, "append")
-        found = await client.services(function=function) if client is not None else []
-        if client is None or not found:
+        client = self._client
+        function = declared.function_of(request.name, "append")
+        providers = await client.services(function=function) if client is not None else []
+        if client is None or not providers:
             raise Unavailable(f"no node offers the store {request.name} just now: see `majula store list`", retry_after_s=1.0)
 
         async def append(messages: list[NewMessage]) -> None:
             await client.call(function, declared.AppendRequest(messages), timeout_s=_REVIVE_S)
 
-        retry = Retry(self._engine, append, is_log=offers.is_log(found[0]), message_bytes=self._config.message_bytes)
+        retry = Retry(self._engine, append, is_log=offers.is_log(providers[0]), message_bytes=self._config.message_bytes)
         try:
             async with self._retrying:  # else both would count the same letters
                 return await retry.run(request)
@@ -283,7 +287,7 @@ class StoreActor(MajulaActor):
             yield findings.FORWARD_FAILING(self._forwarder.problem)
 
     def _problem(self) -> str:
-        return findings.joined([one.text for one in findings.of_role(self.role, self._faults())])
+        return findings.joined([finding.text for finding in findings.of_role(self.role, self._faults())])
 
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, DescribeStore):
@@ -301,25 +305,33 @@ class StoreActor(MajulaActor):
                 await self._measure()
         except TimeoutError:
             self._unmeasured = f"its engine has not answered within {_DESCRIBE_S:g} s"
-        store, figures = self._store, msgspec.structs.asdict(self._contents)
+        store = self._store
+        figures = msgspec.structs.asdict(self._contents)
         del figures["unread_deleted_ago_s"]
         figures |= {"problem": self._problem(), "findings": findings.of_role(self.role, self.findings())}
         line = StoreLine(store.name, store.kind, store.engine, max_bytes=store.max_bytes, **figures)
         self.send(sender, StoreDescribed(number, msgspec.msgpack.encode(line)))
 
     def statistics(self) -> Mapping[str, int | float | str]:
-        contents, functions, problem = self._contents, self._functions, self._problem()
+        contents = self._contents
+        functions = self._functions
+        problem = self._problem()
         consumers = sorted(contents.consumers, key=lambda consumer: -consumer.backlog)
-        is_queue = self._store.kind == "queue"  # its messages wait also while it has no consumer
+        if self._store.kind == "queue":  # its messages wait also while it has no consumer
+            backlog = contents.messages
+            oldest_s = contents.oldest_s
+        else:
+            backlog = max((consumer.backlog for consumer in consumers), default=0)
+            oldest_s = max((consumer.oldest_s for consumer in consumers), default=0.0)
         return {
             "messages": contents.messages,
             "bytes": contents.bytes,
             "max_bytes": self._store.max_bytes,
             "delayed": contents.delayed,
-            "backlog": contents.messages if is_queue else max((one.backlog for one in consumers), default=0),
-            "oldest_seconds": contents.oldest_s if is_queue else max((one.oldest_s for one in consumers), default=0.0),
-            **{f"consumer_backlog|{one.name}": one.backlog for one in consumers[:_SERIES]},
-            **{f"consumer_oldest_seconds|{one.name}": one.oldest_s for one in consumers[:_SERIES]},
+            "backlog": backlog,
+            "oldest_seconds": oldest_s,
+            **{f"consumer_backlog|{consumer.name}": consumer.backlog for consumer in consumers[:_SERIES]},
+            **{f"consumer_oldest_seconds|{consumer.name}": consumer.oldest_s for consumer in consumers[:_SERIES]},
             "appended_total": functions.appended,
             "delivered_total": functions.delivered,
             "redelivered_total": functions.redelivered,

@@ -32,8 +32,6 @@ class Capture:
 
     Args:
         store: as `Engine.append`.
-    Attributes:
-        stored, lost: publications since the start.
     """
 
     def __init__(self, settings: StoreSettings, store: Callable[[list[Record]], Awaitable[object]], *, record_bytes: int) -> None:
@@ -42,10 +40,16 @@ class Capture:
         self._ids = map(f"{secrets.token_urlsafe(9)}.{{:012}}".format, count())  # an append may have to be repeated
         self._waiting: deque[Record] = deque()
         self._waiting_bytes = 0
-        self._has_work, self._is_idle = asyncio.Event(), asyncio.Event()
-        self._lost_at, self._reason, self._deaf = -inf, "", ""
+        self._has_work = asyncio.Event()
+        self._is_idle = asyncio.Event()
+        self._lost_at = -inf
+        self._reason = ""  # of the last loss
+        self._deaf = ""  # why it has no subscription just now
         self.has_listened = asyncio.Event()
-        self.stored = self.lost = 0
+        self.stored = 0
+        """Publications that were stored since the start."""
+        self.lost = 0
+        """Publications that were lost since the start."""
 
     @property
     def problem(self) -> str:
@@ -56,7 +60,8 @@ class Capture:
     def lose(self, messages: int, reason: str) -> None:
         """Count publications that are not stored."""
         self.lost += messages
-        self._lost_at, self._reason = self._loop.time(), reason
+        self._lost_at = self._loop.time()
+        self._reason = reason
 
     async def listen(self, client: Client) -> None:
         """Subscribe until cancelled. Of the nodes that offer one stream, one is elected, which keeps the order."""

@@ -70,7 +70,8 @@ class Forwarder:
             await asyncio.sleep(_PAUSE_S)
 
     async def _forward_batch(self) -> None:
-        limit_bytes, clock = self._batch_bytes, asyncio.get_running_loop().time
+        limit_bytes = self._batch_bytes
+        clock = asyncio.get_running_loop().time
         wait_s = 0.0 if self._failure else _WAIT_S  # a failure ends when nothing waits
         purges = self._source.purges
         waiting = await self._source.fetch(FORWARDER, limit=_BATCH, limit_bytes=limit_bytes, wait_s=wait_s, start="first")

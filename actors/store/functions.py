@@ -37,9 +37,6 @@ class StoreFunctions:
     Args:
         message_bytes: the limit of a payload.
         bury: appends a message to the store of dead letters.
-    Attributes:
-        health: knows the outcome of each append and fetch.
-        problem: why the last dead letter was not stored; empty: it was.
     """
 
     def __init__(
@@ -49,7 +46,9 @@ class StoreFunctions:
         self._message_bytes = message_bytes
         self.record_bytes = records.record_bytes(settings.name, message_bytes)
         self.health = StoreHealth(settings)
+        """Knows the outcome of each append and fetch."""
         self.problem = ""
+        """Why the last dead letter was not stored; empty: it was."""
         self._fetching: dict[str, asyncio.Event] = {}  # by worker
         self._called_early: dict[str, None] = {}  # workers whose call may have overtaken their fetch
         self.appended = self.delivered = self.redelivered = self.dead_letters = 0
@@ -86,7 +85,7 @@ class StoreFunctions:
             while True:
                 wait_s = max(0.0, deadline - loop.time())
                 try:
-                    found = await self._engine.fetch(
+                    deliveries = await self._engine.fetch(
                         request.consumer,
                         limit=limit,
                         limit_bytes=limit_bytes,
@@ -98,10 +97,13 @@ class StoreFunctions:
                     self.health.failed(request.consumer, error, loop.time())
                     raise
                 self.health.succeeded(request.consumer)
-                messages = await self._sort_out(request.consumer, found)
-                if messages or not found or (self.problem and not wait_s) or (calls is not None and calls.is_set()):
+                messages = await self._sort_out(request.consumer, deliveries)
+                are_all_sorted_out = bool(deliveries) and not messages  # then the next ones may be for the worker
+                is_stuck = bool(self.problem) and not wait_s
+                is_called = calls is not None and calls.is_set()
+                if not are_all_sorted_out or is_stuck or is_called:
                     self.delivered += len(messages)
-                    self.redelivered += sum(one.attempt > 1 for one in messages)
+                    self.redelivered += sum(1 for message in messages if message.attempt > 1)
                     return FetchAnswer(messages, self._settings.ack_s)
 
     @contextmanager
@@ -120,17 +122,19 @@ class StoreFunctions:
             if self._fetching.get(worker) is calls:
                 del self._fetching[worker]
 
-    async def _sort_out(self, consumer: str, found: list[Delivery]) -> list[FetchedMessage]:
+    async def _sort_out(self, consumer: str, deliveries: list[Delivery]) -> list[FetchedMessage]:
         """The messages for the worker. One that is beyond the size of the answer comes again after `ack_s`, uncounted."""
-        alive, dead, foreign = [], [], []
-        for one in found:
-            record = records.as_seen_by(consumer, one.record) if self._settings.kind == "log" else one.record
+        alive: list[Delivery] = []
+        dead: list[Delivery] = []
+        foreign: list[str] = []  # receipts of messages that are for another consumer
+        for delivery in deliveries:
+            record = records.as_seen_by(consumer, delivery.record) if self._settings.kind == "log" else delivery.record
             if record is None:
-                foreign.append(one.receipt)
-            elif one.cause_of_death:
-                dead.append(one)
+                foreign.append(delivery.receipt)
+            elif delivery.cause_of_death:
+                dead.append(delivery)
             else:
-                alive.append(one if record is one.record else msgspec.structs.replace(one, record=record))
+                alive.append(delivery if record is delivery.record else msgspec.structs.replace(delivery, record=record))
         messages = records.answer_of(alive, self._message_bytes)
         if alive and not messages:
             cause = f"no worker can get it: it has more than the {self._message_bytes} bytes of `limits.message_bytes`"
@@ -145,8 +149,12 @@ class StoreFunctions:
         if request.start == "new":
             return []
         limit, limit_bytes = records.fetch_limits(request.limit, self._message_bytes)
-        found = await self._engine.peek(1 if request.start == "first" else request.start, limit=limit, limit_bytes=limit_bytes)
-        return records.answer_of(found, self._message_bytes) or [records.omitted(one) for one in found[:1]]
+        start = 1 if request.start == "first" else request.start
+        deliveries = await self._engine.peek(start, limit=limit, limit_bytes=limit_bytes)
+        messages = records.answer_of(deliveries, self._message_bytes)
+        if deliveries and not messages:  # the first one is too large for an answer
+            return [records.omitted(deliveries[0])]
+        return messages
 
     async def settle(self, request: SettleRequest) -> None:
         if calls := self._fetching.get(request.worker):
@@ -171,8 +179,8 @@ class StoreFunctions:
 
         problems = await asyncio.gather(*map(problem_of, deliveries))
         self.problem = max(problems)
-        buried = [one.receipt for one, problem in zip(deliveries, problems, strict=True) if not problem]
-        kept = [one.receipt for one, problem in zip(deliveries, problems, strict=True) if problem]
+        buried = [delivery.receipt for delivery, problem in zip(deliveries, problems, strict=True) if not problem]
+        kept = [delivery.receipt for delivery, problem in zip(deliveries, problems, strict=True) if problem]
         if buried:
             await self._engine.settle(consumer, buried, "done", 0.0)
         if kept:

@@ -46,11 +46,13 @@ _Out = TypeVar("_Out")
 
 
 class _Arrival(NamedTuple):
-    """A message of a pull. delivery: has the number of its former attempts. size_bytes: in the answer of a fetch."""
+    """A message of a pull."""
 
     receipt: Receipt
     delivery: Delivery
+    """Has the number of its former attempts."""
     size_bytes: int
+    """In the answer of a fetch."""
 
 
 class JetStreamEngine:
@@ -149,8 +151,8 @@ class JetStreamEngine:
             is_assumed = consumer in self._flowing
             pull_s = _SHORTEST_PULL_S  # a pull for a consumer that was forgotten elsewhere gets no answer
             if not is_assumed:
-                found = await self._stream.consumer(consumer, start)
-                self._table_of(consumer).finished_up_to(found["ack_floor"]["stream_seq"])
+                info = await self._stream.consumer(consumer, start)
+                self._table_of(consumer).finished_up_to(info["ack_floor"]["stream_seq"])
                 longest_s = _LONGEST_PULL_S if self._stream.is_busy() else _IDLE_PULL_S
                 pull_s = min(max(deadline - time.monotonic(), pull_s), longest_s)
             if worker_calls is not None and worker_calls.is_set():
@@ -194,7 +196,9 @@ class JetStreamEngine:
             with suppress(MajulaError):  # they come again after `ack_s`
                 messages, _ = await pulling
                 if messages:
-                    await self._hand_back(consumer, [one.receipt for one in self._arrived(consumer, messages, limit_bytes)])
+                    await self._hand_back(
+                        consumer, [arrival.receipt for arrival in self._arrived(consumer, messages, limit_bytes)]
+                    )
 
         until = asyncio.create_task(called())
         pulling = asyncio.create_task(self._api.pull(consumer, batch=batch, max_bytes=limit_bytes, wait_s=wait_s, until=until))
@@ -206,7 +210,8 @@ class JetStreamEngine:
             raise
 
     def _arrived(self, consumer: str, messages: Sequence[Msg], limit_bytes: int) -> list[_Arrival]:
-        table, arrived = self._table_of(consumer), []
+        table = self._table_of(consumer)
+        arrived = []
         for message in messages:
             receipt = self._receipt_of(consumer, message.reply)
             if receipt is None:
@@ -214,7 +219,8 @@ class JetStreamEngine:
             if receipt.number == 1:  # the server sends what is due again first
                 table.nothing_is_due()
             record = nats_messages.record_of(self._name, message.subject, message.headers or {}, message.data, receipt.mark)
-            size_bytes, pulled_bytes = nats_messages.size_of(record), _size(message)
+            size_bytes = nats_messages.size_of(record)
+            pulled_bytes = _size(message)
             if pulled_bytes > limit_bytes:
                 table.expect_large(0.0)  # its size is known from now on
             former, cause = table.arrived(receipt, max(size_bytes, pulled_bytes))
@@ -229,7 +235,10 @@ class JetStreamEngine:
         for receipt, delivery, size_bytes in self._arrived(consumer, messages, limit_bytes):
             limit_bytes -= size_bytes
             is_living = not delivery.cause_of_death
-            if (kept and limit_bytes < 0) or (is_living and first_living and (first_living.is_suspect or delivery.is_suspect)):
+            is_too_much = bool(kept) and limit_bytes < 0
+            # A suspect is the only living message of its answer.
+            must_go_apart = first_living is not None and (first_living.is_suspect or delivery.is_suspect)
+            if is_too_much or (is_living and must_go_apart):
                 surplus.append(receipt)
                 continue
             kept.append((receipt, delivery))
@@ -263,59 +272,74 @@ class JetStreamEngine:
     # --- settle
 
     async def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float, error: str = "") -> list[Delivery]:
-        given = []
+        parsed = []
         for subject in dict.fromkeys(receipts):
             # A receipt is a subject. Unchecked, it would let a caller publish anywhere as this node's NATS user.
             receipt = self._receipt_of(consumer, subject)
             if receipt is None:
                 raise InvalidRequest(f"a receipt is not one of the store {self._name} and the consumer {consumer}")
-            given.append(receipt)
+            parsed.append(receipt)
         self._require_open()
-        if not given:
+        if not parsed:
             return []
         table = self._table_of(consumer)
-        valid = await self._of_present_messages(table, given)
+        valid = await self._of_present_messages(table, parsed)
         if how == "retry":
             return await self._retry(consumer, valid, delay_s, error)
         if how != "done":  # after a retry, it would replace the delay by `ack_s`
-            valid = [one for one in valid if (attempts := table.attempts_of(one)) and attempts.stage != WAITING]
+            valid = [receipt for receipt in valid if (attempts := table.attempts_of(receipt)) and attempts.stage != WAITING]
         await self._acknowledge(consumer, valid, b"+ACK" if how == "done" else b"+WPI")
         for receipt in valid:
             table.settled(receipt, how)
         return []
 
     async def _retry(self, consumer: str, receipts: Sequence[Receipt], delay_s: float, error: str) -> list[Delivery]:
-        table, limit = self._table_of(consumer), self._settings.attempts
-        last = {}
+        table = self._table_of(consumer)
+        limit = self._settings.attempts
+        exhausted = {}  # the attempts of the messages for which this was the last one
         for receipt in receipts:
             attempts = table.attempts_of(receipt)
-            if attempts and attempts.stage != WAITING and attempts.failed(error, limit).cause_of_death(limit):
-                last[receipt] = attempts.failed(error, limit)
-        records = await self._records_to_bury(consumer, list(last))
+            if attempts and attempts.stage != WAITING:
+                failed = attempts.failed(error, limit)
+                if failed.cause_of_death(limit):
+                    exhausted[receipt] = failed
+        records = await self._records_to_bury(consumer, list(exhausted))
         # The table changes after those requests, which may fail, and before the server can deliver a message again.
         receipts = [receipt for receipt in receipts if table.attempts_of(receipt)]
         for receipt in receipts:
             table.settled(receipt, "retry", error)
-        dead = [one for one in receipts if one in records]
-        await self._acknowledge(consumer, [one for one in receipts if one not in last], _retry_after(delay_s))
-        await self._acknowledge(consumer, [one for one in receipts if one in last and one not in records], _retry_after(0.0))
+
+        living = [receipt for receipt in receipts if receipt not in exhausted]
+        dead_without_record = [receipt for receipt in receipts if receipt in exhausted and receipt not in records]
+        dead = [receipt for receipt in receipts if receipt in records]
+        await self._acknowledge(consumer, living, _retry_after(delay_s))
+        await self._acknowledge(consumer, dead_without_record, _retry_after(0.0))
         await self._acknowledge(consumer, dead, _retry_after(BURY_AGAIN_S))
-        return [self._delivery_of(consumer, one, records[one], last[one], last[one].cause_of_death(limit)) for one in dead]
+        letters = []
+        for receipt in dead:
+            failed = exhausted[receipt]
+            letters.append(self._delivery_of(consumer, receipt, records[receipt], failed, failed.cause_of_death(limit)))
+        return letters
 
     async def _records_to_bury(self, consumer: str, receipts: Sequence[Receipt]) -> dict[Receipt, Record]:
         """Those within `DEAD_BYTES` that the server takes for unsettled. A log keeps what was finished at other nodes."""
+        if not receipts:
+            return {}
+        info = await self._stream.find("CONSUMER.INFO", consumer)
+        if info is None:
+            return {}
         records: dict[Receipt, Record] = {}
-        found = await self._stream.find("CONSUMER.INFO", consumer) if receipts else None
         left_bytes = DEAD_BYTES
         for receipt in receipts:
-            if found is None or not found["ack_floor"]["stream_seq"] < receipt.sequence <= found["delivered"]["stream_seq"]:
+            is_unsettled = info["ack_floor"]["stream_seq"] < receipt.sequence <= info["delivered"]["stream_seq"]
+            record = await self._record_of(receipt) if is_unsettled else None
+            if record is None:
                 continue
-            record = await self._record_of(receipt)
-            if record is not None:
-                left_bytes -= nats_messages.size_of(record) if records else 0
-                if left_bytes < 0:
-                    break
-                records[receipt] = record
+            if records:  # the first one is taken whatever its size
+                left_bytes -= nats_messages.size_of(record)
+            if left_bytes < 0:
+                break
+            records[receipt] = record
         return records
 
     async def _of_present_messages(self, table: ConsumerAttempts, receipts: Sequence[Receipt]) -> list[Receipt]:
@@ -339,8 +363,8 @@ class JetStreamEngine:
 
     async def _record_of(self, receipt: Receipt) -> Record | None:
         """None: its message is not in the stream."""
-        found = await self._stream.find("STREAM.MSG.GET", request={"seq": receipt.sequence})
-        record = None if found is None else nats_messages.stored_record(self._name, found["message"])
+        answer = await self._stream.find("STREAM.MSG.GET", request={"seq": receipt.sequence})
+        record = None if answer is None else nats_messages.stored_record(self._name, answer["message"])
         if record is not None and record.mark != receipt.mark:
             self._doubt_receipts()
             return None
@@ -371,14 +395,14 @@ class JetStreamEngine:
         deadline = time.monotonic() + _PEEK_S
         shown: list[Delivery] = []
         while len(shown) < limit and (not shown or time.monotonic() < deadline):
-            found = await self._stream.find("STREAM.MSG.GET", request={"seq": start, "next_by_subj": ">"})
-            if found is None:
+            answer = await self._stream.find("STREAM.MSG.GET", request={"seq": start, "next_by_subj": ">"})
+            if answer is None:
                 break
-            record = nats_messages.stored_record(self._name, found["message"])
+            record = nats_messages.stored_record(self._name, answer["message"])
             limit_bytes -= nats_messages.size_of(record)
             if shown and limit_bytes < 0:
                 break
-            shown.append(Delivery(found["message"]["seq"], 0, "", record, _stored_at(record)))
+            shown.append(Delivery(answer["message"]["seq"], 0, "", record, _stored_at(record)))
             start = shown[-1].sequence + 1
         return shown
 
@@ -386,7 +410,8 @@ class JetStreamEngine:
         self._require_open()
         # A cluster resets the stream's replicas when it is asked to delete a sequence that the stream has not reached.
         state = (await self._api.ask("STREAM.INFO"))["state"]
-        await _each(self._delete, [one for one in sequences if max(state["first_seq"], 1) <= one <= state["last_seq"]])
+        first = max(state["first_seq"], 1)
+        await _each(self._delete, [sequence for sequence in sequences if first <= sequence <= state["last_seq"]])
 
     async def _delete(self, sequence: int) -> None:
         try:

@@ -59,33 +59,28 @@ class _Confirmation(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass
 class KnownConsumer:
-    """A consumer from which this node fetches.
-
-    Attributes:
-        info: the last answer to `CONSUMER.INFO`, which came at `asked_at`.
-        problem: why it must not be used; empty: it may.
-        waited_at: when a long pull has ended without a message, which proves that the consumer exists; -inf: the last did not.
-    """
+    """A consumer from which this node fetches."""
 
     info: dict[str, Any]
+    """The last answer to `CONSUMER.INFO`."""
     asked_at: float
+    """When `info` came."""
     problem: str = ""
+    """Why it must not be used; empty: it may."""
     waited_at: float = -inf
+    """When a long pull has ended without a message, which proves that the consumer exists; -inf: the last one did not."""
 
 
 class StreamApi:
-    """The requests that concern one stream.
-
-    Attributes:
-        used_at: when a request has last changed the stream or a consumer, by `clock`.
-        consumers: by name. The owner enters them, and pulls keep within their limits.
-    """
+    """The requests that concern one stream."""
 
     def __init__(self, connection: NatsConnection, stream: str, clock: Callable[[], float] = time.monotonic) -> None:
         self.clock = clock
         self.probe = StreamProbe(connection, stream, clock)
         self.used_at = -inf
+        """When a request has last changed the stream or a consumer, by `clock`."""
         self.consumers: dict[str, KnownConsumer] = {}
+        """By name. The owner enters them, and pulls keep within their limits."""
         self._connection = connection
         self._stream = stream
         self._prefix = f"$JS.{connection.domain}.API" if connection.domain else "$JS.API"
@@ -167,7 +162,8 @@ class StreamApi:
         known = self.consumers.get(consumer) or KnownConsumer({"config": {}}, -inf)
         if known.problem:
             raise Conflict(known.problem)
-        known.waited_at, began_at = -inf, self.clock()
+        known.waited_at = -inf
+        began_at = self.clock()
         messages, status = await self._pull(consumer, until, *_within(known.info["config"], batch, max_bytes, wait_s))
         if "Exceeded MaxRequest" in status:  # the consumer was edited
             known.info = await self.ask("CONSUMER.INFO", consumer)
@@ -177,7 +173,8 @@ class StreamApi:
             await asyncio.wait([until], timeout=min(wait_s, _CROWDED_S))
             return [], "408 Request Timeout"
         if messages:
-            self.used_at, known.asked_at = self.clock(), -inf
+            self.used_at = self.clock()
+            known.asked_at = -inf
         elif status.startswith("408") and self.clock() - began_at > _CROWDED_S:
             known.waited_at = self.clock()
         return messages, status

@@ -54,7 +54,8 @@ class OtherEngine:
         if waiting is None:
             self._hidden = f"the change of `engine` may have left messages in {place}, which could not be counted"
         elif waiting:
-            self._hidden = f"the change of `engine` has left {waiting:,} waiting message{'s' * (waiting > 1)} in {place}"
+            noun = "messages" if waiting > 1 else "message"
+            self._hidden = f"the change of `engine` has left {waiting:,} waiting {noun} in {place}"
 
     async def accept(self) -> str:
         """End `problem` for good, and return what is given up; empty: nothing. Raises DiskFull, Unavailable."""

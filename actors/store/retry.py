@@ -7,7 +7,7 @@ the next retry repeats the append under the same `repeat_key`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from itertools import groupby
 from typing import Final
 
@@ -27,8 +27,6 @@ class Retry:
         letters: the engine of the dead letters.
         append: stores messages in the store that the letters are from.
         is_log: the kind of that store.
-    Attributes:
-        moved: letters that are back, also after an error.
     """
 
     def __init__(
@@ -37,6 +35,7 @@ class Retry:
         self._letters, self._append, self._is_log = letters, append, is_log
         self._limit, self._limit_bytes = records.fetch_limits(MOST_MESSAGES, message_bytes)
         self.moved = 0
+        """How many letters are back, also after an error."""
         self._refused: list[RefusedLetter] = []
         self._missing: list[int] = []
 
@@ -56,15 +55,16 @@ class Retry:
         """Returns the sequence at which to go on; 0: all is done."""
         loop = asyncio.get_running_loop()
         ends_at = loop.time() + _WORK_S
-        wanted = sorted({one for one in request.sequences if one >= request.start})
-        for run in _runs(wanted) if request.sequences else [range(request.start, last + 1)]:
+        for run in _wanted_runs(request, last):
             start = run.start
             while start < run.stop:
-                if start > request.start and (loop.time() >= ends_at or len(self._refused) >= MOST_MESSAGES):
+                has_advanced = start > request.start
+                if has_advanced and (loop.time() >= ends_at or len(self._refused) >= MOST_MESSAGES):
                     return start
-                found = await self._letters.peek(start, limit=min(self._limit, run.stop - start), limit_bytes=self._limit_bytes)
-                stop = min(found[-1].sequence + 1, run.stop) if found else run.stop
-                batch = {one.sequence: one for one in found if one.sequence < stop and one.sequence <= last}
+                limit = min(self._limit, run.stop - start)
+                letters = await self._letters.peek(start, limit=limit, limit_bytes=self._limit_bytes)
+                stop = min(letters[-1].sequence + 1, run.stop) if letters else run.stop
+                batch = {letter.sequence: letter for letter in letters if letter.sequence < stop and letter.sequence <= last}
                 if request.sequences:
                     self._missing += [sequence for sequence in range(start, stop) if sequence not in batch]
                 await self._move(self._revived(batch))
@@ -109,6 +109,13 @@ class Retry:
 
     def _refuse(self, sequence: int, error: MajulaError) -> None:
         self._refused.append(RefusedLetter(sequence, error.message[:_REASON_CHARACTERS]))
+
+
+def _wanted_runs(request: RetryRequest, last: int) -> Iterable[range]:
+    """The sequences that are left to do: those that the request names, or else all up to `last`."""
+    if not request.sequences:
+        return [range(request.start, last + 1)]
+    return _runs(sorted({sequence for sequence in request.sequences if sequence >= request.start}))
 
 
 def _runs(sequences: list[int]) -> Iterator[range]:

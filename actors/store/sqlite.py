@@ -149,9 +149,9 @@ class SqliteEngine:
             return worker_calls is not None and worker_calls.is_set()
 
         deadline = self._loop.time() + wait_s
-        found, _ = await self._ask(request)
-        if found or not wait_s or is_called():
-            return found
+        deliveries, _ = await self._ask(request)
+        if deliveries or not wait_s or is_called():
+            return deliveries
         # The idle workers of a consumer wait in line, so that a message wakes one of them.
         turn = self._turns.setdefault(consumer, asyncio.Lock())
         try:
@@ -162,13 +162,13 @@ class SqliteEngine:
         try:
             while not is_called():
                 written = self._written
-                found, due_in_s = await self._ask(request)
-                if found or self._loop.time() >= deadline:
+                deliveries, due_in_s = await self._ask(request)
+                if deliveries or self._loop.time() >= deadline:
                     break
                 with suppress(TimeoutError):
                     async with _until(min(deadline, self._loop.time() + due_in_s), worker_calls):
                         await written.wait()
-            return found
+            return deliveries
         finally:
             turn.release()
 
@@ -186,7 +186,8 @@ class SqliteEngine:
         await self._ask(lambda tables: tables.delete(sequences))
 
     async def purge(self) -> int:
-        last, total = await self._ask(lambda tables: tables.totals.last), 0
+        last = await self._ask(lambda tables: tables.totals.last)
+        total = 0
         while count := await self._ask(lambda tables: tables.purge(last)):
             total += count
             self.purges += 1

@@ -97,32 +97,42 @@ class Stream:
             raise
         if self._contents is not None and _progress(self._contents.consumers) != _progress(measured.consumers):
             self._changed_at = self._clock()
-        self._contents, self._measured_at = measured, self._clock()
+        self._contents = measured
+        self._measured_at = self._clock()
         return measured
 
     async def _measure(self) -> Contents:
         self.require_open()
-        purges, began_at = self._purges, self._clock()
+        purges = self._purges
+        began_at = self._clock()
         stream = await self._api.ask("STREAM.INFO")
-        state, consumers = stream["state"], await self._consumers()
+        state = stream["state"]
+        consumers = await self._consumers()
         self._note_state(stream)
         self._review(consumers, began_at)
-        if purges == self._purges:
+        if purges == self._purges:  # else messages that were purged meanwhile would count as lost
             self._unread.look(stream, consumers, self._clock())
-        oldest = {one["name"]: _oldest_sequence(one, state["first_seq"]) for one in consumers if _backlog(one)}
-        known = {**self._stored_at, state["first_seq"]: _seconds(state["first_ts"])} if state["messages"] else {}
-        stored_at = {sequence: known.get(sequence) or await self._time_of(sequence) for sequence in set(oldest.values())}
-        self._stored_at = stored_at
-        ages = {name: _age_s(stored_at[sequence]) for name, sequence in oldest.items()}
-        lines = tuple(
-            ConsumerLine(
-                one["name"], _backlog(one), one["num_ack_pending"], ages.get(one["name"], 0.0), streams.most_unsettled(one)
-            )
-            for one in consumers
+        ages_s = await self._backlog_ages_s(state, consumers)
+        return Contents(
+            messages=state["messages"],
+            bytes=state["bytes"],
+            last_sequence=state["last_seq"],
+            oldest_s=_age_s(_seconds(state["first_ts"])) if state["messages"] else 0.0,
+            consumers=tuple(_consumer_line(consumer, ages_s.get(consumer["name"], 0.0)) for consumer in consumers),
+            unread_deleted=self._unread.total,
+            unread_deleted_ago_s=self._clock() - self._unread.last_at,
         )
-        oldest_s = _age_s(known[state["first_seq"]]) if state["messages"] else 0.0
-        unread = self._unread.total, self._clock() - self._unread.last_at
-        return Contents(state["messages"], state["bytes"], state["last_seq"], oldest_s, lines, *unread)
+
+    async def _backlog_ages_s(self, state: dict[str, Any], consumers: list[dict[str, Any]]) -> dict[str, float]:
+        """For each consumer with a backlog, the age of its oldest message. The servers are asked only for times not yet known."""
+        first = state["first_seq"]
+        oldest = {consumer["name"]: _oldest_sequence(consumer, first) for consumer in consumers if _backlog(consumer)}
+        known = {**self._stored_at, first: _seconds(state["first_ts"])} if state["messages"] else {}
+        stored_at = {}
+        for sequence in set(oldest.values()):
+            stored_at[sequence] = known.get(sequence) or await self._time_of(sequence)
+        self._stored_at = stored_at
+        return {name: _age_s(stored_at[sequence]) for name, sequence in oldest.items()}
 
     async def recent_contents(self) -> Contents:
         """For a caller that asks each second: while the store is idle, the last figures with their present ages."""
@@ -132,9 +142,10 @@ class Stream:
         contents = _aged(self._contents, passed_s)
         consumers = contents.consumers
         is_expiring = 0 < self._settings.max_age_s < contents.oldest_s
-        is_stalled = any(one.backlog > one.unsettled >= one.most_unsettled for one in consumers)
+        is_stalled = any(consumer.backlog > consumer.unsettled >= consumer.most_unsettled for consumer in consumers)
         is_refused = any(known.problem for known in self._api.consumers.values())
-        if is_expiring or is_stalled or is_refused or 0 < len(consumers) * _IDLE_CONSUMER_S < passed_s:
+        is_outdated = bool(consumers) and passed_s > len(consumers) * _IDLE_CONSUMER_S
+        if is_expiring or is_stalled or is_refused or is_outdated:
             return await self.contents()
         return contents
 
@@ -170,15 +181,19 @@ class Stream:
         async with self._looking:
             try:
                 if await self._needs_check():
-                    self._checked_client, self._checked_at = self._connection.client(), self._clock()
+                    self._checked_client = self._connection.client()
+                    self._checked_at = self._clock()
                     await self._check_stream()
                     self._api.probe.is_forbidden()  # notes a refused probe before another refusal takes its place
             except MajulaError as error:
-                self._problem, self._checked_client, self._contents = error.message, None, None
+                self._problem = error.message
+                self._checked_client = None
+                self._contents = None
 
     async def _needs_check(self) -> bool:
         """While the store is idle, the answer to a probe shows that its stream is there, for a quarter of the bytes."""
-        probe, unchecked_s = self._api.probe, self._clock() - self._checked_at
+        probe = self._api.probe
+        unchecked_s = self._clock() - self._checked_at
         is_unknown = not self._is_open or self._checked_client is not self._connection.client()
         if is_unknown or self.is_busy() or probe.twin:
             await self._api.look_for_twin()
@@ -191,7 +206,7 @@ class Stream:
 
     def is_busy(self) -> bool:
         """Whether the store is in use, or has just changed."""
-        has_leases = self._contents is not None and any(one.unsettled for one in self._contents.consumers)
+        has_leases = self._contents is not None and any(consumer.unsettled for consumer in self._contents.consumers)
         used_s = max(self._settings.ack_s, _BUSY_S) if has_leases else _BUSY_S
         return self._clock() < max(self._api.used_at + used_s, self._changed_at + _BUSY_S)
 
@@ -200,7 +215,8 @@ class Stream:
         figures = [stream["state"].get(key) for key in ("messages", "first_seq", "last_seq", "consumer_count")]
         state = (streams.identity_of(stream), figures)
         if state != self._state:
-            self._state, self._changed_at = state, self._clock()
+            self._state = state
+            self._changed_at = self._clock()
 
     async def _check_stream(self) -> None:
         reached = self.memory.last_sequence
@@ -215,8 +231,8 @@ class Stream:
         differences = streams.differences(self._settings, stream["config"])
         self._is_open = not any(key in differences for key in _ESSENTIAL)
         if differences:
-            found = "; ".join(differences.values())
-            self._problem = f"the stream {self._name} differs from the configuration: {found}. Change one of them"
+            sentences = "; ".join(differences.values())
+            self._problem = f"the stream {self._name} differs from the configuration: {sentences}. Change one of them"
         elif not has_leader:
             raise Unavailable(f"the stream {self._name} has no leader; start a majority of its servers")
         else:
@@ -227,8 +243,8 @@ class Stream:
             self._problem = f"the stream {self._name} is not open yet: it is being created"
         self._is_open = False
         listeners = await self._api.listeners()
-        if listeners and (found := await self.find("STREAM.INFO")):  # another node was first
-            return found
+        if listeners and (existing := await self.find("STREAM.INFO")):  # another node was first
+            return existing
         self._is_elsewhere |= self._name in listeners  # it stays there while the link to it is down
         subjects = streams.subject_of(self._name, ">")
         if self._is_elsewhere:
@@ -270,8 +286,8 @@ class Stream:
             raise
 
     async def _time_of(self, sequence: int) -> float:
-        found = await self.find("STREAM.MSG.GET", request={"seq": sequence})
-        return time.time() if found is None else _seconds(found["message"]["time"])
+        answer = await self.find("STREAM.MSG.GET", request={"seq": sequence})
+        return time.time() if answer is None else _seconds(answer["message"]["time"])
 
     # --- consumers
 
@@ -280,30 +296,31 @@ class Stream:
 
         Between the pulls of a worker that waits in vain, the answer may be `_IDLE_WORKER_S` old.
         """
-        known, now = self._api.consumers.get(consumer), self._clock()
+        known = self._api.consumers.get(consumer)
+        now = self._clock()
         if known and now < known.waited_at + _BETWEEN_PULLS_S and now < known.asked_at + _IDLE_WORKER_S:
             return known.info
         wanted = streams.consumer_config(self._settings, consumer, start)
-        found = await self.find("CONSUMER.INFO", consumer) or await self._create_consumer(wanted, is_new=True)
-        if found["config"].get("ack_wait") != wanted["ack_wait"] and not self._problem_of(found):
+        info = await self.find("CONSUMER.INFO", consumer) or await self._create_consumer(wanted, is_new=True)
+        if info["config"].get("ack_wait") != wanted["ack_wait"] and not self._problem_of(info):
             # Workers are told the configured `ack_s`.
-            found = await self._create_consumer(found["config"] | {"ack_wait": wanted["ack_wait"]}, is_new=False)
-        known = self._api.consumers[consumer] = KnownConsumer(found, self._clock(), self._problem_of(found))
+            info = await self._create_consumer(info["config"] | {"ack_wait": wanted["ack_wait"]}, is_new=False)
+        known = self._api.consumers[consumer] = KnownConsumer(info, self._clock(), self._problem_of(info))
         if known.problem:
             raise Conflict(known.problem)
-        return found
+        return info
 
     async def _create_consumer(self, config: dict[str, Any], *, is_new: bool) -> dict[str, Any]:
         consumer = config.get("durable_name") or config["name"]
         try:
             created = await self._api.ask("CONSUMER.DURABLE.CREATE", consumer, {"stream_name": self._name, "config": config})
         except Refusal as refusal:
-            if is_new and (found := await self.find("CONSUMER.INFO", consumer)) is not None:
-                return found  # another worker was first
+            if is_new and (existing := await self.find("CONSUMER.INFO", consumer)) is not None:
+                return existing  # another worker was first
             if (key := _LOWERED_LIMITS.get(refusal.number)) and key in config:
                 return await self._create_consumer(_without(config, key), is_new=is_new)
             if refusal.number in _SECOND_CONSUMER:
-                names = ", ".join(one["name"] for one in await self._consumers())
+                names = ", ".join(other["name"] for other in await self._consumers())
                 raise Conflict(f"the queue {self._name} has the consumer {names}; use that name, or forget it") from None
             if refusal.number == _TOO_MANY_CONSUMERS:
                 message = f"{refusal.message}; forget a consumer, or raise `max_consumers` of the stream or the account"
@@ -319,24 +336,25 @@ class Stream:
 
     def _review(self, consumers: list[dict[str, Any]], asked_at: float) -> None:
         """Notice edits and deletions of the consumers from which this node fetches. Those of other clients are their affair."""
-        listed = {one["name"]: one for one in consumers}
+        listed = {info["name"]: info for info in consumers}
         for name, known in list(self._api.consumers.items()):
             if known.asked_at > asked_at:
                 continue
             if name in listed:
-                known.info, known.problem = listed[name], self._problem_of(listed[name])
+                known.info = listed[name]
+                known.problem = self._problem_of(known.info)
             else:
                 del self._api.consumers[name]
 
     async def _consumers(self) -> list[dict[str, Any]]:
-        found: list[dict[str, Any]] = []
+        consumers: list[dict[str, Any]] = []
         while True:
-            page = await self._api.ask("CONSUMER.LIST", request={"offset": len(found)})
+            page = await self._api.ask("CONSUMER.LIST", request={"offset": len(consumers)})
             if page.get("missing"):
                 raise Unavailable(f"consumers of the stream {self._name} have no leader: {', '.join(page['missing'])}")
-            found += page["consumers"] or []
-            if not page["consumers"] or len(found) >= page["total"]:
-                return sorted(found, key=lambda one: one["name"])
+            consumers += page["consumers"] or []
+            if not page["consumers"] or len(consumers) >= page["total"]:
+                return sorted(consumers, key=lambda consumer: consumer["name"])
 
 
 def _without(config: Mapping[str, Any], key: str) -> dict[str, Any]:
@@ -344,16 +362,27 @@ def _without(config: Mapping[str, Any], key: str) -> dict[str, Any]:
 
 
 def _progress(consumers: Sequence[ConsumerLine]) -> list[tuple[str, int, int]]:
-    return [(one.name, one.backlog, one.unsettled) for one in consumers]
+    return [(consumer.name, consumer.backlog, consumer.unsettled) for consumer in consumers]
 
 
 def _aged(contents: Contents, passed_s: float) -> Contents:
     return replace(
         contents,
         oldest_s=contents.oldest_s + passed_s if contents.messages else 0.0,
-        consumers=tuple(replace(one, oldest_s=one.oldest_s + passed_s) if one.backlog else one for one in contents.consumers),
+        consumers=tuple(_aged_consumer(consumer, passed_s) for consumer in contents.consumers),
         unread_deleted_ago_s=contents.unread_deleted_ago_s + passed_s,
     )
+
+
+def _aged_consumer(consumer: ConsumerLine, passed_s: float) -> ConsumerLine:
+    if not consumer.backlog:
+        return consumer
+    return replace(consumer, oldest_s=consumer.oldest_s + passed_s)
+
+
+def _consumer_line(consumer: dict[str, Any], oldest_s: float) -> ConsumerLine:
+    unsettled = consumer["num_ack_pending"]
+    return ConsumerLine(consumer["name"], _backlog(consumer), unsettled, oldest_s, streams.most_unsettled(consumer))
 
 
 def _backlog(consumer: dict[str, Any]) -> int:

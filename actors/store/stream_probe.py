@@ -43,14 +43,11 @@ class _Probe:
 
 
 class StreamProbe:
-    """Its methods that take a client raise the errors of nats-py.
-
-    Attributes:
-        sent_at: of the last probe.
-    """
+    """Its methods that take a client raise the errors of nats-py."""
 
     def __init__(self, connection: NatsConnection, stream: str, clock: Callable[[], float]) -> None:
         self.sent_at = -inf
+        """When the last probe was sent."""
         self._connection, self._stream, self._clock = connection, stream, clock
         self._subject = streams.subject_of(stream, _TOPIC)
         self._client: Client | None = None

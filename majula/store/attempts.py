@@ -54,7 +54,10 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     def delivered(self, *, announces: bool) -> Attempts:
         """announces: the worker will say when it runs a suspect alone. Any other is taken to begin it at once."""
         stage: Stage = ALONE if self.is_suspect and not announces else OUT
-        return Attempts(self.count + 1, stage, self.excused + (self.stage == OUT))
+        excused = self.excused
+        if self.stage == OUT:  # its last worker fell silent, perhaps because of another message
+            excused += 1
+        return Attempts(self.count + 1, stage, excused)
 
     def announced(self, *, is_alone: bool) -> Attempts:
         """Its worker says whether it runs it alone now."""

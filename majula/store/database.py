@@ -25,12 +25,7 @@ Request = Callable[[Tables], Any]
 
 
 class Database:
-    """Opens the file when it is needed, also after a failure, and commits requests together.
-
-    Attributes:
-        writes: how many commits have changed messages or consumers.
-        loss: the file was deleted with its messages while the store ran, and nobody has accepted that; empty: it was not.
-    """
+    """Opens the file when it is needed, also after a failure, and commits requests together."""
 
     def __init__(self, path: Path, settings: StoreSettings) -> None:
         self._file, self._settings = StoreFile(path), settings
@@ -42,7 +37,9 @@ class Database:
         self._copy: Copy | None = None
         self._messages = 0  # at the last commit
         self.writes = 0
+        """How many commits have changed messages or consumers."""
         self.loss = ""
+        """The file was deleted with its messages while the store ran, and nobody has accepted that; empty: it was not."""
 
     @property
     def problem(self) -> str:
@@ -140,7 +137,8 @@ class Database:
             with suppress(OSError):  # then the next commit fails too, and says so
                 self._file.spend_reserve()
         self.close()
-        self._failure, self._stamp = failure, self._file.stamp()
+        self._stamp = self._file.stamp()
+        self._failure = failure
 
     def _transact(self, requests: Sequence[Request], now: float, wall: float) -> list[Any]:
         connection, tables = self._open or self._open_file(now, wall)

@@ -56,7 +56,7 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
 
 
 class Contents(msgspec.Struct, frozen=True):
-    """What a store keeps. unread_deleted_ago_s: since `unread_deleted` has risen. The other fields are those of `StoreLine`."""
+    """What a store keeps. `StoreLine` explains the fields that it has too."""
 
     messages: int = 0
     bytes: int = 0
@@ -65,6 +65,7 @@ class Contents(msgspec.Struct, frozen=True):
     consumers: tuple[ConsumerLine, ...] = ()
     unread_deleted: int = 0
     unread_deleted_ago_s: float = inf
+    """Since `unread_deleted` has risen."""
     delayed: int = 0
 
 

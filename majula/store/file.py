@@ -105,7 +105,9 @@ class Totals(msgspec.Struct, array_like=True):
     """Higher than `offset_s` while the wall clock is in doubt, because it was behind at a start."""
 
     def note_time(self, now: float, offset_s: float) -> None:
-        self.clock, self.offset_s, self.highest_offset_s = now, offset_s, max(offset_s, self.highest_offset_s)
+        self.clock = now
+        self.offset_s = offset_s
+        self.highest_offset_s = max(offset_s, self.highest_offset_s)
 
     def time_at_start(self, wall: float) -> float:
         """The store's time after a stop.
@@ -120,14 +122,12 @@ class Totals(msgspec.Struct, array_like=True):
 class StoreFile:
     """One file, and beside it a reserve of disk space. A fetch writes too, so without the reserve nobody could empty a queue that
     has filled its disk.
-
-    Attributes:
-        is_full: the reserve is spent; no messages may be added.
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.is_full = False
+        """The reserve is spent; no messages may be added."""
         self._wal = log_of(path)
         self._new = path.with_suffix(".new")
         self._reserve = path.with_suffix(".reserve")
@@ -257,11 +257,13 @@ class StoreFile:
     def read(self, position: int, size: int) -> bytes:
         """Of the frozen file."""
         size = max(0, min(size, os.fstat(self._descriptor).st_size - position))
-        start, end = max(position, _LOCKED.start), min(position + size, _LOCKED.stop)
-        if start >= end:
+        locked_start = max(position, _LOCKED.start)
+        locked_end = min(position + size, _LOCKED.stop)
+        if locked_start >= locked_end:
             return files.read_at(self._descriptor, size, position)
-        before = files.read_at(self._descriptor, start - position, position) if start > position else b""
-        return before + bytes(end - start) + files.read_at(self._descriptor, position + size - end, end)
+        before = files.read_at(self._descriptor, locked_start - position, position) if locked_start > position else b""
+        after = files.read_at(self._descriptor, position + size - locked_end, locked_end)
+        return before + bytes(locked_end - locked_start) + after
 
     def has_space_for_its_log(self) -> bool:
         """Whether the disk could take a checkpoint of twice the present log."""
@@ -279,10 +281,10 @@ class StoreFile:
     def stamp(self) -> tuple[int, int] | None:
         """Changes when the file does."""
         try:
-            found = self.path.stat()
+            status = self.path.stat()
         except OSError:
             return None
-        return found.st_ino, found.st_mtime_ns
+        return status.st_ino, status.st_mtime_ns
 
     def spend_reserve(self) -> None:
         """The disk is full."""

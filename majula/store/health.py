@@ -12,7 +12,7 @@ from majula.findings import Finding
 from majula.rates import FailureStreak
 from majula.store.engine import Contents
 from majula.store.file import Damaged
-from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED
+from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine
 from majula.store.settings import StoreSettings
 
 LOSS_SHOWN_S = 600.0
@@ -42,9 +42,16 @@ class StoreHealth:
         self._at_limit: dict[str, tuple[int, float]] = {}  # how far a consumer has come, and since when it is there
 
     def measured(self, contents: Contents, now: float) -> None:
-        self._contents, self._measured_at, self._missed_measurements = contents, now, 0
-        self._failing = {who: failing for who, failing in self._failing.items() if not failing[0].is_forgotten(now)}
-        before, self._at_limit = self._at_limit, {}
+        self._contents = contents
+        self._measured_at = now
+        self._missed_measurements = 0
+        self._failing = {who: (streak, reason) for who, (streak, reason) in self._failing.items() if not streak.is_forgotten(now)}
+        self._note_consumers_at_limit(contents, now)
+
+    def _note_consumers_at_limit(self, contents: Contents, now: float) -> None:
+        """Those that have as many unsettled messages as they may, while more are due."""
+        before = self._at_limit
+        self._at_limit = {}
         for consumer in contents.consumers:
             waiting = consumer.backlog - consumer.unsettled
             if consumer.unsettled >= consumer.most_unsettled and waiting > contents.delayed:
@@ -72,7 +79,9 @@ class StoreHealth:
         if isinstance(error, DiskFull | Damaged) and self._settings.engine == "sqlite":
             return  # that engine knows when its disk has room again, or its file is replaced
         if isinstance(error, LimitReached) and consumer == APPENDS:
-            self._refusal, self._refused_at, self._refused_bytes = error.message, now, size_bytes
+            self._refusal = error.message
+            self._refused_at = now
+            self._refused_bytes = size_bytes
         elif consumer in self._failing or consumer == APPENDS or len(self._failing) < MOST_CONSUMERS:
             streak, _ = self._failing.get(consumer) or (FailureStreak(_FAILURES_SHOWN_S), "")
             streak.add(now)
@@ -91,22 +100,34 @@ class StoreHealth:
 
     def limits(self, now: float) -> Iterator[Finding]:
         """Where the store works as configured, and its limits stop or delete messages."""
-        settings, contents = self._settings, self._contents
         if full := self._why_full(now):
             yield findings.QUEUE_FULL(full)
-        for consumer in contents.consumers:
-            name = consumer.name
-            if name in self._at_limit and self._measured_at - self._at_limit[name][1] >= _STALLED_S:
-                cause = f"{MOST_UNSETTLED:,} of its messages are with workers"
-                if settings.engine == "nats":
-                    cause = f"{consumer.most_unsettled:,} of its messages (max_ack_pending) wait for a retry or are with workers"
-                yield findings.CONSUMER_STALLED(
-                    f"the consumer {name} stands still: {cause}, so it gets no new ones", subject=name
-                )
+        for consumer in self._contents.consumers:
+            if self._is_stalled(consumer.name):
+                text = f"the consumer {consumer.name} stands still: {self._why_stalled(consumer)}, so it gets no new ones"
+                yield findings.CONSUMER_STALLED(text, subject=consumer.name)
         if self.last_loss_at + LOSS_SHOWN_S > now:
-            keys = ["`max_bytes`"] * (settings.kind == "log") + ["`max_age_s`"] * bool(settings.max_age_s)
-            count = f"{contents.unread_deleted:,} so far"
-            yield findings.UNREAD_DELETED(f"unread messages were deleted for {' or '.join(keys) or 'their age'} ({count})")
+            count = f"{self._contents.unread_deleted:,} so far"
+            yield findings.UNREAD_DELETED(f"unread messages were deleted for {self._why_deleted()} ({count})")
+
+    def _is_stalled(self, consumer: str) -> bool:
+        if consumer not in self._at_limit:
+            return False
+        _, since = self._at_limit[consumer]
+        return self._measured_at - since >= _STALLED_S
+
+    def _why_stalled(self, consumer: ConsumerLine) -> str:
+        if self._settings.engine == "nats":
+            return f"{consumer.most_unsettled:,} of its messages (max_ack_pending) wait for a retry or are with workers"
+        return f"{MOST_UNSETTLED:,} of its messages are with workers"
+
+    def _why_deleted(self) -> str:
+        keys = []
+        if self._settings.kind == "log":  # a full queue refuses messages instead
+            keys.append("`max_bytes`")
+        if self._settings.max_age_s:
+            keys.append("`max_age_s`")
+        return " or ".join(keys) or "their age"
 
     @property
     def last_loss_at(self) -> float:

@@ -27,7 +27,7 @@ def is_foreign(log: Path, header: bytes) -> bool:
     if not headers:
         return int.from_bytes(header[_FORMAT]) != 1  # format 1 has no counter, and so few of its commits write the header
     # Up to the second next, so that a damaged first commit is found as damage.
-    return not any((_counter_in(one) - own) % _NUMBERS <= 2 for one in headers)
+    return not any((_counter_in(logged) - own) % _NUMBERS <= 2 for logged in headers)
 
 
 def as_stranger(start: bytes) -> bytes:

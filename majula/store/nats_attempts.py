@@ -22,30 +22,28 @@ _REMEMBERED: Final = 2 * MOST_UNSETTLED  # some are finished at other nodes
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):
-    """The subject by which a delivery is acknowledged, and its parts.
-
-    number: of the delivery, as the server counts. mark: when the message was stored, in nanoseconds since 1970.
-    """
+    """The subject by which a delivery is acknowledged, and its parts."""
 
     subject: str
     sequence: int
     number: int
+    """Of the delivery, as the server counts."""
     mark: int
+    """When the message was stored, in nanoseconds since 1970."""
 
 
 class _Known(msgspec.Struct, gc=False):
-    """One message.
-
-    seen: the number of its last delivery. held: that of the last one that a worker may have. is_doubted: another message may have
-    its sequence by now.
-    """
+    """One message."""
 
     mark: int
     seen: int = 0
+    """The number of its last delivery."""
     held: int = 0
+    """The number of the last delivery that a worker may have."""
     attempts: Attempts = Attempts()
     size_bytes: int = 0
     is_doubted: bool = False
+    """Another message may have its sequence by now."""
 
 
 class ConsumerAttempts:
@@ -133,7 +131,9 @@ class ConsumerAttempts:
 
     def doubt(self, sequences: Iterable[int] | None = None) -> None:
         """Other messages may have these sequences by now. None: any."""
-        for sequence in self._known if sequences is None else sequences:
+        if sequences is None:
+            sequences = self._known
+        for sequence in sequences:
             if sequence in self._known:
                 self._known[sequence].is_doubted = True
 
@@ -180,9 +180,10 @@ class ConsumerAttempts:
 
     def _catch_up(self, known: _Known, number: int) -> None:
         """Count the deliveries before this one that did not go through this node."""
-        missed, before = number - 1 - known.seen, known.attempts
+        missed = number - 1 - known.seen
         if missed <= 0:
             return
+        before = known.attempts
         count = before.count + missed
         known.held = number - 1
         if before.stage == OUT:

@@ -95,8 +95,8 @@ def as_seen_by(consumer: str, record: Record) -> Record | None:
 def fetched(delivery: Delivery) -> FetchedMessage:
     """A delivery, as `fetch` returns it."""
     record = delivery.record
-    found = message_of(record.topic, record.encoding, record.data, record.headers, record.id)
-    content = found.topic, found.payload, found.data, found.headers, found.id
+    message = message_of(record.topic, record.encoding, record.data, record.headers, record.id)
+    content = message.topic, message.payload, message.data, message.headers, message.id
     due_at = delivery.stored_at + record.delay_s if record.delay_s and not delivery.attempt else 0.0
     return FetchedMessage(
         delivery.sequence, delivery.attempt, delivery.receipt, *content, delivery.stored_at, delivery.is_suspect, due_at
@@ -108,9 +108,11 @@ def answer_of(deliveries: Sequence[Delivery], message_bytes: int) -> list[Fetche
 
     Engines keep to their `limit_bytes`, except with the first message. But JSON of other NATS clients may grow as msgpack.
     """
-    messages = [fetched(one) for one in deliveries]
+    messages = [fetched(delivery) for delivery in deliveries]
+    has_json = any(delivery.record.encoding == JSON for delivery in deliveries)
+    unchecked = messages if has_json else messages[:1]
     left_bytes = message_bytes + STORE_ENVELOPE_BYTES - 32
-    for count, message in enumerate(messages if any(one.record.encoding == JSON for one in deliveries) else messages[:1]):
+    for count, message in enumerate(unchecked):
         left_bytes -= len(_encode(message))
         if left_bytes < 0:
             return messages[:count]
@@ -136,7 +138,8 @@ def dead_parts(consumer: str, delivery: Delivery, part_bytes: int) -> list[NewMe
     """For a message that the store of dead letters cannot take as it is: pieces of a msgpack map that has all of it."""
     record = delivery.record
     whole = _encode({"topic": record.topic, "id": record.id, "headers": record.headers, "data": record.data})
-    headers, key = _dead_headers(consumer, delivery, is_short=True), _key_of(consumer, delivery)
+    headers = _dead_headers(consumer, delivery, is_short=True)
+    key = _key_of(consumer, delivery)
     starts = range(0, len(whole), part_bytes)
     places = [f"{number}/{len(starts)}" for number in range(1, len(starts) + 1)]
     return [
@@ -169,9 +172,10 @@ def revived(letter: Delivery, *, is_log: bool) -> NewMessage:
         raise InvalidRequest(f"it is part {headers[PART]:.20} of a message that no store takes as it is")
     consumer = headers.get(CONSUMER)
     id = record.id if consumer is None else headers.get(ID, "")  # without a consumer, a program has appended it itself
-    for name in (CONSUMER, SEQUENCE, ATTEMPTS, ID, ERROR) if consumer else ():
-        headers.pop(name, None)
-    if is_log and consumer:
-        headers[FOR] = consumer
+    if consumer:
+        for name in (CONSUMER, SEQUENCE, ATTEMPTS, ID, ERROR):
+            headers.pop(name, None)
+        if is_log:  # else its other consumers would get the message again
+            headers[FOR] = consumer
     message = message_of(record.topic, record.encoding, record.data, headers or None, id)
     return msgspec.structs.replace(message, repeat_key=_key_of("revived", letter))

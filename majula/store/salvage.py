@@ -47,9 +47,13 @@ def salvage(file: StoreFile, kind: Kind, wall: float) -> str:
         former = msgspec.msgpack.decode(about.pop(TOTALS), type=Totals) if TOTALS in about else None
         has_last_writes = old.execute("PRAGMA user_version").fetchone()[0] > 0
         # Another id, because the sequences of lost writes are used again.
-        totals = Totals(os.urandom(8).hex(), former.kind if former else kind, former.last if former else 0)
+        totals = Totals(os.urandom(8).hex(), kind)
         if former is not None:
-            totals.clock, totals.offset_s, totals.highest_offset_s = former.clock, former.offset_s, former.highest_offset_s
+            totals.kind = former.kind
+            totals.last = former.last
+            totals.clock = former.clock
+            totals.offset_s = former.offset_s
+            totals.highest_offset_s = former.highest_offset_s
         consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in about.items()}
         with file.building() as new:
             _copy_messages(old, new, totals)
@@ -68,11 +72,11 @@ def salvage(file: StoreFile, kind: Kind, wall: float) -> str:
 
 
 def _about(old: sqlite3.Connection) -> dict[str, bytes]:
-    found: dict[str, bytes] = {}
+    whole_rows: dict[str, bytes] = {}
     with suppress(sqlite3.DatabaseError):  # the caller counts what is missing
         rows = old.execute("SELECT name, data, crc FROM about")
-        found.update((name, data) for name, data, crc in rows if _is_whole(name, 0, data, crc))
-    return found
+        whole_rows.update((name, data) for name, data, crc in rows if _is_whole(name, 0, data, crc))
+    return whole_rows
 
 
 def _copy_messages(old: sqlite3.Connection, new: sqlite3.Connection, totals: Totals) -> None:
@@ -80,9 +84,9 @@ def _copy_messages(old: sqlite3.Connection, new: sqlite3.Connection, totals: Tot
     for row in chain(_readable_messages(old, 1), _readable_messages(old, -1)):
         sequence, stored_at, data, _ = row
         record = msgspec.msgpack.decode(data, type=Record)
-        if not new.execute(
-            "INSERT OR IGNORE INTO messages VALUES (?, ?, ?, ?, ?)", (*row, 1 if record.delay_s else None)
-        ).rowcount:
+        is_delayed = 1 if record.delay_s else None
+        inserted = new.execute("INSERT OR IGNORE INTO messages VALUES (?, ?, ?, ?, ?)", (*row, is_delayed)).rowcount
+        if not inserted:  # the scan in the other direction has found it too
             continue
         totals.last = max(totals.last, sequence)
         totals.clock = max(totals.clock, stored_at)
@@ -94,23 +98,29 @@ def _copy_messages(old: sqlite3.Connection, new: sqlite3.Connection, totals: Tot
 
 def _copy_consumer(old: sqlite3.Connection, new: sqlite3.Connection, name: str, progress: Progress, totals: Totals) -> None:
     """A consumer that has lost one of its retries is left out, as it would never get that message."""
-    waiting, query = Waiting(new), "SELECT 1 FROM messages WHERE sequence = ?"
-    progress.leases = {at: lease for at, lease in progress.leases.items() if new.execute(query, (at,)).fetchone()}
+    waiting = Waiting(new)
+    progress.leases = {sequence: lease for sequence, lease in progress.leases.items() if _has_message(new, sequence)}
     totals.last = max(totals.last, progress.cursor)
-    missing, progress.retries = progress.retries, 0
+    missing_retries = progress.retries
+    progress.retries = 0
     with suppress(sqlite3.DatabaseError, ValueError):  # then some are missing; format 1 has no such table, and misses none
         for row in old.execute("SELECT * FROM waiting WHERE consumer = ?", (name,)):
             lease = lease_of(*row)
-            missing -= 1
-            if new.execute(query, (row[1],)).fetchone():
-                waiting.add(name, [(row[1], lease)])
+            sequence = row[1]
+            missing_retries -= 1
+            if _has_message(new, sequence):
+                waiting.add(name, [(sequence, lease)])
                 progress.retries += 1
-    if missing:
+    if missing_retries:
         waiting.remove(name, 0, _LAST_SEQUENCE)
         progress.leases = {}
     else:
         new.execute("INSERT INTO about VALUES (?, ?, ?)", about_row(name, progress))
         totals.consumers += 1
+
+
+def _has_message(connection: sqlite3.Connection, sequence: int) -> bool:
+    return connection.execute("SELECT 1 FROM messages WHERE sequence = ?", (sequence,)).fetchone() is not None
 
 
 def _copy_delays(new: sqlite3.Connection, consumers: dict[str, Progress], totals: Totals) -> None:

@@ -15,23 +15,20 @@ FORWARDER: Final = "forward"
 
 
 class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """An entry of `stores` in the configuration, whose reference explains the fields.
-
-    Args:
-        max_age_s: 0: no limit.
-        forward: the name of a stream of JetStream; empty: none.
-    """
+    """An entry of `stores` in the configuration, whose reference explains the fields."""
 
     name: str
     kind: Kind = "queue"
     engine: Literal["sqlite", "nats"] = "sqlite"
     max_bytes: int = 1 << 30
     max_age_s: float = 0.0
+    """0: no limit."""
     ack_s: float = 30.0
     attempts: int = 5
     replicas: int = 3
     capture: tuple[str, ...] = ()
     forward: str = ""
+    """The name of a stream of JetStream; empty: none."""
 
     def check_delay(self, delay_s: float) -> None:
         """Raises InvalidRequest if the store cannot keep a message back for so long."""
@@ -54,21 +51,18 @@ class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StoreRoleSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Of the role `store:NAME`.
-
-    Args:
-        socket: at which it connects to its node.
-        message_bytes: of the gateway with the lowest limit.
-        has_links: other nodes may offer the same store.
-        nats: None: the store needs no connection.
-    """
+    """Of the role `store:NAME`."""
 
     store: StoreSettings
     data_dir: str
     socket: str
+    """At which it connects to its node."""
     message_bytes: int = 1 << 20
+    """Of the gateway with the lowest limit."""
     has_links: bool = False
+    """Other nodes may offer the same store."""
     nats: NatsSettings | None = None
+    """None: the store needs no connection."""
 
 
 class CatalogSettings(msgspec.Struct, frozen=True):

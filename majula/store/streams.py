@@ -58,16 +58,16 @@ def identity_of(stream: Mapping[str, Any]) -> str:
     return mark[0] if mark else str(stream["created"])
 
 
-def differences(settings: StoreSettings, found: Mapping[str, Any]) -> dict[str, str]:
+def differences(settings: StoreSettings, existing: Mapping[str, Any]) -> dict[str, str]:
     """Where an existing stream is not the configured one: a sentence for each key."""
     config = stream_config(settings)
     sentences = {
-        key: f"its {key} is {found.get(key)}, not {wanted}"
+        key: f"its {key} is {existing.get(key)}, not {wanted}"
         for key, wanted in config.items()
-        if found.get(key) != wanted and key not in ("max_consumers", "max_msg_size")
+        if existing.get(key) != wanted and key not in ("max_consumers", "max_msg_size")
     }
-    window_s = found.get("duplicate_window", 0) / 1e9
-    if found.get("duplicate_window", 0) < config["duplicate_window"]:  # servers may have a limit
+    window_s = existing.get("duplicate_window", 0) / 1e9
+    if existing.get("duplicate_window", 0) < config["duplicate_window"]:  # servers may have a limit
         del sentences["duplicate_window"]
         if window_s < _SHORTEST_WINDOW_S:
             sentences["duplicate_window"] = (

@@ -62,7 +62,8 @@ class Tables:
         rows = {name: checked_row(name, 0, data, crc) for name, data, crc in self._run("SELECT name, data, crc FROM about")}
         self.totals = msgspec.msgpack.decode(rows.pop(TOTALS, b""), type=Totals)
         self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
-        self._now, self._offset_s = self.totals.clock, self.totals.offset_s
+        self._now = self.totals.clock
+        self._offset_s = self.totals.offset_s
         self._started_at = inf
         has_index = self._run("SELECT 1 FROM sqlite_master WHERE name = 'undelayed'").fetchone()
         self._undelayed_onwards = _UNDELAYED_ONWARDS if has_index else _ONWARDS
@@ -79,15 +80,19 @@ class Tables:
 
     def set_time(self, now: float, wall: float) -> None:
         """Of the next requests, by the store's clock and by the wall clock."""
-        totals, offset_s = self.totals, wall - now
-        was_set = self._started_at < inf and abs(offset_s - self._offset_s) > _STEP_S
+        totals = self.totals
+        offset_s = wall - now
+        is_running = self._started_at < inf
+        was_set = is_running and abs(offset_s - self._offset_s) > _STEP_S
         self._started_at = min(self._started_at, now)
-        if (was_set or now > self._started_at + _DOUBT_S) and totals.highest_offset_s > offset_s + _STEP_S:
+        is_doubt_over = was_set or now > self._started_at + _DOUBT_S
+        if is_doubt_over and totals.highest_offset_s > offset_s + _STEP_S:
             totals.highest_offset_s = offset_s
             self._changed.add(TOTALS)
         if abs(offset_s - totals.offset_s) > _STEP_S:
             self._changed.add(TOTALS)
-        self._now, self._offset_s = now, offset_s
+        self._now = now
+        self._offset_s = offset_s
         self._mark = _random()
 
     # --- appends
@@ -131,8 +136,8 @@ class Tables:
         return sequences
 
     def _sequence_of(self, id: str) -> int:
-        found = self._run("SELECT sequence FROM ids WHERE id = ? AND stored_at > ?", (id, self._now - DUPLICATES_S)).fetchone()
-        return int(found[0]) if found else 0
+        row = self._run("SELECT sequence FROM ids WHERE id = ? AND stored_at > ?", (id, self._now - DUPLICATES_S)).fetchone()
+        return int(row[0]) if row else 0
 
     def _make_space(self, size: int) -> None:
         settings = self._settings
@@ -154,15 +159,18 @@ class Tables:
         progress = self._consumers.get(consumer) or self._add_consumer(consumer, start)
         progress.drop_before(self._first())
         is_worker = not self._is_forwarder(consumer)  # an outage is no fault of a message
-        due_at, new_turn = self._now + self._settings.ack_s, _random()
-        found: list[Delivery] = []
+        due_at = self._now + self._settings.ack_s
+        new_turn = _random()
+        deliveries: list[Delivery] = []
         for (sequence, stored_at, data, crc), former in self._next_rows(consumer, progress, limit):
             limit_bytes -= len(checked_row(sequence, stored_at, data, crc))
-            if limit_bytes < 0 and found:
+            if limit_bytes < 0 and deliveries:
                 break
             record = _decode_record(data)
             history: Attempts | int = 1
-            attempt, is_suspect, cause = 1, False, ""
+            attempt = 1
+            is_suspect = False
+            cause = ""
             if former is None:
                 progress.cursor = sequence
             else:
@@ -170,24 +178,26 @@ class Tables:
                     self._stop_waiting(consumer, sequence, sequence)
                 cause = former.attempts.cause_of_death(self._settings.attempts if is_worker else 0)
                 history = former.attempts.given_up(cause) if cause else former.attempts.delivered(announces=announces)
-                attempt, is_suspect = history.count, is_worker and former.attempts.is_suspect and not cause
+                attempt = history.count
+                is_suspect = is_worker and former.attempts.is_suspect and not cause
             turn = former.turn if former and cause else new_turn  # so a repeated burial has the same `life`
             progress.leases[sequence] = Lease(history, due_at, record.mark, turn)
             receipt = f"{self.totals.file_id}.{consumer}.{sequence}.{attempt}.{record.mark:x}.{turn:x}"
             life = f"{turn:x}" if cause else ""
-            found.append(Delivery(sequence, attempt, receipt, record, stored_at + self._offset_s, is_suspect, cause, life))
+            deliveries.append(Delivery(sequence, attempt, receipt, record, stored_at + self._offset_s, is_suspect, cause, life))
             self._changed.add(consumer)
             if is_suspect:  # they come first, so no living message is before it
                 break
-        return found, 0.0 if found else self._next_due_at(consumer, progress) - self._now
+        if deliveries:
+            return deliveries, 0.0
+        return [], self._next_due_at(consumer, progress) - self._now
 
     def _next_rows(self, consumer: str, progress: Progress, limit: int) -> Iterator[tuple[Any, Lease | None]]:
         """Messages of silent workers, then those whose time has come, then new ones. Each is read when it is asked for."""
         lapsed = [(sequence, progress.leases[sequence]) for sequence in progress.lapsed(self._now)[:limit]]
         lapsed.sort(key=lambda entry: not entry[1].attempts.is_suspect)
         count = min(limit - len(lapsed), progress.free_leases)
-        due = [entry for name in self._waiting_names(consumer, progress) for entry in self._waiting.due(name, self._now, count)]
-        due = sorted(due, key=lambda entry: entry[1].due_at)[:count]
+        due = self._due(consumer, progress, count)
         for sequence, lease in lapsed + due:
             yield self._row(sequence), lease
         if count > len(due) and progress.cursor < self.totals.last:
@@ -195,9 +205,22 @@ class Tables:
                 for row in rows:
                     yield row, None
 
+    def _due(self, consumer: str, progress: Progress, count: int) -> list[tuple[int, Lease]]:
+        """The retries and delayed messages whose time has come, the earliest first."""
+        due: list[tuple[int, Lease]] = []
+        for name in self._waiting_names(consumer, progress):
+            due += self._waiting.due(name, self._now, count)
+        due.sort(key=lambda entry: entry[1].due_at)
+        return due[:count]
+
     def _waiting_names(self, consumer: str, progress: Progress) -> list[str]:
         """Under which the consumer has rows in `Waiting`."""
-        return [consumer] * bool(progress.retries) + [DELAYED] * bool(self.totals.delayed)
+        names = []
+        if progress.retries:
+            names.append(consumer)
+        if self.totals.delayed:
+            names.append(DELAYED)
+        return names
 
     def _next_due_at(self, consumer: str, progress: Progress) -> float:
         names = self._waiting_names(consumer, progress) if progress.free_leases else []
@@ -207,7 +230,8 @@ class Tables:
         """Remove these sequences from the delayed messages, and from the retries of a consumer. None: of all."""
         if self.totals.delayed:
             self.totals.delayed -= self._waiting.remove(DELAYED, first, last)
-        for name in self._consumers if consumer is None else [consumer]:
+        names = self._consumers if consumer is None else [consumer]
+        for name in names:
             progress = self._consumers[name]
             if progress.retries and (count := self._waiting.remove(name, first, last)):
                 progress.retries -= count
@@ -314,7 +338,8 @@ class Tables:
             query = f"{MESSAGES} WHERE sequence = ? AND is_delayed"
             for sequence in [*progress.leases, *self._waiting.sequences(consumer, self.totals.last)]:
                 if row := self._run(query, (sequence,)).fetchone():
-                    self._waiting.add(DELAYED, [(sequence, Lease(Attempts(), self._now, _decode_record(checked_row(*row)).mark))])
+                    record = _decode_record(checked_row(*row))
+                    self._waiting.add(DELAYED, [(sequence, Lease(Attempts(), self._now, record.mark))])
                     self.totals.delayed += 1
         self._waiting.remove(consumer, 0, self.totals.last)
         del self._consumers[consumer]
@@ -323,14 +348,14 @@ class Tables:
     # --- looking
 
     def peek(self, start: int, limit: int, limit_bytes: int) -> list[Delivery]:
-        found: list[Delivery] = []
+        deliveries: list[Delivery] = []
         with closing(self._run(_ONWARDS, (start, limit))) as rows:
             for row in rows:
                 limit_bytes -= len(checked_row(*row))
-                if limit_bytes < 0 and found:
+                if limit_bytes < 0 and deliveries:
                     break
-                found.append(self._shown(row))
-        return found
+                deliveries.append(self._shown(row))
+        return deliveries
 
     def _shown(self, row: Any) -> Delivery:
         record = _decode_record(checked_row(*row))
@@ -369,14 +394,16 @@ class Tables:
         for sequence in sequences:
             self._delete(sequence)
             self._stop_waiting(None, sequence, sequence)
-            self._changed.update(name for name, progress in self._consumers.items() if progress.leases.pop(sequence, None))
+            for name, progress in self._consumers.items():
+                if progress.leases.pop(sequence, None):
+                    self._changed.add(name)
 
     def _delete(self, sequence: int) -> None:
-        found = self._run("SELECT length(data) FROM messages WHERE sequence = ?", (sequence,)).fetchone()
-        if found:  # else it has expired
+        row = self._run("SELECT length(data) FROM messages WHERE sequence = ?", (sequence,)).fetchone()
+        if row:  # else it has expired
             self._run("DELETE FROM messages WHERE sequence = ?", (sequence,))
             self.totals.messages -= 1
-            self.totals.bytes -= found[0]
+            self.totals.bytes -= row[0]
             self._changed.add(TOTALS)
 
     def purge(self, last: int) -> int:
@@ -425,7 +452,8 @@ class Tables:
             unread = {sequence for sequence in gone if sequence > slowest}
         for name, progress in self._consumers.items():
             if self._is_forwarder(name):  # it has its batch in memory, and still sends it
-                unread -= progress.leases.keys() if self._settings.kind == "queue" else set()
+                if self._settings.kind == "queue":
+                    unread -= progress.leases.keys()
                 continue
             unread.update(sequence for sequence in progress.leases if gone[0] <= sequence <= gone[-1])
             if progress.retries:

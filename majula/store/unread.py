@@ -14,25 +14,25 @@ from majula.store.settings import StoreSettings
 
 
 class _Place(NamedTuple):
-    """passed: no message up to this sequence waits for its first delivery. deliveries: the consumer's own sequence."""
+    """How far a consumer has come."""
 
     passed: int
+    """No message up to this sequence waits for its first delivery."""
     deliveries: int
+    """The consumer's own sequence."""
 
 
 class UnreadCount:
-    """Compares each look at a stream with the one before.
-
-    Attributes:
-        total: since the first look. last_at: when it has risen; -inf: never.
-    """
+    """Compares each look at a stream with the one before."""
 
     def __init__(self, settings: StoreSettings) -> None:
         self._is_queue = settings.kind == "queue"
         self._deletes = not self._is_queue or bool(settings.max_age_s)
         self._places: dict[tuple[str, str], _Place] = {}
         self.total = 0
+        """Messages that were deleted unread since the first look."""
         self.last_at = -inf
+        """When `total` has risen; -inf: never."""
 
     def created(self, consumer: Mapping[str, Any]) -> None:
         """This node has created a consumer, and the next look comes up to a second later."""
@@ -51,22 +51,31 @@ class UnreadCount:
             return
         state = stream["state"]
         gone = max(state["first_seq"] - 1, 0)
-        readers = {_key(one): (_place_of(one), one["num_pending"]) for one in consumers if _reads_all(one)}
-        if self._is_queue and not consumers:  # its messages wait for whoever comes
-            readers = {("", stream["created"]): (_Place(0, 0), state["messages"])}
-        before, self._places = self._places, {}
+        readers = self._readers(stream, consumers)
+        before = self._places
+        self._places = {}
         lost = 0
         for key, (place, waiting) in readers.items():
             passed = max(place.passed, gone)
             former = before.get(key, _Place(passed, place.deliveries))
-            skipped = passed - former.passed - max(place.deliveries - former.deliveries, 0)
-            lost = max(lost, skipped, gone - max(former.passed, place.passed))
+            delivered = max(place.deliveries - former.deliveries, 0)
+            skipped = passed - former.passed - delivered
+            deleted_ahead = gone - max(former.passed, place.passed)
+            lost = max(lost, skipped, deleted_ahead)
             if self._is_queue or state.get("num_deleted"):  # gaps: a former consumer has finished messages, or they were deleted
                 passed = max(passed, state["last_seq"] - waiting)
             self._places[key] = _Place(max(passed, former.passed), max(place.deliveries, former.deliveries))
         if lost:
             self.total += lost
             self.last_at = now
+
+    def _readers(
+        self, stream: Mapping[str, Any], consumers: Sequence[Mapping[str, Any]]
+    ) -> dict[tuple[str, str], tuple[_Place, int]]:
+        """For each consumer that should get all messages: its place, and how many wait for their first delivery."""
+        if self._is_queue and not consumers:  # its messages wait for whoever comes
+            return {("", stream["created"]): (_Place(0, 0), stream["state"]["messages"])}
+        return {_key(consumer): (_place_of(consumer), consumer["num_pending"]) for consumer in consumers if _reads_all(consumer)}
 
 
 def _key(consumer: Mapping[str, Any]) -> tuple[str, str]:
