@@ -124,8 +124,10 @@ class GatewayActor(MajulaActor):
         self.admit, self.attach = self._admission.admit, self._admission.attach
         self._actor_requests = ActorRequests(self.switch, config.limits, now)
         self._stream_readers = Readers()
-        self._measured_at, self._cpu_s = now, time.process_time()
-        self._expiry_at, self._used_at = next_tick(now), now + _USED_S
+        self._measured_at = now
+        self._cpu_s = time.process_time()
+        self._expiry_at = next_tick(now)
+        self._used_at = now + _USED_S
         self._gateways: dict[Address, Role] = {}
         self._running_roles: set[Role] = set()
         self._links: dict[Address, Role] = {}
@@ -136,7 +138,9 @@ class GatewayActor(MajulaActor):
         self._idle: asyncio.Event | None = None
         self._has_handed_over = asyncio.Event()
         self._are_tables_here = asyncio.Event()
-        self._needed = (INTEREST, SERVICES, GROUPS, FORWARDING, *(() if config.auth == "none" else (TOKENS,)))
+        self._needed = [INTEREST, SERVICES, GROUPS, FORWARDING]
+        if config.auth != "none":
+            self._needed.append(TOKENS)
         self._bad_batches = 0
         self._stray_batches = 0
         self._refusals = EventThrottle()
@@ -176,8 +180,9 @@ class GatewayActor(MajulaActor):
 
     async def _wait_for_sockets(self) -> None:
         async for taken in late_sockets(self.run_dir, self._sockets.closed, self._obstacles):
-            for transport in self._transports if taken else ():
-                await transport.start(self, taken)
+            if taken:
+                for transport in self._transports:
+                    await transport.start(self, taken)
 
     async def _obstacles(self) -> dict[str, str]:
         """Without a usable certificate, the ports with TLS stay closed."""
@@ -272,7 +277,8 @@ class GatewayActor(MajulaActor):
         link_role = self._links.get(sender)
         role = link_role or self._gateways.get(sender)
         if role is None:
-            self._stray_batches += not self.keep_early(frames, sender)
+            if not self.keep_early(frames, sender):
+                self._stray_batches += 1
             return
         now = self._time()
         try:
@@ -450,10 +456,13 @@ class GatewayActor(MajulaActor):
 
     def _measure_load(self, due: float) -> None:
         """Called by its own timer. The loop would only log an exception here, but it must end the actor."""
-        now, cpu_s = self.loop.time(), time.process_time()
+        now = self.loop.time()
+        cpu_s = time.process_time()
         is_punctual = now - due < _IDLE_SHARE * SAMPLE_S
-        is_idle = is_punctual and cpu_s - self._cpu_s < _IDLE_SHARE * (now - self._measured_at) and not self.switch.load.reason
-        self._measured_at, self._cpu_s = now, cpu_s
+        has_rested = cpu_s - self._cpu_s < _IDLE_SHARE * (now - self._measured_at)
+        is_idle = is_punctual and has_rested and not self.switch.load.reason
+        self._measured_at = now
+        self._cpu_s = cpu_s
         next_at = next_tick(now) if is_idle else now + SAMPLE_S
         self._load_timer = self.loop.call_at(next_at, self._measure_load, next_at)
         try:
@@ -465,11 +474,11 @@ class GatewayActor(MajulaActor):
         load, accounts = self.switch.load, self.switch.accounts
         memory_bytes = resident_bytes()
         if load.measured(lag_s=lag_s, memory_bytes=memory_bytes):
-            found: dict[str, int | float | str] = {"lag_ms": round(1_000 * lag_s), "memory_bytes": memory_bytes}
+            figures: dict[str, int | float | str] = {"lag_ms": round(1_000 * lag_s), "memory_bytes": memory_bytes}
             if load.reason:
-                self.event("gateway.overloaded", gateway=self.role, reason=load.reason, **found)
+                self.event("gateway.overloaded", gateway=self.role, reason=load.reason, **figures)
             else:
-                self.event("gateway.relieved", gateway=self.role, **found)
+                self.event("gateway.relieved", gateway=self.role, **figures)
         if now >= self._expiry_at - SAMPLE_S / 2:  # a timer may fire a little early
             self._expiry_at = next_tick(now)
             self.switch.end_sessions(accounts.over(), now)

@@ -76,8 +76,7 @@ class EmptyDirectory:
 
 
 class _Search:
-    """nodes: those that have the client. missing: answers that have not come. is_over: later answers do not count. former: the
-    only node that the last search found; it counts until this one is over."""
+    """A question to other nodes, whether they have a client."""
 
     __slots__ = ("began_at", "former", "is_over", "missing", "nodes", "pause_s", "version")
 
@@ -86,9 +85,13 @@ class _Search:
         self.pause_s = pause_s
         self.version = version
         self.former = former
+        """The only node that the last search found; it counts until this one is over."""
         self.nodes: list[str] = []
+        """Those that have the client."""
         self.missing = 0
+        """Answers that have not come."""
         self.is_over = False
+        """Later answers do not count."""
 
 
 class ClientSearch:
@@ -152,15 +155,16 @@ class ClientSearch:
         nodes = [node for node in self._mesh.hops if not self._policy.rights(node).grants.denial("send", client)]
         if self._questions and self._questions + len(nodes) > _QUESTIONS:
             return last
-        found = last.nodes if last is not None else []
-        pause_s = _PAUSE_FIRST_S if last is None or found else min(2 * last.pause_s, _PAUSE_MOST_S)
+        last_nodes = last.nodes if last is not None else []
+        pause_s = _PAUSE_FIRST_S if last is None or last_nodes else min(2 * last.pause_s, _PAUSE_MOST_S)
         # Several nodes would end the messages. One of these clients may have left since.
-        search = _Search(now, pause_s, self._mesh.version, found if len(found) == 1 else [])
+        search = _Search(now, pause_s, self._mesh.version, last_nodes if len(last_nodes) == 1 else [])
         self._searches.pop(client, None)
         self._searches[client] = search
         if len(self._searches) > _CLIENTS:
             del self._searches[next(iter(self._searches))]
-        request, body = Request(0, FIND.name, MSGPACK), _encode(FindRequest(client))
+        request = Request(0, FIND.name, MSGPACK)
+        body = _encode(FindRequest(client))
         for node in nodes:
             try:
                 self._requests.ask(node, request, body, "", 0.0, now, partial(self._answered, search, node))

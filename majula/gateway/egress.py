@@ -134,5 +134,8 @@ def fault_of(error: MajulaError) -> Fault:
 
 def error_frame(error: MajulaError, *, request: int = 0, method: str = "") -> bytes:
     """The ERROR frame. Long quotations of the request are cut."""
-    detail = {name: value[:_QUOTED_CHARACTERS] if isinstance(value, str) else value for name, value in error.detail.items()}
+    detail = dict(error.detail)
+    for name, value in error.detail.items():
+        if isinstance(value, str):
+            detail[name] = value[:_QUOTED_CHARACTERS]
     return encode_frame(Error(request, error.code, error.message[:_SENTENCE_CHARACTERS], detail, method))

@@ -260,7 +260,11 @@ class ClientIngress:
         if isinstance(header, Request) and header.operation in (SEND.name, BROADCAST.name):
             return
         limit = self._limits.message_bytes
-        functions = [header.function] if isinstance(header, Call) else session.functions if isinstance(header, Result) else []
+        functions: Iterable[str] = ()
+        if isinstance(header, Call):
+            functions = [header.function]
+        elif isinstance(header, Result):  # it does not name its function
+            functions = session.functions
         if all(size > call_limit(function, limit) for function in functions):
             raise too_large("the payload", size, limit)
 

@@ -30,14 +30,12 @@ class Load:
 
     Args:
         limits: `loop_lag_ms`, `memory_bytes`; 0: no limit.
-
-    Attributes:
-        container_bytes: memory limit of the container; 0: none.
     """
 
     def __init__(self, limits: GatewayLimits) -> None:
         self._limits = limits
         self.container_bytes = 0
+        """The memory limit of the container; 0: none."""
         self._lags_s: deque[float] = deque(maxlen=_SAMPLES)
         self._memory_bytes = 0
         self._reason = ""

@@ -75,14 +75,14 @@ AskNode = Callable[[str, Request, bytes, str, float, float, OnAnswer], None]
 
 
 class _Asked(msgspec.Struct):
-    """How to answer a client whose request waits for another actor. again: what to send if that actor dies; None: nothing, as the
-    request might be carried out twice."""
+    """How to answer a client whose request waits for another actor."""
 
     request: int
     encoding: Encoding
     operation: Operation
     permissions: tuple[tuple[str, str], ...]
     again: OperationRequest | None = None
+    """What to send if that actor dies; None: nothing, as the request might be carried out twice."""
 
 
 _ONLY_SOME = {
@@ -139,7 +139,9 @@ class LocalRequests:
             for operation in all_operations()
             if operation.frame is Request or operation.name in self._later
         }
-        self._more_waiting = {one.role: one.more_waiting for one in self._operations.values() if one.more_waiting}
+        self._more_waiting = {
+            operation.role: operation.more_waiting for operation in self._operations.values() if operation.more_waiting
+        }
         self._pending: PendingCalls[Session, Role] = PendingCalls(limit=OF_ONE_CLIENT)
         self._last = 0
         self._to_send: list[tuple[Role, OperationRequest]] = []
@@ -204,13 +206,13 @@ class LocalRequests:
 
     def take(self) -> list[tuple[Role, OperationRequest]]:
         """Requests to send to actors. Call `hold` if a role is absent."""
-        found, self._to_send = self._to_send, []
-        return found + self._groups.take()
+        requests, self._to_send = self._to_send, []
+        return requests + self._groups.take()
 
     def take_audit(self) -> list[Audit]:
         """Entries for what tokens have asked other nodes to start since the last call."""
-        found, self._to_audit = self._to_audit, []
-        return found
+        entries, self._to_audit = self._to_audit, []
+        return entries
 
     def hold(self, message: OperationRequest, now: float) -> None:
         """The role is absent or its queue is full: keep the request for a moment."""
@@ -277,16 +279,19 @@ class LocalRequests:
     def refuse_denied_reads(self, policy: RemotePolicy, now: float) -> None:
         """Refuse the waiting reads of other nodes that this policy does not allow."""
         for pending in list(self._pending):
-            node, asked = pending.origin.node, pending.context
+            node = pending.origin.node
+            asked = pending.context
             assert isinstance(asked, _Asked)
             if not node or asked.operation.method != "GET":
                 continue
             grants = policy.rights(node).grants
-            if missing := [scope for verb, what in asked.permissions if (scope := grants.missing(verb, what))]:
+            scopes = (grants.missing(verb, what) for verb, what in asked.permissions)
+            missing_scope = next(filter(None, scopes), "")
+            if missing_scope:
                 self._pending.take(pending.id)
                 if pending.id in self._held:
                     self._release(pending.id)
-                self._refuse(pending, denied_to_node(node, missing[0]), now)
+                self._refuse(pending, denied_to_node(node, missing_scope), now)
 
     def next_deadline(self) -> float:
         """When `on_timer` has something to do; inf: never."""

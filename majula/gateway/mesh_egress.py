@@ -49,18 +49,18 @@ _BLOCKED_S = 0.25
 
 
 class ForwardingChanges(msgspec.Struct):
-    """The effects of a new forwarding table.
-
-    gone: gateways that can no longer be reached or have restarted. lost: gateways to which the path lost a link, so that frames
-    under way may be lost. nodes_gone: nodes without a row. is_rerouted: former routes are invalid. is_news: a gateway has become
-    reachable.
-    """
+    """The effects of a new forwarding table."""
 
     gone: list[RemoteGateway] = []
+    """Gateways that can no longer be reached, or have restarted."""
     lost: list[RemoteGateway] = []
+    """Gateways to which the path lost a link, so that frames under way may be lost."""
     nodes_gone: list[str] = []
+    """Nodes without a row."""
     is_rerouted: bool = False
+    """Former routes are invalid."""
     is_news: bool = False
+    """A gateway has become reachable."""
 
 
 class MeshEgress:

@@ -87,18 +87,7 @@ _COUNT_LIMIT = 1 << 53
 
 class _Sender:
     """What has come from one gateway of another node. Any node on the path can forge publications, but nothing else. So
-    publications have a state of their own.
-
-    Of publications:
-        topic_life: the newest life that published.
-        topics, topics_at: number and time of its last FORWARD.
-        received: messages since the first MARK; negative: no MARK has come.
-        allowed: PUBLISH headers that the policy allows.
-
-    Of everything else:
-        life: the newest life that sent anything.
-        newest, seen: number of the newest FORWARD, and which of those before it have come.
-        back_to: the row of the forwarding table that made an earlier life valid again.
+    publications have a state of their own, which `begin_topics` sets.
     """
 
     __slots__ = (
@@ -119,18 +108,29 @@ class _Sender:
         self.node = node
         self.rights = rights
         self.back_to: RemoteGateway | None = None
+        """The row of the forwarding table that made an earlier life valid again."""
         self.begin(0)
         self.begin_topics(0)
 
     def begin(self, life: int) -> None:
         self.life = life
-        self.newest = self.seen = 0
+        """The newest life that sent anything but publications."""
+        self.newest = 0
+        """The number of its newest FORWARD."""
+        self.seen = 0
+        """Which numbers up to that one have come, as bits."""
 
     def begin_topics(self, life: int) -> None:
         self.topic_life = life
-        self.topics, self.topics_at = 0, 0.0
+        """The newest life that published."""
+        self.topics = 0
+        """The number of its last FORWARD."""
+        self.topics_at = 0.0
+        """When that came."""
         self.received = -1
+        """Messages since the first MARK; negative: no MARK has come."""
         self.allowed: set[bytes] = set()
+        """PUBLISH headers that the policy allows."""
 
     def is_repeated(self, sequence: int) -> bool:
         """Record this number. True: it has come before, or is too old to tell."""
@@ -205,7 +205,8 @@ class MeshIngress:
 
     def retry(self, now: float) -> None:
         """The forwarding table has changed: deliver frames whose sender is known now."""
-        early, self._early, self._early_bytes = self._early, deque(), 0
+        early, self._early = self._early, deque()
+        self._early_bytes = 0
         for until, known, body in early:
             if until > now:
                 try:

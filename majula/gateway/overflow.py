@@ -33,17 +33,15 @@ class Overflow:
 
     Args:
         on_removed: gets the bytes of frames that have left. It must not use the outbox.
-
-    Attributes:
-        lane_bytes: of each lane.
-        moved_at: when a frame was last taken, or the first one came.
     """
 
     __slots__ = ("_lanes", "_last_key", "_on_removed", "lane_bytes", "moved_at")
 
     def __init__(self, on_removed: Callable[[int], None], now: float) -> None:
         self.lane_bytes = [0, 0, 0]
+        """Of each lane."""
         self.moved_at = now
+        """When a frame was last taken, or the first one came."""
         self._lanes: tuple[OrderedDict[int, Entry], ...] = (OrderedDict(), OrderedDict(), OrderedDict())
         self._last_key = 0
         self._on_removed = on_removed

@@ -46,13 +46,11 @@ class Overflows:
 
     Args:
         wake: called when `release` has something to do.
-
-    Attributes:
-        renew_at: when to call `renew`; inf: never.
     """
 
     def __init__(self, egress: Egress, limits: GatewayLimits, *, chores: Chores, wake: Callable[[], None]) -> None:
         self.renew_at = inf
+        """When to call `renew`; inf: never."""
         self._egress = egress
         self._limits = limits
         self._chores = chores
@@ -111,8 +109,10 @@ class Overflows:
         shrunk, self.shrunk = self.shrunk, {}
         low_bytes = self._mark_bytes() // 2
         for end in shrunk:
-            holds, overflow = self._holds.get(end, {}), self._overflows.get(end)
-            for target, hold in [key for key, lane in holds.items() if not overflow or overflow.lane_bytes[lane] <= low_bytes]:
+            holds = self._holds.get(end, {})
+            overflow = self._overflows.get(end)
+            with_room = [key for key, lane in holds.items() if not overflow or overflow.lane_bytes[lane] <= low_bytes]
+            for target, hold in with_room:
                 del holds[target, hold]
                 self.send(target, replace(hold, hold_ms=0), now)
             if not holds:

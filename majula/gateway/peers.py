@@ -40,9 +40,6 @@ class Peer:
     Args:
         role: `gateway:<port>`.
         incarnation: which start of the role this is.
-
-    Attributes:
-        node: its node; empty: this one.
     """
 
     __slots__ = ("held", "incarnation", "is_dirty", "is_open", "node", "outbox", "role", "was_slow", "write_now")
@@ -51,6 +48,7 @@ class Peer:
         self.role = role
         self.incarnation = incarnation
         self.node = ""
+        """Its node; empty: this one."""
         self.outbox = Outbox(peer_limits(limits), now)
         self.is_open = True
         self.is_dirty = False
@@ -69,11 +67,6 @@ def peer_limits(limits: GatewayLimits) -> GatewayLimits:
 class RemoteOutbox(Outbox):
     """The queue for another node. While a lane to the next hop is congested, it takes only control frames for that lane. Its
     overflow waits for the lane and for that lane's window.
-
-    Attributes:
-        windows: of the interactive and of the bulk lane.
-        unchecked_bytes: sent since the windows were last checked.
-        is_paused: a result has come back, so the overflow waits for a moment.
     """
 
     __slots__ = ("_is_bulk_congested", "_is_congested", "_open_limit_bytes", "is_paused", "unchecked_bytes", "windows")
@@ -81,8 +74,12 @@ class RemoteOutbox(Outbox):
     def __init__(self, limits: GatewayLimits, now: float) -> None:
         super().__init__(limits, now)
         self.windows = (Window(), Window())
+        """Of the interactive and of the bulk lane."""
         self.unchecked_bytes = BULK_BYTES  # the first frame is followed by a check
-        self.is_paused = self._is_congested = self._is_bulk_congested = False
+        """Sent since the windows were last checked."""
+        self.is_paused = False
+        """A result has come back, so the overflow waits for a moment."""
+        self._is_congested = self._is_bulk_congested = False
         self.result_limit_bytes = self._open_limit_bytes = min(self.result_limit_bytes, BULK_BYTES)
 
     def congest(self, lanes: Collection[int]) -> None:
@@ -120,8 +117,6 @@ class RemoteGateway(Peer):
         life: of the gateway, as its FORWARDs name it.
         rest: the constant part of the header of FORWARDs to it.
 
-    Attributes:
-        outbox: a `RemoteOutbox`.
     """
 
     __slots__ = ("far_outbox", "gateway", "life", "rest")
@@ -135,6 +130,7 @@ class RemoteGateway(Peer):
         self.life = life
         self.rest = rest
         self.outbox = self.far_outbox = RemoteOutbox(peer_limits(limits), now)
+        """One queue; `far_outbox` has its exact type."""
 
 
 class LinkQueue:
@@ -232,7 +228,10 @@ class PublicationCounts:
         if now < self.mark_at:
             return set()
         self.mark_at = inf
-        nodes = {node for route in self._uncounted for node in route.destinations} | self._lost
+        nodes: set[str] = set()
+        for route in self._uncounted:
+            nodes.update(route.destinations)
+        nodes |= self._lost
         self._lost.clear()
         self.add_totals()
         return nodes

@@ -19,53 +19,46 @@ PLANS_LIMIT = 256
 
 
 class History(Struct, frozen=True):
-    """The earlier attempts of a call.
-
-    tried: `provider_key` of each provider that has had its turn.
-    fault: for the caller, if no other provider takes the call.
-    may_have_run: one of them was lost with the call.
-    """
+    """The earlier attempts of a call."""
 
     tried: frozenset[str] = frozenset()
+    """The `provider_key` of each provider that has had its turn."""
     fault: Fault | None = None
+    """For the caller, if no other provider takes the call."""
     may_have_run: bool = False
+    """One of those providers was lost with the call."""
 
 
 class Attempt(Struct, frozen=True):
-    """What a gateway needs to end a call, or to try it at another provider. The calls of one plan to one provider share it.
-
-    header: as the caller wrote it; its `call` may be that of an earlier call.
-    provider, key: the client that has the call, and its `provider_key`.
-    may_repeat: the handler may run twice.
-    tail: in a plan, the header's bytes after the number in the frame to the provider.
-    history: of a call that other providers had before.
-    """
+    """What a gateway needs to end a call, or to try it at another provider. The calls of one plan to one provider share it."""
 
     header: Call
+    """As the caller wrote it; its `call` may be that of an earlier call."""
     provider: str
+    """The client that has the call."""
     key: str
+    """Its `provider_key`."""
     may_repeat: bool
+    """The handler may run twice."""
     tail: bytes = b""
+    """In a plan, the header's bytes after the number in the frame to the provider."""
     history: History = History()
+    """Of a call that other providers had before."""
 
 
 class CallPlan:
-    """What a client's CALL header means, its number aside.
-
-    Attributes:
-        header: decoded; its `call` is that of the first one.
-        providers: of its function, as long as `version` is the services' version.
-        only: the provider, if there is no choice.
-        attempts: by `provider_key`.
-    """
+    """What a client's CALL header means, its number aside."""
 
     __slots__ = ("attempts", "header", "only", "providers", "timeout_s", "version")
 
     def __init__(self, header: Call, providers: Providers, version: int) -> None:
         self.header = header
+        """Decoded; its `call` is that of the first call."""
         self.providers = providers
+        """Of its function, as long as `version` is the services' version."""
         self.version = version
         self.only: Service | None = None
+        """The provider, if there is no choice."""
         if header.provider:
             if not header.node and header.provider not in providers.far:
                 self.only = providers.get(header.provider)
@@ -73,6 +66,7 @@ class CallPlan:
             (self.only,) = providers.values()
         self.timeout_s = header.timeout_ms / 1000.0
         self.attempts: dict[str, Attempt] = {}
+        """By `provider_key`."""
 
     def add_attempt(self, service: Service, source: str) -> Attempt:
         """Prepare calls to this provider. source: the caller, which is the same for all calls of a plan."""
@@ -84,8 +78,9 @@ class CallPlan:
 
 
 class PeerCallPlan(Struct, frozen=True):
-    """What a CALL header of another gateway means here, its number aside. version: of the services for which this is true."""
+    """What a CALL header of another gateway means here, its number aside."""
 
     attempt: Attempt
     timeout_s: float
     version: int
+    """Of the services for which this is true."""

@@ -49,10 +49,7 @@ class GroupRoute:
 
 
 class Route:
-    """The targets of all frames with one PUBLISH header.
-
-    is_plain: the frame goes to `sessions`, `peers` and `mesh_routes` unchanged, and nothing else is to be done.
-    """
+    """The targets of all frames with one PUBLISH header."""
 
     __slots__ = ("groups", "header", "is_plain", "mesh_routes", "peers", "sessions")
 
@@ -70,6 +67,7 @@ class Route:
         self.groups = groups
         self.mesh_routes = mesh_routes
         self.is_plain = not groups and not header.flags & RETAIN
+        """The frame goes to `sessions`, `peers` and `mesh_routes` unchanged, and nothing else is to be done."""
 
 
 class Routes:
@@ -190,17 +188,17 @@ class Routes:
     def _make(self, header: Publish) -> Route:
         subscribers = self.interests.subscribers(header.topic)
         peers = tuple(self._peers[role] for role in subscribers.gateways if role in self._peers)
-        groups = tuple(
-            GroupRoute(
-                group,
-                encode_header(msgspec.structs.replace(header, queue=group.name)),
-                # Members at other nodes get messages only if there are none here.
-                shares=len(group.members) + sum(n for _, n in group.remote) or sum(n for _, n in group.far),
-            )
-            for group in (self._allowed_group(group, header.topic) if group.far else group for group in subscribers.groups)
-        )
+        groups = tuple(self._group_route(group, header) for group in subscribers.groups)
         nodes = [node for node in subscribers.nodes if self._may_read(node, header.topic)]
         return Route(header, subscribers.sessions, peers, groups, self._mesh.find_routes(nodes))
+
+    def _group_route(self, group: interest.Group[Session], header: Publish) -> GroupRoute:
+        if group.far:
+            group = self._allowed_group(group, header.topic)
+        shares = len(group.members) + sum(count for _, count in group.remote)
+        if not shares:  # members at other nodes get messages only if there are none here
+            shares = sum(count for _, count in group.far)
+        return GroupRoute(group, encode_header(msgspec.structs.replace(header, queue=group.name)), shares=shares)
 
     def _may_read(self, node: str, topic: str) -> bool:
         asked = self.policy.rights(node).subscribe

@@ -146,12 +146,10 @@ class Sending:
 
     Args:
         random: for the numbers of flows.
-
-    Attributes:
-        ask_node: forwards a broadcast to another node.
     """
 
     ask_node: AskNode
+    """Forwards a broadcast to another node."""
 
     def __init__(
         self, *, node_id: str, role: Role, egress: Egress, chores: Chores, random: Random, limits: GatewayLimits, mesh: MeshEgress
@@ -397,8 +395,10 @@ class Sending:
 
     def _count(self, broadcast: _Broadcast, state: str) -> None:
         broadcast.settled += 1
-        broadcast.delivered += state == "delivered"
-        broadcast.written += state == "written"
+        if state == "delivered":
+            broadcast.delivered += 1
+        elif state == "written":
+            broadcast.written += 1
 
     def _advance(self, now: float) -> None:
         """Send the next parts of the broadcasts. A broadcast with all outcomes is finished."""

@@ -45,20 +45,18 @@ class Askable(Protocol):
 
 
 class ConnectRequest(Struct, frozen=True):
-    """What a client asks for when it connects.
-
-    surface: `native`, `websocket`, `seed` (a WebSocket without subprotocol), `http`, `sse`, `mesh` (a client of another node).
-    identity: on whose behalf the session acts, from `Accounts`.
-    client_id: the id wanted; empty: the gateway makes one.
-    secret: of the session that holds the id now.
-    agent: the client's program.
-    """
+    """What a client asks for when it connects."""
 
     surface: str
+    """`native`, `websocket`, `seed` (a WebSocket without subprotocol), `http`, `sse`, `mesh` (a client of another node)."""
     identity: Identity
+    """On whose behalf the session acts, from `Accounts`."""
     client_id: str = ""
+    """The id wanted; empty: the gateway makes one."""
     secret: str = ""
+    """Of the session that holds the id now."""
     agent: str = ""
+    """The client's program."""
 
 
 class SessionStatistics(Struct, frozen=True):
@@ -89,15 +87,6 @@ class Session:
         name: of this session, never used before in this node; empty if it claimed no id.
         is_claimed: the id is this session's alone; False: it is a label (plain HTTP).
         meter: how much it may send.
-
-    Attributes:
-        grants: its permissions; None: everything, so that the fast path checks nothing.
-        allowed: bytes of PUBLISH headers that were checked and are allowed; None: all are allowed.
-        ready_at: loop time until which its connection is not read, because it has sent too much.
-        askable: the connection, if it can ask for a sign of life; set by the transport.
-        write_now: writes one frame past the empty outbox, or returns False; set by a transport that can.
-        on_answer: called when the client answers a ping.
-        knows_hold, held_until: whether it may be sent HOLD, and the loop time at which the last one ends.
     """
 
     __slots__ = (
@@ -158,18 +147,26 @@ class Session:
         self.identity = identity = request.identity
         self.who = identity.who
         self.grants = None if identity.grants.is_all else identity.grants
+        """Its permissions; None: everything, so that the fast path checks nothing."""
         self.allowed: set[bytes] | None = None if identity.grants.is_all else set()
+        """Bytes of PUBLISH headers that were checked and are allowed; None: all are allowed."""
         self.meter = meter
         self.ready_at = 0.0
+        """Loop time until which its connection is not read, because it has sent too much."""
         # Whether the client itself numbers, acknowledges and orders private messages (`majula.flow`), or this gateway does it.
         # The transport sets it after the handshake.
         self.speaks_flows = False
         self.knows_hold = False
+        """It may be sent HOLD."""
         self.held_until = 0.0
+        """Loop time at which the last HOLD ends."""
         self.node = ""  # of its client, if that is another node
         self.askable: Askable | None = None
+        """The connection, if it can ask for a sign of life; set by the transport."""
         self.write_now: Callable[[bytes], bool] | None = None
+        """Writes one frame past the empty outbox, or returns False; set by a transport that can."""
         self.on_answer: Callable[[], None] | None = None
+        """Called when the client answers a ping."""
         self.outbox = Outbox(limits, now)
         self.is_open = True
         self.watched_by: frozenset[str] = frozenset()  # roles that are told when it ends

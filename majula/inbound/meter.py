@@ -71,17 +71,14 @@ class _Share:
 
 
 class Turns:
-    """What the connections of one listener share.
-
-    Attributes:
-        over_budget: how many strangers were closed for their input.
-    """
+    """What the connections of one listener share."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self.strangers = _Share(loop, read_bytes=_STRANGER_READ_BYTES, turn_s=STRANGERS_TURN_S, rest_s=STRANGERS_TURN_S)
         self.trusted = _Share(loop, read_bytes=TRUSTED_READ_BYTES, turn_s=TRUSTED_TURN_S, rest_s=0.0)
         self.over_budget = 0
+        """How many strangers were closed for their input."""
 
 
 class Meter(Layer, asyncio.BufferedProtocol):
