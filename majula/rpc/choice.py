@@ -132,7 +132,9 @@ class Choice:
         best, best_at, least = None, first, -1
         for _ in range(min(count, COMPARED)):
             candidate = candidates[at]
-            calls = outstanding.get(candidate.provider, 0) + (candidate.gateway != role)
+            calls = outstanding.get(candidate.provider, 0)
+            if candidate.gateway != role:
+                calls += 1
             if (best is None or calls < least) and (is_usable is None or is_usable(candidate)):
                 best, best_at, least = candidate, at, calls
                 if calls <= least_possible:

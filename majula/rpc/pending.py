@@ -30,23 +30,20 @@ this takes half a day, and a call lasts an hour at most, so no open call has the
 
 
 class PendingCall(Struct, Generic[O, T], eq=False):
-    """An open call.
-
-    Attributes:
-        id: our number of the call, which the provider sees.
-        origin: the caller. Its end ends the call.
-        origin_call: the caller's own number of the call.
-        target: the provider. Its end ends the call.
-        deadline: monotonic second.
-        context: what the owner of the call needs when it ends.
-    """
+    """An open call."""
 
     id: int
+    """Our number of the call, which the provider sees."""
     origin: O
+    """The caller. Its end ends the call."""
     origin_call: int
+    """The caller's own number of the call."""
     target: T
+    """The provider. Its end ends the call."""
     deadline: float
+    """A monotonic second."""
     context: Any
+    """What the owner of the call needs when it ends."""
     is_in_heap: bool = False
 
 

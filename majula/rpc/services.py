@@ -37,27 +37,24 @@ DESCRIPTION_BYTES = 16 * 1024
 
 
 class Service(msgspec.Struct, frozen=True, array_like=True):
-    """One function of one provider. It is the value of all four tables.
-
-    Args:
-        function: its name: any UTF-8 text of 1 to 128 bytes without control characters.
-        provider: client id, or `init` for the functions of the node itself.
-        gateway: role of the provider's gateway; on another node `NODE/gateway:PORT`.
-        order: counts the registrations of one gateway. Lists are in this order.
-        parameters, results, note: for people and code generators.
-        idempotent: if the provider is lost, the call may be repeated at another one.
-        node: of the provider; empty: this one.
-    """
+    """One function of one provider. It is the value of all four tables."""
 
     function: str
+    """Its name: any UTF-8 text of 1 to 128 bytes without control characters."""
     provider: str
+    """A client id, or `init` for the functions of the node itself."""
     gateway: Role
+    """The role of the provider's gateway; on another node `NODE/gateway:PORT`."""
     order: int
+    """Counts the registrations of one gateway. Lists are in this order."""
     parameters: tuple[Parameter, ...] = ()
+    """For people and code generators, as are `results` and `note`."""
     results: tuple[Parameter, ...] = ()
     note: str = ""
     idempotent: bool = False
+    """If the provider is lost, the call may be repeated at another one."""
     node: str = ""
+    """Of the provider; empty: this one."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -79,8 +76,6 @@ class Providers(dict[str, Service]):
 
     Args:
         role: of the gateway that chooses among them.
-    Attributes:
-        far: provider -> other node -> service.
     """
 
     __slots__ = ("_role", "_split", "far")
@@ -88,6 +83,7 @@ class Providers(dict[str, Service]):
     def __init__(self, role: Role = "") -> None:
         super().__init__()
         self.far: dict[str, dict[str, Service]] = {}
+        """Provider -> other node -> service."""
         self._role = role
         self._split: tuple[list[Service], list[Service], int] | None = None
 
@@ -109,12 +105,12 @@ class Providers(dict[str, Service]):
     def near_and_far(self) -> tuple[list[Service], list[Service], int]:
         """The providers of this node, those of other nodes, and the number of gateways between here and the nearest one (0 or
         1). Do not change the lists."""
-        found = self._split
-        if found is None:
+        if self._split is None:
             near = [service for service in self.values() if not service.node]
             far = [service for service in self.values() if service.node]
-            found = self._split = (near, far, 0 if any(service.gateway == self._role for service in near) else 1)
-        return found
+            is_at_this_gateway = any(service.gateway == self._role for service in near)
+            self._split = (near, far, 0 if is_at_this_gateway else 1)
+        return self._split
 
     def named(self, provider: str) -> list[Service]:
         """All providers of this name; the one of this node comes first."""
@@ -286,14 +282,11 @@ class Services:
     def list(self, provider: str = "") -> Iterator[Service]:
         """All services, or those of providers with this name. Those of this node come first, by gateway and in the order of
         registration."""
-        found = [
-            service
-            for providers in self._functions.values()
-            for service in providers.values()
-            if not provider or service.provider == provider
-        ]
-        found.sort(key=lambda service: (service.node, service.gateway, service.order))
-        return iter(found)
+        services = []
+        for providers in self._functions.values():
+            services += [service for service in providers.values() if not provider or service.provider == provider]
+        services.sort(key=lambda service: (service.node, service.gateway, service.order))
+        return iter(services)
 
     def __len__(self) -> int:
         return self._count

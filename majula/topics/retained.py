@@ -32,26 +32,23 @@ RETAINED_BYTES = 64 * 1024 * 1024
 
 
 class RetainedSettings(msgspec.Struct, frozen=True):
-    """Settings of the topic manager.
-
-    limit_bytes: of all retained values of all nodes together. remote_policy: nodes, allow and deny of each rule.
-    """
+    """Settings of the topic manager."""
 
     limit_bytes: int = RETAINED_BYTES
+    """Of all retained values of all nodes together."""
     remote_policy: tuple[tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]], ...] = ()
+    """Nodes, allow and deny of each rule."""
 
 
 class RetainedValue(msgspec.Struct, frozen=True, array_like=True):
-    """Value of the table `retained`, whose key is the topic.
-
-    Args:
-        sequence, node: its place in the order of all retained values. node: where it was published.
-        frame: the whole PUBLISH frame with one message, as subscribers get it; empty: the value was removed.
-    """
+    """Value of the table `retained`, whose key is the topic."""
 
     sequence: int
+    """With `node`, its place in the order of all retained values."""
     node: str
+    """Where it was published."""
     frame: bytes
+    """The whole PUBLISH frame with one message, as subscribers get it; empty: the value was removed."""
 
 
 _decode = msgspec.msgpack.Decoder(RetainedValue).decode

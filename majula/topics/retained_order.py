@@ -103,11 +103,12 @@ _Order = tuple[int, str, bool, bytes]
 
 
 class Unopened(msgspec.Struct, frozen=True):
-    """The place of a value that another node has sealed. is_refused: this node may not read it; else its key is under way."""
+    """The place of a value that another node has sealed."""
 
     sequence: int
     node: str
     is_refused: bool
+    """This node may not read it; else its key is under way."""
 
 
 def place_of(value: bytes) -> tuple[int, str]:
@@ -117,10 +118,12 @@ def place_of(value: bytes) -> tuple[int, str]:
 
 
 class RetainedChanges(msgspec.Struct, frozen=True):
-    """Changes of two tables. here: `retained`. node: `node.retained`."""
+    """Changes of two tables."""
 
     here: Changes
+    """Of `retained`."""
     node: Changes
+    """Of `node.retained`."""
 
 
 class _Record:
@@ -170,13 +173,15 @@ class RetainedOrder:
         """A part of the recovered table `retained`. Call it for all parts before anything else."""
         for key, value in entries.items():
             place = _place(value)
-            is_removal, is_kept = key.startswith(REMOVAL), place.node == self._node
+            is_removal = key.startswith(REMOVAL)
+            is_kept = place.node == self._node
             order = (place.sequence, place.node, is_removal, value)
             topic = key.removeprefix(REMOVAL)
             # Not by `_store`, which takes three times as long: there may be 400,000 records, and publishers wait for them.
             self._records[topic] = _Record(order, -inf, is_kept=is_kept)
             self._count(topic, order, 1)
-            self._kept += is_kept
+            if is_kept:
+                self._kept += 1
             if is_removal:
                 heappush(self._oldest, (order, topic))
             self._sequence = max(self._sequence, place.sequence)
@@ -347,38 +352,39 @@ class RetainedOrder:
     def _judge(self, topic: str, now: float, wall_us: int) -> None:
         """The record of a topic has changed here or on another node. Decide which one wins, and who announces it."""
         self._waiting.pop(topic, None)
-        said = [
+        announced = [
             (order, node)
             for order, node in self._others.get(topic, _NOTHING).values()
             if self._is_allowed(node, topic) and self._is_allowed(order[1], topic)
         ]
         record = self._records.get(topic)
-        if record is None and all(_is_old(order, wall_us) for order, _ in said):
+        if record is None and all(_is_old(order, wall_us) for order, _ in announced):
             return
-        best = max(said)[0] if said else None
+        best = max(announced)[0] if announced else None
         if best is not None and (record is None or best > record.order):
             self._orphans.pop(topic, None)
-            is_open = best[3] not in (_AWAITED, _REFUSED)
-            if is_open and (best[2] or self._has_room(topic, len(best[3]))):
-                self._store(topic, best, now, is_kept=best[1] == self._node)
+            _, publisher, is_removal, value = best
+            is_open = value not in (_AWAITED, _REFUSED)
+            if is_open and (is_removal or self._has_room(topic, len(value))):
+                self._store(topic, best, now, is_kept=publisher == self._node)
                 return
             if record is not None:
                 self._drop(topic)
             if is_open:
                 self._waiting[topic] = None
         elif record is not None:
-            self._choose_keeper(topic, record, said, now)
+            self._choose_keeper(topic, record, announced, now)
 
-    def _choose_keeper(self, topic: str, record: _Record, said: list[tuple[_Order, str]], now: float) -> None:
-        """No other node has a newer record. said: theirs, each with the node that announces it."""
+    def _choose_keeper(self, topic: str, record: _Record, announced: list[tuple[_Order, str]], now: float) -> None:
+        """No other node has a newer record. announced: theirs, each with the node that announces it."""
         place = record.order[:3]
         publisher = record.order[1]
-        keepers = [node for order, node in said if order in (record.order, (*place, _AWAITED))]
+        keepers = [node for order, node in announced if order in (record.order, (*place, _AWAITED))]
         if keepers:
             self._orphans.pop(topic, None)
             if record.is_kept and publisher != self._node and (publisher in keepers or min(keepers) < self._node):
                 self._store(topic, record.order, now, is_kept=False)
-        elif ((*place, _REFUSED), publisher) in said:
+        elif ((*place, _REFUSED), publisher) in announced:
             self._drop(topic)  # its publisher has withdrawn the right to read it; an adopter cannot
         elif self._is_begun and not record.is_kept:
             self._orphans.setdefault(topic, now)
@@ -473,8 +479,8 @@ class RetainedOrder:
             self._told[key] = value
 
     def _unsay(self, topic: str, mesh_key: str) -> None:
-        said = self._others.get(topic)
-        if said is not None and said.pop(mesh_key, None) is not None and not said:
+        announced = self._others.get(topic)
+        if announced is not None and announced.pop(mesh_key, None) is not None and not announced:
             del self._others[topic]
 
 
@@ -496,27 +502,36 @@ def _checked(topic: str, value: bytes | Unopened, *, is_removal: bool, limit: in
     try:
         check_publish(topic)
         if isinstance(value, Unopened):
-            is_possible = 0 < value.sequence <= limit and value.node and not is_removal
-            return (value.sequence, value.node, False, _REFUSED if value.is_refused else _AWAITED) if is_possible else None
+            if is_removal or not _has_place(value, limit):
+                return None
+            return (value.sequence, value.node, False, _REFUSED if value.is_refused else _AWAITED)
         retained = _value(value)
-        if not (0 < retained.sequence <= limit and retained.node):
+        if not _has_place(retained, limit):
             return None
-        if is_removal:
-            return None if retained.frame else (retained.sequence, retained.node, True, value)
-        # Subscribers get these bytes as they are.
-        chunk, spans = FrameReader(limit_bytes=_FRAME_BYTES).feed(retained.frame)
-        if len(spans) != 1 or spans[0][0] != 0 or spans[0][2] != len(retained.frame):
-            return None
-        start, body, end = spans[0]
-        header = decode_header(chunk[start + PREFIX_BYTES : body])
-        is_sound = (
-            isinstance(header, Publish)
-            and (header.topic, header.flags, header.request, header.queue) == (topic, RETAINED_FLAG, 0, "")
-            and count_run(chunk, body, end) == 1
-        )
+        is_sound = not retained.frame if is_removal else _is_retained_frame(retained.frame, topic)
     except (MajulaError, *DECODE_ERRORS):
         return None
-    return (retained.sequence, retained.node, False, value) if is_sound else None
+    return (retained.sequence, retained.node, is_removal, value) if is_sound else None
+
+
+def _has_place(record: RetainedValue | Unopened, limit: int) -> bool:
+    return 0 < record.sequence <= limit and bool(record.node)
+
+
+def _is_retained_frame(frame: bytes, topic: str) -> bool:
+    """Whether this is exactly one retained message of the topic. Subscribers get these bytes as they are."""
+    chunk, spans = FrameReader(limit_bytes=_FRAME_BYTES).feed(frame)
+    if len(spans) != 1:
+        return False
+    start, body, end = spans[0]
+    if start != 0 or end != len(frame):
+        return False
+    header = decode_header(chunk[start + PREFIX_BYTES : body])
+    return (
+        isinstance(header, Publish)
+        and (header.topic, header.flags, header.request, header.queue) == (topic, RETAINED_FLAG, 0, "")
+        and count_run(chunk, body, end) == 1
+    )
 
 
 _NOTHING: Mapping[str, tuple[_Order, str]] = {}
