@@ -17,6 +17,7 @@ The owner of a file decides when checkpoints run, what a file without tables mea
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import struct
 from collections.abc import Iterator
@@ -114,8 +115,8 @@ def placed_crc(key: object, last: int, data: bytes) -> int:
 
 
 def log_of(path: Path) -> Path:
-    """Where SQLite has the write-ahead log of a file."""
-    return path.with_name(f"{path.name}-wal")
+    """Where SQLite has the write-ahead log of a file. If the path is a symbolic link, that is beside its target."""
+    return Path(f"{os.path.realpath(path)}-wal")
 
 
 def committed_headers(log: Path) -> list[bytes] | None:

@@ -23,7 +23,6 @@ from majula.raft.messages import PREDECESSORS_MAX, Members
 from majula.raft.rows import Row, row_crc
 from majula.raft.state import Part, Snapshot, Summary, decode_part, encode_part
 from majula.raft.store import FILE, Store, read_state
-from majula.sqlite_file import log_of
 from majula.storage import sync_directory
 from majula.system import files
 
@@ -90,7 +89,7 @@ def restore(parts: Iterable[bytes], directory: Path, *, group: str, wall_clock_s
         ConfigError: there is a file already, or parts are missing or malformed. DiskFull. Nothing was changed.
     """
     path = directory / FILE
-    for old in (path, log_of(path)):  # SQLite would apply an old write-ahead log to the new file
+    for old in (path, directory / f"{FILE}-wal"):  # SQLite would apply an old write-ahead log to the new file
         if old.exists():
             raise ConfigError(f"{old} exists already: stop its node and move the whole directory away first")
     unfinished = directory / ".restore"

@@ -128,7 +128,6 @@ class StoreFile:
         self.path = path
         self.is_full = False
         """The reserve is spent; no messages may be added."""
-        self._wal = log_of(path)
         self._new = path.with_suffix(".new")
         self._reserve = path.with_suffix(".reserve")
         self._inode = 0
@@ -158,7 +157,7 @@ class StoreFile:
 
     def install(self) -> None:
         """Put the file of `building` in place."""
-        files.remove(self._wal)
+        files.remove(log_of(self.path))
         files.replace(self._new, self.path)
         sync_directory(self.path.parent)
         sync_directory(self.path.parent.parent)
@@ -166,7 +165,7 @@ class StoreFile:
     def set_aside(self, suffix: str) -> Path:
         """Give the closed file a second name. It keeps the first, because a store without a file starts empty."""
         kept = self.path.with_name(f"{self.path.name}.{suffix}")
-        for source, target in ((self.path, kept), (self._wal, log_of(kept))):
+        for source, target in ((self.path, kept), (log_of(self.path), log_of(kept))):
             if source.exists():
                 try:
                     os.link(source, target)
@@ -216,8 +215,9 @@ class StoreFile:
 
     def _set_foreign_log_aside(self, header: bytes) -> None:
         """SQLite would apply the log to this file, although it is of another one: see `lineage`."""
-        if is_foreign(self._wal, header):
-            files.replace(self._wal, self._wal.with_name(f"{self._wal.name}.foreign"))
+        log = log_of(self.path)
+        if is_foreign(log, header):
+            files.replace(log, log.with_name(f"{log.name}.foreign"))
 
     def close(self) -> None:
         """An open transaction is rolled back."""
@@ -267,7 +267,7 @@ class StoreFile:
 
     def has_space_for_its_log(self) -> bool:
         """Whether the disk could take a checkpoint of twice the present log."""
-        return 2 * self._wal.stat().st_size < self._free_bytes()
+        return 2 * log_of(self.path).stat().st_size < self._free_bytes()
 
     def thaw(self) -> None:
         assert self._open is not None

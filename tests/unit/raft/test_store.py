@@ -346,6 +346,19 @@ def test_lost_commits_in_the_write_ahead_log_are_found_also_at_the_next_start(di
                 content(damaged)
 
 
+def test_lost_commits_are_found_if_the_file_is_a_link_to_another_disk(directory: Path, tmp_path: Path) -> None:
+    member = Member(directory)
+    for number in range(20):
+        member.write(Put(f"k{number}", bytes(500)))
+    other_disk = killed(directory, tmp_path / "other_disk")
+    member.store.close()
+    (directory / FILE).unlink()
+    (directory / FILE).symlink_to(other_disk / FILE)
+    flipped(other_disk / f"{FILE}-wal", 10_000)
+    with pytest.raises(Damaged, match="the last writes are lost"):
+        content(directory)
+
+
 def test_a_write_ahead_log_without_its_file_is_not_read(directory: Path, tmp_path: Path) -> None:
     member = Member(directory)
     member.write(Put("a", b""))

@@ -70,6 +70,20 @@ def test_backup_that_finds_the_log_of_a_later_crash_is_whole(opened, copy, later
     assert Path(f"{store.path}-wal.foreign").exists()
 
 
+def test_backup_behind_a_link_that_finds_the_log_of_a_later_crash_is_whole(opened, tmp_path):
+    store = opened()
+    store.append(b"saved")
+    content = backup(store)
+    store.append(b"later")
+    kill(store)
+    target = tmp_path / "on_another_disk"
+    target.write_bytes(content)
+    Path(f"{store.path}-wal").rename(f"{target}-wal")
+    store.path.unlink()
+    store.path.symlink_to(target)
+    assert drain(store) == [b"saved"]
+
+
 def test_own_log_is_applied_after_a_crash_at_any_commit(opened):
     store, expected = opened(), 0
     for commits in range(1, 14):
