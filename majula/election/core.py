@@ -213,6 +213,7 @@ class Elections:
             raise NotFound(f"{self._node_id} cannot use the Raft group {request.backed_by!r}", group=request.group)
         self._awaited.pop(candidate.awaited, None)
         if candidate.lease is not None and candidate.lease.is_writing:  # that write may yet get the key, for nobody
+            candidate.lease.note_replaced()
             self._releases.begin(candidate, candidate.lease)
         candidate.line = request.line
         candidate.lease = self._new_lease(candidate, -inf)

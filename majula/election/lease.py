@@ -78,6 +78,7 @@ class Lease:
         self._free_at = inf  # if the key still has `_revision` then
         self._is_current = False  # the last request has succeeded
         self._has_ttl = True
+        self._is_replaced = False
         self._has_tried = bool(counter)  # to write without reading, since it is next
         self._sent: Operation | None = None
         self._sent_at = self._due = now
@@ -169,6 +170,10 @@ class Lease:
         self._free_at = -inf
         self._is_current = self._has_tried = True
 
+    def note_replaced(self) -> None:
+        """Its candidate has a new lease, whose first write looks like this one's. A duty may have come of that write."""
+        self._is_replaced = True
+
     def end(self) -> int:
         """Give up the key, when it is not in doubt. Returns its revision; 0: it was not held, nor given to this candidate."""
         revision = max(self._revision, 0) if self.counter or self._is_given else 0
@@ -217,7 +222,7 @@ class Lease:
             self._revision = key.revision
             self._free_at = now + value.overtime_ms / 1_000 if key.revision else now
         is_own_first_write = (value.holder, value.place, value.counter) == (self._holder, self._place, 0)
-        if is_own_first_write and self.is_in_doubt and not self.counter:
+        if is_own_first_write and self.is_in_doubt and not self.counter and not self._is_replaced:
             self.give(key.revision)
         counter = value.counter or key.revision  # the first write of a duty cannot know its own revision
         if value.holder != self._holder or counter != self.counter:

@@ -1,9 +1,11 @@
 """The key of a candidate that has ended: to whom it goes, and that the node does not keep it without end."""
 
 from majula.election import releases
+from majula.election.effects import Ask
 from majula.election.handover import line_now
-from majula.election.operations import Line
-from tests.simulation.election import GROUP, World
+from majula.election.operations import ElectionJoinRequest, Line, PassRequest
+from majula.raft.operations import PUT, PutRequest
+from tests.simulation.election import CALLER, GROUP, World
 from tests.unit.election.test_rules import leave, lined_up, release
 
 
@@ -38,3 +40,29 @@ def test_oldest_release_is_dropped_when_too_many_have_no_answer(monkeypatch):
         world.nodes["a"].join(name)
         leave(world, "a", name, not_begun=True)
     assert [world.nodes["a"].core.is_releasing(GROUP, name) for name in "xyz"] == [False, True, True]
+
+
+def test_write_that_a_hand_over_has_replaced_does_not_free_the_duty_that_came_of_it():
+    world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
+    elections = world.nodes["a"].core
+
+    def requests(now):
+        return [effect for effect in elections.take_effects(now) if isinstance(effect, Ask)]
+
+    def carry_out(asked, now):
+        answer, code = world.key.answer(asked.operation, asked.request)
+        elections.answered(asked.number, answer, now, code=code)
+
+    world.key.answer(PUT, PutRequest("orders", "elect/jobs", "of the former holder"))
+    for name in "xy":
+        elections.join(ElectionJoinRequest(GROUP, name, backed_by="orders"), CALLER, 0.0)
+    (replaced,) = requests(0.0)
+    elections.take_over(PassRequest(GROUP, "orders", world.key.revision, Line({"a": replaced.request.value.place})))
+    (write,) = requests(0.0)
+    carry_out(write, 0.0)
+    elections.answered(replaced.number, None, 0.0, code="unavailable")
+    while asks := requests(0.5):
+        for asked in asks:
+            carry_out(asked, 0.5)
+    assert [line.candidate for line in elections.lines() if line.token] == ["x"]
+    assert world.key.value.holder == "a/x"
