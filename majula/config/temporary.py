@@ -38,18 +38,19 @@ Sample = Callable[[Sequence[int], int], Sequence[int]]
 
 
 class TemporaryTunnel(Struct, frozen=True):
-    """A tunnel, and when it ends; inf: when it is removed or the node stops.
-
-    who, client_id: of the client that has opened it. A tunnel that does not end has no client_id, because it outlives its client.
-    is_open: false: it is only registered. started_by: who has opened the port of a registered tunnel.
-    """
+    """A tunnel, its owner, and when it ends."""
 
     rule: TunnelRule
     who: str
+    """The caller that has opened it."""
     client_id: str
+    """Of that caller. Empty for a tunnel that does not end, because it outlives its client."""
     ends_at: float
+    """inf: when it is removed or the node stops."""
     is_open: bool = True
+    """False: it is only registered."""
     started_by: str = ""
+    """The caller that has opened the port of a registered tunnel."""
 
 
 class TemporaryTunnels(Struct, frozen=True):
@@ -64,11 +65,15 @@ class TemporaryTunnels(Struct, frozen=True):
             held = msgpack.decode(data, type=dict[str, TemporaryTunnel]) if data else {}
         except DecodeError:
             held = {}  # damaged: the clients open them again
-        return cls({name: replace(one, ends_at=one.ends_at + now + _AFTER_RESTART_S) for name, one in held.items()})
+        shift_s = now + _AFTER_RESTART_S
+        return cls({name: replace(tunnel, ends_at=tunnel.ends_at + shift_s) for name, tunnel in held.items()})
 
     def stored(self) -> bytes:
         """For the file in the run directory. It stays the same while clients repeat their requests."""
-        return msgpack.encode({name: replace(one, ends_at=inf if one.ends_at == inf else 0.0) for name, one in self.held.items()})
+        timeless = {}
+        for name, held in self.held.items():
+            timeless[name] = held if held.ends_at == inf else replace(held, ends_at=0.0)
+        return msgpack.encode(timeless)
 
     @property
     def rules(self) -> tuple[TunnelRule, ...]:
@@ -138,9 +143,9 @@ class TemporaryTunnels(Struct, frozen=True):
             InvalidRequest: the address is malformed, or `tunnel.listen` does not allow it.
             Conflict: every port that it allows there has a tunnel.
         """
-        there = self.held.get(request.name)
-        if there is not None and not request.listen:
-            return (there.rule.listen,)  # a repeated request
+        former = self.held.get(request.name)
+        if former is not None and not request.listen:
+            return (former.rule.listen,)  # a repeated request
         listen = listen_address(request.listen or "0")
         wants_free = listen.endswith(":0")
         try:
@@ -156,15 +161,18 @@ class TemporaryTunnels(Struct, frozen=True):
             )
         if not wants_free:
             return (shown_address(host, port),)
-        rules = *(held.rule for held in self.held.values()), *tunnel.rules
-        addresses = (split_address(rule.listen) for rule in rules)
-        free = {port for first, last in ranges for port in range(first, last + 1)} - {
-            port for at, port in addresses if at == host
-        }
+        allowed = {port for first, last in ranges for port in range(first, last + 1)}
+        free = allowed - self._taken_ports(tunnel, host)
         if not free:
             raise Conflict(f"every port that `tunnel.listen` of this node allows at {host} has a tunnel")
         usual = [port for port in free if port >= _FIRST_FREE] or list(free)
         return tuple(shown_address(host, port) for port in sample(usual, min(_TRIED, len(usual))))
+
+    def _taken_ports(self, tunnel: Tunnel, host: str) -> set[int]:
+        """The ports that these tunnels and those of the file have at this address."""
+        rules = [held.rule for held in self.held.values()]
+        addresses = [split_address(rule.listen) for rule in (*rules, *tunnel.rules)]
+        return {port for its_host, port in addresses if its_host == host}
 
     def changed(self, request: TunnelOpenRequest, listen: str, tunnel: Tunnel, *, caller: Caller, now: float) -> TemporaryTunnels:
         """With the tunnel of this request, for its time. listen: one of `addresses`.
@@ -174,44 +182,30 @@ class TemporaryTunnels(Struct, frozen=True):
             Conflict: the name or the address belongs to another tunnel.
             LimitReached: there are too many.
         """
-        target, protocol = split_protocol(request.target, request.protocol)
-        target = local_address(target.removeprefix(":"))
-        try:
-            split_address(target)
-            node_name(request.to)
-        except ValueError as error:
-            raise InvalidRequest(str(error)) from None
-        if request.proxy_protocol and protocol == "udp":
-            raise InvalidRequest("'proxy_protocol' needs protocol: tcp")
-        name = temporary_name(request, listen)
-        rule = TunnelRule(
-            name=name,
-            listen=listen,
-            node=request.to,
-            target=target,
-            protocol=protocol,
-            proxy_protocol=request.proxy_protocol,
-        )
-        there = self.held.get(name)
-        if not _may_change(there, rule, request, caller):
+        rule = _requested_rule(request, listen)
+        name = rule.name
+        former = self.held.get(name)
+        if not _may_change(former, rule, request, caller):
             raise Conflict(f"another client has a tunnel {name}", name=name)
         others = self.without(name)
-        if request.for_s == 0:
+        if request.for_s == 0:  # the client ends its tunnel
             return others
-        if any(other.name == name for other in tunnel.rules):
+        if any(configured.name == name for configured in tunnel.rules):
             raise Conflict(f"the file of this node has a tunnel {name}", name=name)
-        there_too = [held.rule for held in others.held.values()] + [other for other in tunnel.rules if not other.at]
         # Only a request with the name of a tunnel changes where it leads.
-        is_other = there is not None and there.is_open and there.rule != rule and not request.name
-        if is_other or any(other.place == rule.place for other in there_too):
+        redirects_unnamed = not request.name and _would_redirect(former, rule)
+        if redirects_unnamed or others._is_place_taken(rule, tunnel):
             raise Conflict(f"another tunnel listens at {listen}")
         if len(others.held) >= MOST:
             raise LimitReached(f"this node has {MOST} temporary tunnels already", limit="temporary tunnels")
-        client_id, ends_at = ("", inf) if request.for_s is None else (caller.client_id, now + request.for_s)
-        # A program that starts again registers its tunnel again, which may be open.
-        is_open = request.starts or (there is not None and there.is_open and there.rule == rule)
-        started_by = there.started_by if there is not None and is_open and not request.starts else ""
-        return TemporaryTunnels({**others.held, name: TemporaryTunnel(rule, caller.who, client_id, ends_at, is_open, started_by)})
+        requested = _requested_tunnel(rule, request, former, caller, now)
+        return TemporaryTunnels({**others.held, name: requested})
+
+    def _is_place_taken(self, rule: TunnelRule, tunnel: Tunnel) -> bool:
+        """Whether one of these tunnels, or one of the file, listens where the rule would."""
+        temporary = [held.rule for held in self.held.values()]
+        configured = [other for other in tunnel.rules if not other.at]  # a rule with `at` listens at another node
+        return any(other.place == rule.place for other in (*temporary, *configured))
 
     def started(self, request: TunnelStartRequest, caller: Caller) -> tuple[TunnelRule, TemporaryTunnels]:
         """A registered tunnel, and all tunnels with its port open.
@@ -236,12 +230,56 @@ def temporary_name(request: TunnelOpenRequest, listen: str) -> str:
     return request.name or f"temporary-{listen.removeprefix(f'{LOOPBACK}:')}{'-udp' if is_udp else ''}"
 
 
-def _may_change(there: TemporaryTunnel | None, rule: TunnelRule, request: TunnelOpenRequest, caller: Caller) -> bool:
-    """A program that has restarted is another client, but may ask for the same tunnel again."""
-    if there is None:
+def _requested_rule(request: TunnelOpenRequest, listen: str) -> TunnelRule:
+    """Raises InvalidRequest: the target or the name of its node is malformed, or the options contradict each other."""
+    target, protocol = split_protocol(request.target, request.protocol)
+    target = local_address(target.removeprefix(":"))
+    try:
+        split_address(target)
+        node_name(request.to)
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None
+    if request.proxy_protocol and protocol == "udp":
+        raise InvalidRequest("'proxy_protocol' needs protocol: tcp")
+    return TunnelRule(
+        name=temporary_name(request, listen),
+        listen=listen,
+        node=request.to,
+        target=target,
+        protocol=protocol,
+        proxy_protocol=request.proxy_protocol,
+    )
+
+
+def _requested_tunnel(
+    rule: TunnelRule, request: TunnelOpenRequest, former: TemporaryTunnel | None, caller: Caller, now: float
+) -> TemporaryTunnel:
+    """The tunnel that takes the place of `former`."""
+    if request.for_s is None:
+        requested = TemporaryTunnel(rule, caller.who, client_id="", ends_at=inf)
+    else:
+        requested = TemporaryTunnel(rule, caller.who, client_id=caller.client_id, ends_at=now + request.for_s)
+    if request.starts:
+        return requested
+    # A program that starts again registers its tunnel again, which must not close its port.
+    if former is not None and former.is_open and former.rule == rule:
+        return replace(requested, started_by=former.started_by)
+    return replace(requested, is_open=False)
+
+
+def _would_redirect(former: TemporaryTunnel | None, rule: TunnelRule) -> bool:
+    return former is not None and former.is_open and former.rule != rule
+
+
+def _may_change(former: TemporaryTunnel | None, rule: TunnelRule, request: TunnelOpenRequest, caller: Caller) -> bool:
+    if former is None:
         return True
-    is_same = there.rule == rule and request.for_s != 0
-    return there.who == caller.who and (there.client_id in ("", caller.client_id) or is_same)
+    if former.who != caller.who:
+        return False
+    if former.client_id in ("", caller.client_id):
+        return True
+    # A program that has restarted is another client, but may ask for the same tunnel again.
+    return former.rule == rule and request.for_s != 0
 
 
 def _is_allowed(tunnel: Tunnel, host: str, port: int) -> bool:
