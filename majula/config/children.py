@@ -496,14 +496,24 @@ def _own_ports(config: NodeConfig) -> tuple[OwnPort, ...]:
 
 
 def _sockets(channel: Channel, config: NodeConfig) -> dict[str, tuple[str, int]]:
-    """Names and addresses. On a public node, a TCP channel on `::` has both families, unless another one has its port."""
-    if (address := listens_at(channel)) is None:
+    """The address of each listening socket of a channel, by the socket's name."""
+    configured = listens_at(channel)
+    if configured is None:
         return {}
-    host, port = address
-    taken = (listens_at(other) for other in config.channels if other is not channel and other.transport == "tcp")
-    has_both = config.public is not None and channel.transport == "tcp" and all(one is None or one[1] != port for one in taken)
-    found = [(one, port) for one in (listening_hosts(host) if has_both else (host,))]
+    host, port = configured
+    hosts = listening_hosts(host) if _may_have_both_families(channel, port, config) else (host,)
+    addresses = [(socket_host, port) for socket_host in hosts]
     if channel.name == PUBLIC_CHANNEL and channel.transport == "tcp":
-        found += [(one, joining_port + 1) for one, joining_port in former_listeners(config.public)]
-    # With the address: when it changes, the new socket is bound while the channel still uses the old one.
-    return {f"link-{channel.name}@{shown_address(*one)}" + ("/udp" if channel.protocol == "kcp" else ""): one for one in found}
+        for former_host, joining_port in former_listeners(config.public):
+            addresses.append((former_host, joining_port + 1))
+    suffix = "/udp" if channel.protocol == "kcp" else ""
+    # The name has the address: when that changes, the new socket is bound while the channel still uses the old one.
+    return {f"link-{channel.name}@{shown_address(*address)}{suffix}": address for address in addresses}
+
+
+def _may_have_both_families(channel: Channel, port: int, config: NodeConfig) -> bool:
+    """On a public node, a TCP channel on `::` listens for IPv4 too, unless another TCP channel has its port."""
+    if config.public is None or channel.transport != "tcp":
+        return False
+    addresses = (listens_at(other) for other in config.channels if other is not channel and other.transport == "tcp")
+    return all(address is None or address[1] != port for address in addresses)

@@ -294,8 +294,9 @@ def by_key(problems: tuple[str, ...], source: str, text: bytes) -> tuple[str, ..
     """
     tree = read_document(text, Problems())
     names: dict[Mark, str] = {}
-    for mark, name in _names(tree, "") if tree is not None else ():
-        names.setdefault(mark, name)
+    if tree is not None:
+        for mark, name in _names(tree, ""):
+            names.setdefault(mark, name)
     return tuple(_named(problem, source, names) for problem in problems)
 
 

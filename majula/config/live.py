@@ -427,26 +427,20 @@ class LiveConfiguration:
     def _apply(self, text: bytes, *, source: Source, who: str, at: float, is_dry: bool) -> Outcome:
         """The transaction that the module describes; with `is_dry` only its checks."""
         loaded = self._read(text)
-        certificates = unusable_certificates(loaded, self._certificate, self._awaited_certificates(loaded.config))
-        refusals = loaded.refusals or certificates or self._new_missing_files(loaded) or self._unsafe_until_restart(loaded)
+        refusals = self._refusals_of_file(loaded)
         active = self._active(loaded.config)
-        reasons = [
-            *refused_peers(self.config.raft, active.raft, self._voters_of),
-            *refused_engines(self.config, active, self._count),
-        ]
-        if (stranding := strands_members(self.config, loaded.config)) and has_members(self.config.data_dir):
-            reasons.append(stranding)
-        refusals = (*refusals, *(f"{loaded.source}:1:1: {reason}" for reason in reasons))
+        refusals += tuple(f"{loaded.source}:1:1: {reason}" for reason in self._refused_steps(loaded.config, active))
         if refusals:
             raise ConfigError(problems=refusals)
-        found = differences(_values(self._newest.config), _values(loaded.config))
+        changes = differences(_values(self._newest.config), _values(loaded.config))
         waiting = self._waiting_for_restart(loaded.config)
-        items = tuple(item_of(difference, waiting) for difference in found)
+        items = tuple(item_of(difference, waiting) for difference in changes)
         # The text may be the same while a secret that it refers to has changed.
         is_new = not is_dry and (text != self._newest.text or bool(items))
         warnings = new_warnings(self._newest, loaded) + effect_warnings(items)
         warnings += tuple(abandoned_groups(self.config, loaded.config, self._voters_of))
-        held, wanted = listening_of(self.config), listening_of(active)
+        held = listening_of(self.config)
+        wanted = listening_of(active)
         if wanted != held and (problem := self._prepare(wanted)):
             lines = problem.splitlines()
             if loaded.config.proxy != self.config.proxy:  # so that the next attempt does not fail for these
@@ -459,10 +453,30 @@ class LiveConfiguration:
                 self._newest = loaded
                 self.temporary = self.temporary.beside(self.tunnel)
         finally:
-            if wanted != held and self._newest is not loaded:
+            if wanted != held and self._newest is not loaded:  # a dry run, nothing new, or the revision was not stored
                 self._prepare(held)
         answer = ConfigChangeAnswer(self.revision, items, warnings, reachable(loaded.config), dry_run=is_dry)
         return Outcome(answer, is_new, {} if is_dry else self._activate())
+
+    def _refusals_of_file(self, loaded: LoadedConfig) -> tuple[str, ...]:
+        """The refusals of the first check that has some."""
+        certificates = unusable_certificates(loaded, self._certificate, self._awaited_certificates(loaded.config))
+        if loaded.refusals:
+            return loaded.refusals
+        if certificates:
+            return certificates
+        return self._new_missing_files(loaded) or self._unsafe_until_restart(loaded)
+
+    def _refused_steps(self, wanted: NodeConfig, active: NodeConfig) -> list[str]:
+        """Why the present configuration cannot become `wanted`. active: what would run of it."""
+        reasons = [
+            *refused_peers(self.config.raft, active.raft, self._voters_of),
+            *refused_engines(self.config, active, self._count),
+        ]
+        stranding = strands_members(self.config, wanted)
+        if stranding and has_members(self.config.data_dir):
+            reasons.append(stranding)
+        return reasons
 
     def _new_missing_files(self, loaded: LoadedConfig) -> tuple[str, ...]:
         """A start does without such a file, but a change that names one is refused."""

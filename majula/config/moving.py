@@ -46,14 +46,16 @@ def former_listeners(public: Public | None) -> tuple[tuple[str, int], ...]:
     if public is None:
         return ()
     present = [(host, public.port) for host in listening_hosts(public.listen_host)]
-    wanted = {(host, one.port) for one in public.served for host in listening_hosts(one.listen_host)}
-    found = []
+    wanted: set[tuple[str, int]] = set()
+    for served in public.served:
+        wanted.update((host, served.port) for host in listening_hosts(served.listen_host))
+    additional = []
     for host, port in sorted(wanted):
         all_hosts = "::" if ":" in host else "0.0.0.0"  # noqa: S104 - not bound to
         is_covered = host != all_hosts and (all_hosts, port) in wanted
         if not is_covered and (host, port) not in present:
-            found.append((host, port))
-    return tuple(found)
+            additional.append((host, port))
+    return tuple(additional)
 
 
 def public_channel(config: NodeConfig) -> Channel | None:

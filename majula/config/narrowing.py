@@ -17,16 +17,29 @@ from majula.config.tunnel_schema import TunnelExpose
 
 def only_withdraws(before: NodeConfig, after: NodeConfig) -> bool:
     """Whether `after` differs only by fewer exposed services, tunnels, shared folders or scopes of other nodes."""
-    tunnel = replace(after.tunnel, expose=before.tunnel.expose, rules=before.tunnel.rules)
-    mesh = replace(after.mesh, remote_policy=before.mesh.remote_policy)
+    if after == before or _with_access_of(before, after) != before:
+        return False
     return (
-        after != before
-        and replace(after, tunnel=tunnel, mesh=mesh, files=before.files) == before
-        and set(after.tunnel.rules) <= set(before.tunnel.rules)
-        and all(any(_exposes_less(old, new) for old in before.tunnel.expose) for new in after.tunnel.expose)
-        and all(any(_shares_less(old, new) for old in before.files) for new in after.files)
+        set(after.tunnel.rules) <= set(before.tunnel.rules)
+        and all(_was_exposed(entry, before) for entry in after.tunnel.expose)
+        and all(_was_shared(folder, before) for folder in after.files)
         and _allows_less(remote_policy(before) or DEFAULT, remote_policy(after) or DEFAULT)
     )
+
+
+def _with_access_of(before: NodeConfig, after: NodeConfig) -> NodeConfig:
+    """`after`, with the keys that give access set back. It equals `before` unless another key has changed."""
+    tunnel = replace(after.tunnel, expose=before.tunnel.expose, rules=before.tunnel.rules)
+    mesh = replace(after.mesh, remote_policy=before.mesh.remote_policy)
+    return replace(after, tunnel=tunnel, mesh=mesh, files=before.files)
+
+
+def _was_exposed(entry: TunnelExpose, before: NodeConfig) -> bool:
+    return any(_exposes_less(old, entry) for old in before.tunnel.expose)
+
+
+def _was_shared(folder: SharedFolder, before: NodeConfig) -> bool:
+    return any(_shares_less(old, folder) for old in before.files)
 
 
 def _exposes_less(old: TunnelExpose, new: TunnelExpose) -> bool:
@@ -49,9 +62,13 @@ def _names_fewer(old: Sequence[str], new: Sequence[str]) -> bool:
 
 def _allows_less(old: Sequence[RemoteRule], new: Sequence[RemoteRule]) -> bool:
     """Each pattern of nodes stands for the nodes that it matches."""
-    for name in {name for rule in (*old, *new) for name in rule.nodes}:
-        (was_allowed, was_denied), (allowed, denied) = _scopes(old, name), _scopes(new, name)
-        if "-*:*" not in denied and not (allowed <= was_allowed and was_denied <= denied):
+    patterns = {pattern for rule in (*old, *new) for pattern in rule.nodes}
+    for pattern in patterns:
+        was_allowed, was_denied = _scopes(old, pattern)
+        allowed, denied = _scopes(new, pattern)
+        is_shut_out = "-*:*" in denied
+        gains_nothing = allowed <= was_allowed and was_denied <= denied
+        if not (is_shut_out or gains_nothing):
             return False
     return True
 

@@ -6,7 +6,7 @@ wildcards match, and so answers for the garages that no rule names more exactly.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 
 from majula.auth.remote_policy import RemotePolicy, Rights
@@ -20,39 +20,56 @@ from majula.config.schema import NodeConfig, RemoteRule
 _USUAL_VERBS = tuple(scope.partition(":")[0] for scope in RemoteRule().allow)
 
 
-def warn_of_policy(config: NodeConfig, places: Places, found: Problems) -> None:
+def warn_of_policy(config: NodeConfig, places: Places, warnings: Problems) -> None:
     """Add a warning wherever the policy does less, or more, than it seems to."""
     if not config.mesh.remote_policy or not has_links(config):
         return
     policy = RemotePolicy(remote_policy(config))
-    ruled = [*(pattern for rule in config.mesh.remote_policy for pattern in rule.nodes), "*"]
     mark = places.mark("mesh", "remote_policy")
+    for warning in (*_slips(config), *_still_reached(config, policy), *_hidden_candidates(config, policy)):
+        warnings.add(mark, warning)
+
+
+def _slips(config: NodeConfig) -> Iterator[str]:
     for rule in config.mesh.remote_policy:
         for scope in (*parse_scopes(rule.allow), *parse_scopes(rule.deny)):
             if slip := likely_slip(scope):
-                found.add(mark, f"mesh.remote_policy: {slip}")
+                yield f"mesh.remote_policy: {slip}"
 
-    def admitted(patterns: Sequence[str]) -> list[str]:
-        nodes = dict.fromkeys(_intersection(one, other) for one in ruled for other in patterns)
-        return [node for node in nodes if node not in ("", config.node_id) and not policy.rights(node).is_shut_out]
 
+def _still_reached(config: NodeConfig, policy: RemotePolicy) -> Iterator[str]:
+    """A warning for each shared folder and exposed port that a limited node reaches."""
     entries = [("file", "files", f"the shared folder {share.path!r}", share.nodes) for share in config.files]
     for entry in config.tunnel.expose:
         ports = ", ".join(entry.ports)
         entries.append(("tunnel", "tunnel.expose", f"the exposed port {ports} of {entry.address}", entry.nodes))
     for verb, key, what, patterns in entries:
-        if limited := [node for node in admitted(patterns) if _is_limited(policy.rights(node), verb)]:
-            found.add(
-                mark,
+        admitted = _admitted(patterns, config, policy)
+        limited = [node for node in admitted if _is_limited(policy.rights(node), verb)]
+        if limited:
+            yield (
                 f"nodes that mesh.remote_policy limits ({_listed(limited)}) still reach {what}:"
-                f' if they should not, change `nodes` of that entry in `{key}`, or deny them "*:*"',
+                f' if they should not, change `nodes` of that entry in `{key}`, or deny them "*:*"'
             )
-    if hidden := [node for node in admitted(["*"]) if not policy.rights(node).grants.allows("elect", "")]:
-        found.add(
-            mark,
+
+
+def _hidden_candidates(config: NodeConfig, policy: RemotePolicy) -> Iterator[str]:
+    admitted = _admitted(["*"], config, policy)
+    hidden = [node for node in admitted if not policy.rights(node).grants.allows("elect", "")]
+    if hidden:
+        yield (
             f"mesh.remote_policy hides election candidates of other nodes ({_listed(hidden)}), so two can be on duty at once:"
-            ' allow "elect:*", or "elect:GROUP" for each group that they have in common with this node',
+            ' allow "elect:*", or "elect:GROUP" for each group that they have in common with this node'
         )
+
+
+def _admitted(patterns: Sequence[str], config: NodeConfig, policy: RemotePolicy) -> list[str]:
+    """The other nodes that match these patterns and are not shut out, as patterns that the rules tell apart."""
+    ruled = [pattern for rule in config.mesh.remote_policy for pattern in rule.nodes]
+    ruled.append("*")  # the nodes that no rule names
+    nodes = dict.fromkeys(_intersection(of_rule, pattern) for of_rule in ruled for pattern in patterns)
+    others = [node for node in nodes if node not in ("", config.node_id)]
+    return [node for node in others if not policy.rights(node).is_shut_out]
 
 
 def _is_limited(rights: Rights, verb: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from typing import Any
 
-from msgspec import NODEFAULT, inspect
+from msgspec import inspect
 
 from majula.config.keys import all_keys, structs_in, unwrapped
 from majula.config.schema import NodeConfig
@@ -169,17 +169,15 @@ def _default(field: inspect.Field, extra: dict[str, Any]) -> str:
         return str(extra["shown"])
     if field.required:
         return "**required**"
-    value = NODEFAULT if field.default is NODEFAULT else field.default
+    value = field.default
     if isinstance(value, bool):
         return f"`{str(value).lower()}`"
     if isinstance(value, int | float):
-        return (
-            shown_bytes(value)
-            if extra.get("kind") == "size"
-            else f"{shown_number(value)} s"
-            if extra.get("kind") == "duration"
-            else shown_number(value)
-        )
+        if extra.get("kind") == "size":
+            return shown_bytes(value)
+        if extra.get("kind") == "duration":
+            return f"{shown_number(value)} s"
+        return shown_number(value)
     if isinstance(value, str):
         return f"`{value}`" if value else "none"
     return "none" if value == () or field.default_factory is dict else "as below"

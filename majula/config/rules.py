@@ -356,20 +356,28 @@ def _refuse_channels(config: NodeConfig, places: Places, problems: Problems) -> 
 
 def _refuse_signaling(config: NodeConfig, places: Places, problems: Problems) -> bool:
     """As `_refuse_channels`, for a signaling server and for a node that uses one."""
-    if isinstance(config, ServerNode):
-        host, key = config.signaling.network.host, ("network", "host")
-    elif config.public is not None and not is_loopback(config.public.listen_host):
-        host, key = config.public.listen_host, ("public", "address")
-    elif open_hosts := [host for host, _ in former_listeners(config.public) if not is_loopback(host)]:
-        host, key = open_hosts[0], ("public", "former")
-    elif config.signaling_server.enabled:
-        host, key = signaling_host(config), ("signaling_server", "url")
-    else:
+    configured = _signaling_host_and_key(config)
+    if configured is None:
         return False
+    host, key = configured
     is_open = not is_loopback_host(host) and node_authentication(config) == "token"
     if is_open and not config.token:
         problems.add(places.mark(*key), f"{'.'.join(key)} {_unauthenticated(host)}")
     return is_open
+
+
+def _signaling_host_and_key(config: NodeConfig) -> tuple[str, tuple[str, str]] | None:
+    """The host at which this node serves or reaches a signaling server, and the key that names it."""
+    if isinstance(config, ServerNode):
+        return config.signaling.network.host, ("network", "host")
+    if config.public is not None and not is_loopback(config.public.listen_host):
+        return config.public.listen_host, ("public", "address")
+    for host, _ in former_listeners(config.public):
+        if not is_loopback(host):
+            return host, ("public", "former")
+    if config.signaling_server.enabled:
+        return signaling_host(config), ("signaling_server", "url")
+    return None
 
 
 def _unauthenticated(host: str) -> str:

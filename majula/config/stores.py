@@ -62,18 +62,21 @@ def _problems_of(store: Store, *, has_nats: bool) -> Iterator[tuple[str, str]]:
 def store_roles(config: NodeConfig, socket: str) -> dict[Role, msgspec.Struct]:
     """The settings of each store and of their catalog; empty without stores. socket: see `own_socket`."""
     stores = with_dead_letters(config.stores)
-    found: dict[Role, msgspec.Struct] = {
-        roles.STORES + store.name: StoreRoleSettings(
+    if not stores:
+        return {}
+    settings: dict[Role, msgspec.Struct] = {}
+    for store in stores:
+        needs_nats = store.engine == "nats" or store.forward
+        settings[roles.STORES + store.name] = StoreRoleSettings(
             store=store,
             data_dir=config.data_dir,
             socket=socket,
             message_bytes=min(entry.limits.message_bytes for entry in config.majula_servers),
             has_links=has_links(config),
-            nats=connection_settings(config.nats) if config.nats and (store.engine == "nats" or store.forward) else None,
+            nats=connection_settings(config.nats) if config.nats and needs_nats else None,
         )
-        for store in stores
-    }
-    return {**found, roles.STORE_CATALOG: CatalogSettings(stores)} if stores else {}
+    settings[roles.STORE_CATALOG] = CatalogSettings(stores)
+    return settings
 
 
 def store_names(config: NodeConfig) -> tuple[str, ...]:
