@@ -25,11 +25,7 @@ _Rule = tuple[tuple[str, ...], str]
 
 
 class Grants:
-    """The permissions of scopes. Immutable; get it by `grants_of`.
-
-    Attributes:
-        is_all: everything is permitted. Check this first where each 100 ns counts.
-    """
+    """The permissions of scopes. Immutable; get it by `grants_of`."""
 
     __slots__ = ("_allowed", "_denied", "_remembered", "is_all", "scopes")
 
@@ -38,9 +34,9 @@ class Grants:
         self._allowed = _by_verb(scope for scope in self.scopes if not scope.denies)
         self._denied = _by_verb(scope for scope in self.scopes if scope.denies)
         self._remembered: dict[tuple[str, str, bool], str] = {}
-        self.is_all = not any(self._denied.values()) and all(
-            any(not levels for levels, _ in self._allowed[verb]) for verb in VERBS
-        )
+        has_denials = any(self._denied.values())
+        self.is_all = not has_denials and all(_covers_all(self._allowed[verb]) for verb in VERBS)
+        """Everything is permitted. Check this first where each 100 ns counts."""
 
     def __repr__(self) -> str:
         return f"Grants({', '.join(map(str, self.scopes))})"
@@ -127,14 +123,19 @@ def grants_of(scopes: tuple[str, ...]) -> Grants:
     return Grants(parse_scopes(scopes))
 
 
+def _covers_all(rules: Iterable[_Rule]) -> bool:
+    return any(not levels for levels, _ in rules)  # the pattern `*` has no levels
+
+
 def _by_verb(scopes: Iterable[Scope]) -> dict[str, tuple[_Rule, ...]]:
     rules: dict[str, list[_Rule]] = {verb: [] for verb in VERBS}
     for scope in scopes:
-        for verb in VERBS if scope.verb == EVERYTHING else (scope.verb,):
+        verbs = VERBS if scope.verb == EVERYTHING else (scope.verb,)
+        for verb in verbs:
             rules[verb].append((scope.levels, str(scope)))
         if scope.denies and scope.verb == "proxy" and scope.pattern in (EVERYTHING, ">"):
             rules["serve"].append(((), str(scope)))  # a site is a proxy, and `*:*` with `-proxy:*` must not gain it
-    return {verb: tuple(found) for verb, found in rules.items()}
+    return {verb: tuple(of_verb) for verb, of_verb in rules.items()}
 
 
 ALL = grants_of(("*:*",))

@@ -77,27 +77,23 @@ class RemotePolicy:
 
     Args:
         rules: the first one with a matching pattern applies to a node. Without rules: `DEFAULT`.
-
-    Attributes:
-        audiences: all that `rights` can return.
-        limits_reading: some node may not subscribe to every topic.
     """
 
     def __init__(self, rules: Sequence[RemoteRule] = ()) -> None:
-        self._rules = [
-            (_pattern(rule.nodes), Rights(grants_of((*rule.allow, *(f"-{scope.removeprefix('-')}" for scope in rule.deny)))))
-            for rule in rules or DEFAULT
-        ]
+        rules = rules or DEFAULT
+        self._rules = [(_pattern(rule.nodes), _rights_of(rule)) for rule in rules]
         self._nothing = Rights(grants_of(()))
         self._found: dict[str, Rights] = {}
         self.audiences: list[Rights] = []
-        for rule, (_, rights) in zip(rules or DEFAULT, self._rules, strict=True):
+        """All that `rights` can return."""
+        for rule, (_, rights) in zip(rules, self._rules, strict=True):
             self.audiences.append(rights)
-            if "*" in rule.nodes:
+            if "*" in rule.nodes:  # no node gets past this rule
                 break
         else:
             self.audiences.append(self._nothing)
         self.limits_reading = not all(rights.grants.allows("subscribe", "") for rights in self.audiences)
+        """Some node may not subscribe to every topic."""
 
     def rights(self, node: str) -> Rights:
         """The rights of the clients of this node."""
@@ -114,6 +110,11 @@ class RemotePolicy:
 def is_shut_out(rules: tuple[RemoteRule, ...], node: str) -> bool:
     """Whether the rules keep another node from all shared folders and exposed ports."""
     return RemotePolicy(rules).rights(node).is_shut_out
+
+
+def _rights_of(rule: RemoteRule) -> Rights:
+    denials = [f"-{scope.removeprefix('-')}" for scope in rule.deny]
+    return Rights(grants_of((*rule.allow, *denials)))
 
 
 def _pattern(nodes: Sequence[str]) -> re.Pattern[str]:

@@ -116,16 +116,19 @@ class RetainedReaders:
     def announce(self, changes: Changes) -> Changes:
         """These changes of `node.retained` as other nodes get them, and all else that is due. Call it again while `has_more`."""
         self._due |= changes
-        found: Changes = {}
-        for key in list(islice(self._due, _PORTION if self._policy.limits_reading else None)):
+        announced: Changes = {}
+        most_keys = _PORTION if self._policy.limits_reading else None
+        for key in list(islice(self._due, most_keys)):
             value = self._due.pop(key)
             if key == HERE:
                 self._is_here = True
                 self._tell_here()
+            elif value is None or key.startswith(REMOVAL):
+                announced[key] = value
             else:
-                found[key] = value if value is None or key.startswith(REMOVAL) else self._seal(key, value)
+                announced[key] = self._seal(key, value)
         told, self._told = self._told, {}
-        return told | found
+        return told | announced
 
     @property
     def has_more(self) -> bool:
