@@ -99,11 +99,17 @@ class AddressBook:
 
     def sign(self, authority: NodeKeys, node: str, address: str, served: Sequence[str]) -> None:
         """As the authority, announce the address of its file. served: `public.former` of that file."""
-        history = [] if self.notice is None else [*self.notice.former, self.notice.address]
-        former = [one for one in dict.fromkeys(history) if one not in served] + list(served)
-        former = [one for one in former if one != address][-FORMER_ADDRESSES:]
+        history: list[str] = []
+        serial = 0
+        if self.notice is not None:
+            history = [*self.notice.former, self.notice.address]
+            serial = self.notice.serial
+        given_up = [earlier for earlier in dict.fromkeys(history) if earlier not in served]
+        former = [earlier for earlier in (*given_up, *served) if earlier != address]
+        former = former[-FORMER_ADDRESSES:]
         # The first address is no news. With the lowest serial, that of a restored authority beats no move.
-        serial = (0 if self.notice is None else self.notice.serial) + bool(former)
+        if former:
+            serial += 1
         unsigned = Notice(serial, node, address, tuple(former), "")
         self.notice = replace(unsigned, signature=authority.sign(unsigned.signed_bytes()).hex())
         self.in_file = address

@@ -242,8 +242,13 @@ class Register(msgspec.Struct, frozen=True):
 
     def without_keys(self, removed: Collection[str]) -> Register:
         """Without the members that have these keys, and without the invites that the keys have used."""
-        invites = {name: one for name, one in self.invites.items() if not any(key in removed for key in one.admitted)}
-        return replace(self, invites=invites)._without_members({name for name, one in self.members.items() if one.key in removed})
+
+        def was_used_by_removed(invite: Invite) -> bool:
+            return any(key in removed for key in invite.admitted)
+
+        invites = {name: invite for name, invite in self.invites.items() if not was_used_by_removed(invite)}
+        removed_members = {name for name, member in self.members.items() if member.key in removed}
+        return replace(self, invites=invites)._without_members(removed_members)
 
     def without_invites_for(self, node_id: str) -> Register:
         """Without the invites that name this id: a copy may lie on the machine."""
