@@ -28,7 +28,7 @@ from __future__ import annotations
 import hmac
 import struct
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from hashlib import blake2s
 from ipaddress import ip_address
 from math import inf
@@ -233,14 +233,16 @@ class Ways:
 
     def why_relayed(self, own_node: str, peer: str) -> str:
         """The reason in words; empty: it is direct."""
-        if self.way != "relayed":
-            return "" if self.way == "direct" else "the direct way has stopped answering"
+        if self.way == "direct":
+            return ""
+        if self.way == "both":
+            return "the direct way has stopped answering"
         if self._theirs is None or not self._has_searched:
             return "a direct way is being looked for"
         kinds = {own_node: self._own.nat, peer: self._theirs.nat}
-        blocked, changing, unknown = (
-            [node for node, kind in kinds.items() if kind == wanted] for wanted in ("blocked", "changing", "unknown")
-        )
+        blocked = [node for node, kind in kinds.items() if kind == "blocked"]
+        changing = [node for node, kind in kinds.items() if kind == "changing"]
+        unknown = [node for node, kind in kinds.items() if kind == "unknown"]
         silent = f"no address of {peer} answers by UDP"
         if len(blocked) == 2:
             return f"the server answers neither node by UDP: its UDP ports are closed, or those of {own_node} and {peer}"
@@ -248,8 +250,8 @@ class Ways:
             return f"UDP does not leave the network of {blocked[0]}, or does not reach the server from there"
         if unknown:
             return f"{silent}, and the kind of NAT of {' and '.join(unknown)} is not known; `majula netcheck` there says why"
-        # A node that knows its NAT names its public address first.
-        own, theirs = (candidates[0][0] if candidates else "" for candidates in (self._own.candidates, self._theirs.candidates))
+        own = _public_host(self._own.candidates)
+        theirs = _public_host(self._theirs.candidates)
         if is_ipv6(own) != is_ipv6(theirs):
             return f"{silent}, and {own_node if is_ipv6(own) else peer} knows its public address only for IPv6"
         if own == theirs:
@@ -337,17 +339,26 @@ class Ways:
         return usable(candidate, allows_loopback=self._allows_loopback)
 
 
+def _public_host(candidates: Sequence[Endpoint]) -> str:
+    """A node that knows its NAT names its public address first."""
+    return candidates[0][0] if candidates else ""
+
+
 def usable(candidate: Endpoint, *, allows_loopback: bool = False) -> Endpoint | None:
     """The candidate in its usual spelling; None: it cannot be the address of one other machine."""
+    text, port = candidate
     try:
-        found = ip_address(candidate[0])
+        address = ip_address(text)
     except ValueError:
         return None
-    host = getattr(found, "ipv4_mapped", None) or found
-    if not 0 < candidate[1] <= 65_535 or "%" in candidate[0]:
+    host = getattr(address, "ipv4_mapped", None) or address
+    has_zone = "%" in text
+    if not 0 < port <= 65_535 or has_zone:
         return None
+    if host.is_loopback:
+        return (str(host), port) if allows_loopback else None
     is_special = host.is_multicast or host.is_link_local or host.is_reserved or host.packed[0] == 0
-    return (str(host), candidate[1]) if (allows_loopback if host.is_loopback else not is_special) else None
+    return None if is_special else (str(host), port)
 
 
 def _hash(signed: bytes, key: bytes) -> bytes:
