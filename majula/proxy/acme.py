@@ -181,11 +181,14 @@ class OrderHistory(Struct, frozen=True):
         Args:
             certificate: that the order was to replace.
         """
-        own, error, unfinished = self.of(host), result.error, result.unfinished
+        own = self.of(host)
+        error = result.error
+        unfinished = result.unfinished
         # No limit of a known authority lasts longer than a week, so a longer pause is a mistake.
         until = now + (result.retry_after_s if result.retry_after_s <= _WEEK_S else _DAY_S)
         if own.unfinished and unfinished and now - unfinished.began_at > _longest_order_s(certificate, now):
-            error, unfinished = error or NOT_COMPLETED, None
+            error = error or NOT_COMPLETED
+            unfinished = None
         own = replace(own, error=error, refused_until=until, unfinished=unfinished)
         if result.pem:
             own = replace(own, issued=(*own.issued, now)[-_BURST:])

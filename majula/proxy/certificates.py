@@ -72,9 +72,10 @@ def read_certificate(chain: bytes, key: bytes, is_renewed_in_place: bool = False
     Raises:
         ValueError: the two files cannot be used.
     """
-    certificates, private = read_chain(chain), _read_key(key)
+    certificates = read_chain(chain)
+    private = _read_key(key)
     try:
-        own = next((one for one in certificates if one.public_key() == private.public_key()), None)
+        own = next((candidate for candidate in certificates if candidate.public_key() == private.public_key()), None)
         if own is None:
             raise ValueError("the key belongs to another certificate")
         alternatives = own.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -83,18 +84,19 @@ def read_certificate(chain: bytes, key: bytes, is_renewed_in_place: bool = False
     except (x509.DuplicateExtension, x509.UnsupportedGeneralNameType, UnsupportedAlgorithm) as error:
         raise ValueError(f"it is malformed: {error}") from None
     names = (*alternatives.get_values_for_type(x509.DNSName), *alternatives.get_values_for_type(x509.IPAddress))
-    content = b"".join(one.public_bytes(Encoding.PEM) for one in _upwards(own, certificates))
+    content = b"".join(link.public_bytes(Encoding.PEM) for link in _upwards(own, certificates))
     public_key = own.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     obtained = _OBTAINED.match(chain)
-    found = Certificate(
-        f"{sha256(public_key if is_renewed_in_place else content).hexdigest()[:16]}.pem",
+    digest = sha256(public_key if is_renewed_in_place else content).hexdigest()
+    certificate = Certificate(
+        f"{digest[:16]}.pem",
         tuple(str(name).lower() for name in names),
         own.not_valid_after_utc.timestamp(),
         own.not_valid_before_utc.timestamp(),
         is_renewed_in_place=is_renewed_in_place,
         obtained_at=float(obtained[1]) if obtained else 0.0,
     )
-    return found, content + private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    return certificate, content + private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
 def read_chain(data: bytes) -> list[x509.Certificate]:

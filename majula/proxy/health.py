@@ -134,8 +134,10 @@ def has_name(certificate: Mapping[str, Any], name: str) -> bool:
     Unlike Python, it compares an IP address with the host names, and accepts a wildcard that is part of a label.
     """
     names = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS"]
-    names = names or [value for part in certificate.get("subject", ()) for kind, value in part if kind == "commonName"]
-    return any(_covers(one.lower(), name) for one in names)
+    if not names:
+        subject = [attribute for part in certificate.get("subject", ()) for attribute in part]
+        names = [value for kind, value in subject if kind == "commonName"]
+    return any(_covers(certified.lower(), name) for certified in names)
 
 
 def _covers(pattern: str, name: str) -> bool:

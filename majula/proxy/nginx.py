@@ -23,12 +23,14 @@ REVISION_SOCKET: Final = "nginx.sock"
 
 
 class _Served(NamedTuple):
-    """What a host gets. closed: the names of the proxies that wait for its certificate. is_public: members come by this host."""
+    """What a host gets."""
 
     proxies: tuple[Proxy, ...]
     certificate: Certificate | None
     closed: frozenset[str]
+    """The names of the proxies that wait for its certificate."""
     is_public: bool
+    """Members come by this host."""
 
 
 def configuration(
@@ -39,8 +41,11 @@ def configuration(
     rules = request_rules(proxies, settings.trusted_networks, machine.nginx_version)
     http = [*_defaults(), *rules, *_authorities(proxies, machine)]
     public_hosts = settings.public_hosts if settings.https else ()
-    for_addresses = without_name(by_host, certificates) or (ENVELOPE if any(map(is_address, public_hosts)) else None)
-    http += [*(upstream(proxy, machine) for proxy in proxies), *_other_hosts(settings, machine, for_addresses)]
+    for_addresses = without_name(by_host, certificates)
+    if for_addresses is None and any(map(is_address, public_hosts)):
+        for_addresses = ENVELOPE
+    http += [upstream(proxy, machine) for proxy in proxies]
+    http += _other_hosts(settings, machine, for_addresses)
     if public_hosts:
         http.append(signaling_upstream(machine))
     public_sites = {host: serving_name(host, by_host) for host in public_hosts}
@@ -48,18 +53,15 @@ def configuration(
         if not site or covering(site, certificates) is None:
             http += _public_server(host, covering(host, certificates) or ENVELOPE, settings, machine)
     alike: dict[_Served, list[str]] = {}  # one server for them: nginx loads much faster
-    for host, found in sorted(by_host.items()):
+    for host, of_host in sorted(by_host.items()):
         certificate = covering(host, certificates) if settings.https else None
-        closed = frozenset(one.name for one in found if certificate is None and needs_https(one, host, settings))
-        alike.setdefault(_Served(tuple(found), certificate, closed, host in public_sites.values()), []).append(host)
+        closed: frozenset[str] = frozenset()
+        if certificate is None:
+            closed = frozenset(proxy.name for proxy in of_host if needs_https(proxy, host, settings))
+        served = _Served(tuple(of_host), certificate, closed, is_public=host in public_sites.values())
+        alike.setdefault(served, []).append(host)
     for served, hosts in alike.items():
-        own, closed = served.proxies, served.closed
-        locations: list[Directive] = []
-        for proxy in own:
-            locations += closed_locations(proxy) if proxy.name in closed else locations_of(proxy, machine.ca_file)
-        locations += host_rules(own)
-        if all(proxy.path != "/" for proxy in own):
-            locations.append(everything(404))  # without it, nginx would serve files
+        locations = _locations(served, machine)
         http += _servers(hosts, [*permit_check(machine), *locations], served, settings, machine)
     revision_server = [
         line("listen", f"unix:{machine.run_dir}/{REVISION_SOCKET}"),
@@ -78,6 +80,19 @@ def configuration(
         block("events", of=[line("worker_connections", 8_192)]),
         block("http", of=[*http, block("server", of=revision_server)]),
     ]
+
+
+def _locations(served: _Served, machine: Machine) -> list[Directive]:
+    locations: list[Directive] = []
+    for proxy in served.proxies:
+        if proxy.name in served.closed:
+            locations += closed_locations(proxy)
+        else:
+            locations += locations_of(proxy, machine.ca_file)
+    locations += host_rules(served.proxies)
+    if all(proxy.path != "/" for proxy in served.proxies):
+        locations.append(everything(404))  # without it, nginx would serve files
+    return locations
 
 
 def needs_https(proxy: Proxy, host: str, settings: ProxySettings) -> bool:
