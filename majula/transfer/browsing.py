@@ -23,7 +23,7 @@ from majula.system.folders import names_in, read_link
 from majula.transfer.folders import Tree, check_not_own, is_own, is_plain, status_of
 from majula.transfer.operations import FileLine, FilesAnswer, FilesRequest, PageLimit
 from majula.transfer.protocol import Pipe, Request, expect, put
-from majula.transfer.settings import JOURNAL, PARTIAL, Names, Place, TransferSettings, shown
+from majula.transfer.settings import JOURNAL, PARTIAL, Names, Place, Share, TransferSettings, shown
 
 _PAGE_BYTES: Final = 512 << 10
 _SECONDS: Final = range(-62_135_596_800, 253_402_300_800)  # the years 1 to 9999, which RFC 3339 can name
@@ -88,27 +88,36 @@ def _shares(settings: TransferSettings, node: str, resolve: Callable[[Place], Pl
     """In the order of `files`, without those that serve nothing."""
     shares = settings.shares_of(node)
     paths = list(dict.fromkeys(b"/" + b"/".join(share.names) for share in shares))
-    for path in paths[paths.index(after) + 1 :] if after in paths else paths:
+    if after in paths:
+        paths = paths[paths.index(after) + 1 :]
+    for path in paths:
         try:
             place = resolve(settings.place(os.fsdecode(path), node=node, is_target=False))
-            found = os.stat(place.root)
+            status = os.stat(place.root)
         except (InvalidRequest, OSError):
             continue
-        may_write = any(share.write and (path + b"/").startswith(b"/".join((b"", *share.names, b""))) for share in shares)
-        yield path, FileLine(_text(path), "share", 0, stat.S_IMODE(found.st_mode), _modified(found), write=may_write)
+        may_write = any(share.write and _lies_in(path, share) for share in shares)
+        yield path, FileLine(_text(path), "share", 0, stat.S_IMODE(status.st_mode), _modified(status), write=may_write)
+
+
+def _lies_in(path: bytes, share: Share) -> bool:
+    """Whether the path is that of the share, or below it."""
+    with_slashes = b"/".join((b"", *share.names, b""))
+    return (path + b"/").startswith(with_slashes)
 
 
 def _contents(tree: Tree, place: Place, after: bytes) -> _Lines:
     """Of a folder, by name. Anything else is its own only line."""
     check_not_own(place, place.names, None)  # first: whether it exists is not told either
-    found = tree.status(place.names)
-    check_not_own(place, place.names, found)
-    if found is None:
+    status = tree.status(place.names)
+    check_not_own(place, place.names, status)
+    if status is None:
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), shown(place.names))
-    is_folder = stat.S_ISDIR(found.st_mode)
+    is_folder = stat.S_ISDIR(status.st_mode)
     parent = place.names if is_folder else place.names[:-1]
     folder = tree.folder(parent)
-    for name in _names_after(folder, after) if is_folder else place.names[-1:]:
+    names = _names_after(folder, after) if is_folder else place.names[-1:]
+    for name in names:
         if line := _line(place, folder, (*parent, name)):
             yield name, line
 

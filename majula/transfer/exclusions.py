@@ -79,7 +79,8 @@ class Exclusions:
         is_anchored = pattern.startswith(("/", "./"))
         text = pattern.removesuffix("/***").removeprefix("./").strip("/")
         if text.startswith("**/"):
-            text, is_anchored = text[3:], False
+            text = text.removeprefix("**/")
+            is_anchored = False
         if not text:
             return
         if is_anchored:
@@ -87,10 +88,12 @@ class Exclusions:
         else:
             self._floating |= 1 << self._length
         has_wildcard = any(character in text for character in "*?[")  # without one, a backslash is an ordinary character
-        for token in _TOKEN.findall(text) if has_wildcard else text:
+        tokens = _TOKEN.findall(text) if has_wildcard else list(text)
+        for token in tokens:
             if token.startswith("*"):
                 self._stars |= 1 << self._length
-            if token[0] in "*?" or (token[0] == "[" and len(token) > 1):
+            is_set = token[0] == "[" and len(token) > 1  # a bracket that is not closed is an ordinary character
+            if token[0] in "*?" or is_set:
                 self._wildcards[token] |= 1 << self._length
             else:
                 self._literals[token[-1]].append(self._length)

@@ -99,8 +99,10 @@ class Job(Struct):
         return place
 
     def enter(self, state: State, error: MajulaError | None = None) -> None:
-        self.state, self.bytes_per_s = state, 0.0
-        self.error, self.code = (error.message, error.code) if error else ("", "")
+        self.state = state
+        self.bytes_per_s = 0.0
+        self.error = error.message if error else ""
+        self.code = error.code if error else ""
 
     def attempt_finished(self) -> None:
         """The state becomes `done`, or `failed` if the copy lacks something: no program may take that for success."""

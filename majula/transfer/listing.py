@@ -71,8 +71,10 @@ class Listing:
     def beyond_files(self) -> list[Entry]:
         """The links, and the folders with no file below them: a receiver of d0238aa gets neither."""
         parents = {entry.names[:-1] for entry in self.files}
-        made = {names[:level] for names in parents for level in range(len(names) + 1)}
-        return [entry for entry in self.others[1:] if entry.names not in made]
+        above_files: set[tuple[bytes, ...]] = set()
+        for names in parents:
+            above_files.update(names[:level] for level in range(len(names) + 1))
+        return [entry for entry in self.others[1:] if entry.names not in above_files]
 
     def _walk(self, top: os.stat_result) -> None:
         waiting = [(self._source.names, top)]

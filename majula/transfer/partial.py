@@ -65,18 +65,23 @@ def remove(folder: int, *names: bytes) -> None:
 def recover(folder: int, name: bytes, origin: bytes, entry: Entry) -> int:
     """How many bytes of an earlier attempt are good. Both files are cut to that."""
     with contextlib.ExitStack() as stack:
+        data_name, journal_name = hidden_names(name)
         try:
-            data, journal = [stack.enter_context(closing(open_plain(folder, one, os.O_RDWR))) for one in hidden_names(name)]
+            data = stack.enter_context(closing(open_plain(folder, data_name, os.O_RDWR)))
+            journal = stack.enter_context(closing(open_plain(folder, journal_name, os.O_RDWR)))
         except (FileNotFoundError, PermissionError):  # the latter: it already had the mode of a read-only target
-            remove(folder, *hidden_names(name))
+            remove(folder, data_name, journal_name)
             return 0
         blocks, journal_end, unsynced = _read_journal(journal, _head(origin, entry))
         if os.fstat(data).st_size < min(blocks * BLOCK_BYTES, entry.size):
-            blocks, journal_end, unsynced = 0, 0, []
+            # The journal names blocks that the file lacks, so none of it counts.
+            blocks = journal_end = 0
+            unsynced = []
         for digest, end in unsynced:
             if _digest_at(data, blocks * BLOCK_BYTES, entry.size) != digest:
                 break
-            blocks, journal_end = blocks + 1, end
+            blocks += 1
+            journal_end = end
         offset = min(blocks * BLOCK_BYTES, entry.size)
         set_size(journal, journal_end)
         set_size(data, offset)

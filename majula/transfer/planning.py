@@ -29,27 +29,27 @@ _BATCH_FOLDERS: Final = 32
 
 
 class Step(Struct, gc=False):
-    """One entry at the target. names: from the root. found: what is there. offset: bytes that need not be sent; `SKIP`: it is
-    there, apart from mode and time. is_same: the content is there, but cannot get its mode in place."""
+    """One entry at the target."""
 
     entry: Entry
     names: Names
+    """From the root."""
     found: os.stat_result | None
+    """What the target has under this name."""
     offset: int = 0
+    """Bytes that need not be sent. `SKIP`: it is there, apart from mode and time."""
     is_same: bool = False
+    """The content is there, but cannot get its mode in place."""
 
 
 class Plan:
-    """The steps of one attempt. A folder comes before all that is in it.
-
-    Attributes:
-        is_exact: modes are copied exactly.
-    """
+    """The steps of one attempt. A folder comes before all that is in it."""
 
     def __init__(self, tree: Tree, place: Place, top: Names, offer: Offer, *, request: Request, progress: Progress) -> None:
         self.tree, self.place, self.top, self.offer, self.request, self.progress = tree, place, top, offer, request, progress
         self.options = request.options or Options()
         self.is_exact = self.options.perms and offer.version >= VERSION
+        """Modes are copied exactly."""
         self.folders: list[Step] = []
         self.files: list[Step] = []
         self.links: list[Step] = []
@@ -173,14 +173,12 @@ class Plan:
         Args:
             on_disk: count as the disk does, where holes take no room; else as `limit_bytes` does.
         """
-        peak = grown = LEAST_BYTES * sum(step.found is None for step in (*self.folders, *self.links))
+        created = [step for step in (*self.folders, *self.links) if step.found is None]
+        peak = grown = LEAST_BYTES * len(created)
         for batch in batches:
-            for step in batch:
-                whole = max(step.entry.size - step.entry.hole_bytes * on_disk, LEAST_BYTES)
-                grown += min(whole, max(step.entry.size, LEAST_BYTES) - step.offset)
+            grown += sum(_added_bytes(step, on_disk=on_disk) for step in batch)
             peak = max(peak, grown)
-            for found in (step.found for step in batch if step.found is not None):
-                grown -= stored_bytes(found) * (found.st_nlink == 1) if on_disk else max(found.st_size, LEAST_BYTES)
+            grown -= sum(_freed_bytes(step.found, on_disk=on_disk) for step in batch if step.found is not None)
         return peak
 
     def _look(self, step: Step) -> bool:
@@ -240,25 +238,44 @@ class Plan:
         self.links.append(step)
 
     def _add_file(self, step: Step) -> None:
-        entry, names, found, request = step.entry, step.names, step.found, self.request
+        entry = step.entry
+        existing = step.found
+        request = self.request
         if self.is_exact and entry.mode != exact_mode(entry):
             self.progress.leave_out(self.offer.path_of(entry), "setuid and setgid of a file are never copied", is_error=False)
         # A resumed transfer may have broken off between its last rename and `Done`.
         may_skip = self.offer.is_folder or request.is_resumed or (self.is_exact and not request.overwrite)
-        if found is not None and may_skip and is_copy(found, entry):
+        if existing is not None and may_skip and is_copy(existing, entry):
             # A new mode would also be that of the file's other names, which may lie outside the share.
-            step.is_same = self.needs_mode(step) and found.st_nlink > 1 and not self.place.is_trusted
+            step.is_same = self.needs_mode(step) and existing.st_nlink > 1 and not self.place.is_trusted
             step.offset = 0 if step.is_same else SKIP
         elif not self._may_replace(step):
             return
-        may_have_begun = (entry.size > BLOCK_BYTES or request.is_resumed) and names[:-1] not in self._missing
-        if step.offset != SKIP and may_have_begun and not self.options.dry_run and self.tree.status(names[:-1]):
+        parent, name = step.names[:-1], step.names[-1]
+        may_have_begun = (entry.size > BLOCK_BYTES or request.is_resumed) and parent not in self._missing
+        if step.offset != SKIP and may_have_begun and not self.options.dry_run and self.tree.status(parent):
             try:
-                step.offset = recover(self.tree.folder(names[:-1]), names[-1], self.offer.origin, entry)
+                step.offset = recover(self.tree.folder(parent), name, self.offer.origin, entry)
             except (OSError, InvalidRequest) as error:
                 self.give_up(step, error)
                 return
         self.files.append(step)
+
+
+def _added_bytes(step: Step, *, on_disk: bool) -> int:
+    """The room that a file takes beyond what an earlier attempt has written."""
+    size = step.entry.size
+    data_bytes = size - step.entry.hole_bytes if on_disk else size
+    whole_bytes = max(data_bytes, LEAST_BYTES)
+    unwritten_bytes = max(size, LEAST_BYTES) - step.offset
+    return min(whole_bytes, unwritten_bytes)
+
+
+def _freed_bytes(replaced: os.stat_result, *, on_disk: bool) -> int:
+    if not on_disk:
+        return max(replaced.st_size, LEAST_BYTES)
+    is_only_name = replaced.st_nlink == 1  # else its other names keep the blocks
+    return stored_bytes(replaced) if is_only_name else 0
 
 
 def _check_kind(step: Step, found: os.stat_result) -> None:

@@ -87,10 +87,14 @@ def _agree(plan: Plan) -> None:
 
 
 def _receive_files(pipe: Pipe, plan: Plan, writer: Writer, files: list[Entry], batches: list[list[Step]]) -> None:
-    batches = [[step for step in batch if not plan.is_in_omitted_folder(step)] for batch in batches]
-    offsets = {step.entry.path: step.offset for batch in batches for step in batch}
+    wanted: list[list[Step]] = []
+    offsets: dict[bytes, int] = {}
+    for batch in batches:
+        steps = [step for step in batch if not plan.is_in_omitted_folder(step)]
+        wanted.append(steps)
+        offsets.update((step.entry.path, step.offset) for step in steps)
     put(pipe, Wanted([offsets.get(entry.path, SKIP) for entry in files], VERSION))
-    writer.receive(pipe, batches)
+    writer.receive(pipe, wanted)
 
 
 def _read_offer(pipe: Pipe, progress: Progress) -> tuple[Offer, list[Entry], list[Entry]]:
@@ -182,20 +186,35 @@ def _fitting_batches(plan: Plan, owner: str, targets: Targets | None) -> list[li
 
 
 def _check_room(plan: Plan, batches: list[list[Step]], owner: str, targets: Targets | None) -> None:
-    tree, limit_bytes = plan.tree, plan.place.limit_bytes
-
-    def measure_room() -> int:
-        return limit_bytes - sum(
-            LEAST_BYTES if stat.S_ISDIR(found.st_mode) else max(found.st_size, LEAST_BYTES) for _, found in tree.walk(())
-        )
-
-    if limit_bytes:
-        needed = plan.peak_bytes(batches, on_disk=False)
-        if targets is not None:
-            total = plan.peak_bytes([[step for batch in batches for step in batch]], on_disk=False)
-            targets.reserve(owner, needed, measure_room, total_bytes=total)
-        elif needed > (room := max(0, measure_room())):
-            raise DiskFull(f"{needed:,} bytes are needed, and limit_bytes of the target leaves {room:,}")
+    """Raises DiskFull unless the copy fits within `limit_bytes` of the target, and on its disk."""
+    if plan.place.limit_bytes:
+        _check_limit(plan, batches, owner, targets)
     needed = plan.peak_bytes(batches, on_disk=True)
-    if needed > (free := tree.free_bytes(plan.top if plan.offer.is_folder else plan.top[:-1])):
+    folder = plan.top if plan.offer.is_folder else plan.top[:-1]
+    free = plan.tree.free_bytes(folder)
+    if needed > free:
         raise DiskFull(f"{needed:,} bytes are needed, and the disk of the target leaves {free:,}")
+
+
+def _check_limit(plan: Plan, batches: list[list[Step]], owner: str, targets: Targets | None) -> None:
+    def measure_room() -> int:
+        return plan.place.limit_bytes - _used_bytes(plan.tree)
+
+    needed = plan.peak_bytes(batches, on_disk=False)
+    if targets is not None:
+        # In a single batch, no replaced file is freed before the end. So its peak is all that is written.
+        all_steps = [step for batch in batches for step in batch]
+        total = plan.peak_bytes([all_steps], on_disk=False)
+        targets.reserve(owner, needed, measure_room, total_bytes=total)
+        return
+    room = max(0, measure_room())
+    if needed > room:
+        raise DiskFull(f"{needed:,} bytes are needed, and limit_bytes of the target leaves {room:,}")
+
+
+def _used_bytes(tree: Tree) -> int:
+    """What counts against `limit_bytes`."""
+    used = 0
+    for _, status in tree.walk(()):
+        used += LEAST_BYTES if stat.S_ISDIR(status.st_mode) else max(status.st_size, LEAST_BYTES)
+    return used

@@ -81,7 +81,9 @@ class TransferSettings(Struct, frozen=True, kw_only=True):
 
     def shares_of(self, node: str) -> list[Share]:
         """The entries that name a node; empty: a client of this node."""
-        return [share for share in self.shares if not node or any(fnmatchcase(node, pattern) for pattern in share.nodes)]
+        if not node:
+            return list(self.shares)
+        return [share for share in self.shares if any(fnmatchcase(node, pattern) for pattern in share.nodes)]
 
     def place(self, path: str, *, node: str, is_target: bool) -> Place:
         """Where a path leads. Entries of `files` add up; the innermost sets the limit.

@@ -176,16 +176,21 @@ class Targets:
         Args:
             passed_s: by the monotonic clock since the last call, or since the start.
         """
-        before, self._idle = self._idle or self._stored_idle(), {}
+        before = self._idle or self._stored_idle()
+        self._idle = {}
         for note in self._notes.glob("*"):
             with contextlib.suppress(MajulaError, OSError):  # it is in use; the next call tries again
-                modified_ns, known = note.stat().st_mtime_ns, before.get(note.name)
-                if note.name not in self._claims:
-                    idle_s = known.idle_s + passed_s if known and known.modified_ns == modified_ns else 0.0
-                    self._idle[note.name] = _Idle(modified_ns, idle_s)
-                    if idle_s >= age_s:
-                        self.discard(note.name)
-                        del self._idle[note.name]
+                modified_ns = note.stat().st_mtime_ns
+                if note.name in self._claims:
+                    continue
+                known = before.get(note.name)
+                idle_s = 0.0
+                if known is not None and known.modified_ns == modified_ns:
+                    idle_s = known.idle_s + passed_s
+                self._idle[note.name] = _Idle(modified_ns, idle_s)
+                if idle_s >= age_s:
+                    self.discard(note.name)
+                    del self._idle[note.name]
         with contextlib.suppress(OSError):  # then a restart delays the removal
             if self._idle:
                 write_file(self._idle_file, msgspec.msgpack.encode(self._idle))
