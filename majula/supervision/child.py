@@ -16,7 +16,7 @@ _REPEATED_WITHIN_S = 600.0
 
 
 class Child:
-    """One child. timer_at: the deadline of its present state."""
+    """One child."""
 
     def __init__(self, spec: ChildSpec, position: int, budget: RestartBudget) -> None:
         self.spec = spec
@@ -24,7 +24,7 @@ class Child:
         self.budget = budget
         self.state: RoleState = "waiting"
         self.is_due = True  # waiting or quarantined, and may start now
-        self.timer_at = inf
+        self.timer_at = inf  # the deadline of its present state
         self.incarnation = 0
         self.address: Address = ""
         self.pid = 0
@@ -55,20 +55,31 @@ class Child:
         if self.incarnation:
             self.restarts += 1
         self.incarnation = incarnation
-        self.state, self.timer_at = "starting", now + self.spec.start_s
-        self.verdict, self.missed, self.asked = "", 0, False
+        self.state = "starting"
+        self.timer_at = now + self.spec.start_s
+        self.verdict = ""
+        self.missed = 0
+        self.asked = False
 
     def set_ready(self, pid: int, now: float) -> None:
         """Its `on_start` has returned."""
-        self.state, self.timer_at, self.settled = "running", inf, True
+        self.state = "running"
+        self.timer_at = inf
+        self.settled = True
         self.pid = pid or self.pid
         self.ready_at = self.heard_at = now
-        self.missed, self.asked = 0, False
+        self.missed = 0
+        self.asked = False
 
     def set_ended(self) -> None:
         """Its process is gone; the supervisor sets the next state."""
-        self.address, self.pid, self.verdict, self.draining = "", 0, "", False
-        self.statistics, self.queues, self.findings = {}, {}, ()
+        self.address = ""
+        self.pid = 0
+        self.verdict = ""
+        self.draining = False
+        self.statistics = {}
+        self.queues = {}
+        self.findings = ()
         self.timer_at = inf
 
     def status(self, now: float) -> ChildStatus:

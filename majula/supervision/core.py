@@ -231,14 +231,17 @@ class SupervisorCore:
     def _replace_spec(self, child: Child, spec: ChildSpec, now: float) -> None:
         """Restart the child if the version of its spec has changed. Other changes reach a running child as settings."""
         must_restart = child.is_leaving or spec.version != child.spec.version
-        child.spec, child.is_leaving = spec, False
+        child.spec = spec
+        child.is_leaving = False
         if not must_restart:
             return
         child.budget = RestartBudget(self._settings.budget)
         if child.state in ("starting", "running"):
             self._stop(child, now)
         elif not child.is_alive:
-            child.state, child.is_due, child.timer_at = "waiting", True, inf
+            child.state = "waiting"
+            child.is_due = True
+            child.timer_at = inf
 
     def _stop(self, child: Child, now: float) -> None:
         child.state, child.timer_at, child.draining = "stopping", now + child.spec.shutdown_s, False
@@ -259,14 +262,19 @@ class SupervisorCore:
     def _on_answered(self, event: ChildAnswered, now: float) -> None:
         child = self._children.get(event.role)
         if child is not None and child.state in ("starting", "running"):
-            child.missed, child.asked, child.heard_at = 0, False, now
-            child.statistics, child.queues, child.findings = event.statistics, event.queues, event.findings
+            child.missed = 0
+            child.asked = False
+            child.heard_at = now
+            child.statistics = event.statistics
+            child.queues = event.queues
+            child.findings = event.findings
 
     def _on_exited(self, event: ChildExited, now: float) -> None:
         child = self._children.get(event.role)
         if child is None or child.incarnation != event.incarnation or not child.is_alive:
             return
-        was, pid = child.state, child.pid
+        former_state = child.state
+        pid = child.pid
         reason = child.verdict or event.reason
         is_bystander = event.is_bystander and not child.verdict
         child.set_ended()
@@ -276,21 +284,24 @@ class SupervisorCore:
             self._report("child.stopped", child, pid=pid, reason=reason)
             self._forget(child)
             return
-        if was == "stopping":
+        if former_state == "stopping":
             self._report("child.stopped", child, pid=pid, reason=reason)
             # Stopped because of a sibling: it restarts too, unless it is temporary.
             comes_back = self._mode == "running" and child.spec.restart != "temporary"
-            child.state, child.is_due = ("waiting", True) if comes_back else ("stopped", False)
+            child.state = "waiting" if comes_back else "stopped"
+            child.is_due = comes_back
             return
         child.deaths.appendleft((now, reason, child.incarnation))
-        self._report("child.start_failed" if was == "starting" else "child.died", child, pid=pid, reason=reason)
+        self._report("child.start_failed" if former_state == "starting" else "child.died", child, pid=pid, reason=reason)
         if self._mode != "running":
             child.state = "stopped"
         elif child.spec.restart == "temporary" or (child.spec.restart == "transient" and event.normal):
-            child.state, child.settled = "stopped", True
+            child.state = "stopped"
+            child.settled = True
         elif is_bystander:
             # Only the budget of the sibling counts, so that it goes into quarantine and does not take a vital child with it.
-            child.state, child.is_due = "waiting", True
+            child.state = "waiting"
+            child.is_due = True
             self._report("child.restarting", child, reason=reason, in_s=0.0)
         else:
             self._restart(child, reason, now)
@@ -322,9 +333,13 @@ class SupervisorCore:
             return
         self._mode = "draining"
         self._drain_until = now + deadline_s + DRAIN_ALLOWANCE_S
-        varying, children = self._settings.varying, list(self._children.values())
-        self._to_drain = [[child for child in children if roles.kind_of(child.spec.role) == kind] for kind in reversed(varying)]
-        self._drain([child for child in children if roles.kind_of(child.spec.role) not in varying], deadline_s)
+        varying = self._settings.varying
+        self._to_drain = [self._children_of_kind(kind) for kind in reversed(varying)]
+        fixed = [child for child in self._children.values() if roles.kind_of(child.spec.role) not in varying]
+        self._drain(fixed, deadline_s)
+
+    def _children_of_kind(self, kind: str) -> list[Child]:
+        return [child for child in self._children.values() if roles.kind_of(child.spec.role) == kind]
 
     def _drain(self, children: list[Child], deadline_s: float) -> None:
         for child in children:
@@ -429,9 +444,12 @@ class SupervisorCore:
 
     def _quarantine(self, child: Child, reason: str, now: float) -> None:
         retry_s = self._settings.budget.retry_s
-        child.state, child.settled = "quarantined", True
-        child.is_due, child.timer_at = False, now + retry_s
-        child.address, child.pid = "", 0
+        child.state = "quarantined"
+        child.settled = True
+        child.is_due = False
+        child.timer_at = now + retry_s
+        child.address = ""
+        child.pid = 0
         if self._registry.remove(child.spec.role):
             self._registry_changed = True
         self._report("child.quarantined", child, reason=reason, in_s=retry_s)
