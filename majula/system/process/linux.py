@@ -143,9 +143,12 @@ def container_bytes(root: Path = Path("/")) -> int:
         place, _, kind = mount.partition(" - ")
         _, _, _, part, point, *_ = place.split(" ")
         file = {"cgroup2": "memory.max", "cgroup": "memory.limit_in_bytes"}.get(kind.split(" ")[0])
-        for group in groups if file is not None else ():
+        if file is None:
+            continue
+        wanted_controllers = "" if file == "memory.max" else "memory"  # the line of version 2 names none (cgroups(7))
+        for group in groups:
             _, controllers, path = group.split(":", 2)
-            if controllers != ("" if file == "memory.max" else "memory"):
+            if controllers != wanted_controllers:
                 continue
             top = root / point.lstrip("/")
             # Within a container, the path may begin above what is mounted: then the mount itself is the process's group.
@@ -153,7 +156,7 @@ def container_bytes(root: Path = Path("/")) -> int:
             levels = [top] if inner.startswith("..") else [top / inner, *(top / inner).parents]
             for level in levels:
                 with suppress(OSError, ValueError):  # not there, or "max"
-                    limits.append(int((level / str(file)).read_text()))
+                    limits.append(int((level / file).read_text()))
     return min((limit for limit in limits if limit < _NO_LIMIT_BYTES), default=0)
 
 
@@ -191,8 +194,10 @@ def wipe_variables(names: Collection[str]) -> None:
     wanted = set(map(os.fsencode, names))
     fields = _stat()
     start, end = int(fields[_ENVIRONMENT_START]), int(fields[_ENVIRONMENT_END])
+    if not start:
+        return
     at = start
-    for entry in ctypes.string_at(start, end - start).split(b"\0") if start else ():
+    for entry in ctypes.string_at(start, end - start).split(b"\0"):
         if entry.partition(b"=")[0] in wanted:
             ctypes.memset(at, 0, len(entry))
         at += len(entry) + 1
