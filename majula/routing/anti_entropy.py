@@ -184,7 +184,8 @@ class Session:
         """There is a new announcement in this stream. Send it if the neighbour lacks it."""
         if not self.is_begun:
             return
-        theirs, held = self.peer_has.get(key, NOWHERE), self._origins.position(key)
+        theirs = self.peer_has.get(key, NOWHERE)
+        held = self._origins.position(key)
         if theirs < held:
             self._push(key)
         elif theirs[0] > held[0]:
@@ -193,7 +194,12 @@ class Session:
         else:
             return
         self.is_urgent |= is_urgent
-        pause_s = 0.0 if is_urgent else COALESCE_LOAD_S if key[1] == LOAD else COALESCE_S
+        if is_urgent:
+            pause_s = 0.0
+        elif key[1] == LOAD:
+            pause_s = COALESCE_LOAD_S
+        else:
+            pause_s = COALESCE_S
         self._push_at = min(self._push_at, now + pause_s)
 
     def retract(self, key: Key, now: float) -> None:
@@ -379,8 +385,10 @@ class Session:
         self._push_at = min(self._push_at, now)
 
     def _take_acks(self) -> tuple[int, ...]:
-        acks, self._acks = tuple(self._acks), []
-        self._ack_at, self._unacknowledged_bytes = inf, 0
+        acks = tuple(self._acks)
+        self._acks = []
+        self._ack_at = inf
+        self._unacknowledged_bytes = 0
         return acks
 
     def _batch(self, now: float) -> bytes | None:

@@ -372,19 +372,26 @@ class Neighbours:
 
     def _wanted(self, known: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
         listed = self._listed if self._auto_connect != "none" else {}
-        wanted = {peer: addresses or known.get(peer) or BY_SERVER for peer, addresses in listed.items()}
+        wanted: dict[str, tuple[str, ...]] = {}
+        for peer, configured in listed.items():
+            addresses = configured or known.get(peer)
+            wanted[peer] = addresses if addresses else BY_SERVER
         if self._auto_connect == "all":
             wanted |= {peer: addresses for peer, addresses in known.items() if addresses and peer not in wanted}
             wanted |= dict.fromkeys(self.at_server - wanted.keys(), BY_SERVER)
         elif self._auto_connect == "traffic":
             wanted |= dict.fromkeys(self._sent_at.keys() - wanted.keys(), BY_SERVER)
         if self._auto_connect in ("all", "traffic"):
-            wanted |= dict.fromkeys(self._located - {peer for peer in listed if listed[peer]}, BY_SERVER)
+            with_addresses = {peer for peer, configured in listed.items() if configured}
+            wanted |= dict.fromkeys(self._located - with_addresses, BY_SERVER)
         wanted |= dict.fromkeys(self.requested | self._kept_by_server(listed), BY_SERVER)
         if self._needs_fallback():
             wanted[self.public_node] = BY_SERVER
-        running = self._roles.keys() - (() if self.has_signaling else (roles.SIGNALING_LINK,))
-        return {peer: found for peer, found in sorted(wanted.items()) if _dialer(found) in running and peer != self._node_id}
+        wanted.pop(self._node_id, None)
+        running = set(self._roles)
+        if not self.has_signaling:
+            running.discard(roles.SIGNALING_LINK)
+        return {peer: addresses for peer, addresses in sorted(wanted.items()) if _dialer(addresses) in running}
 
     def _kept_by_server(self, listed: Mapping[str, tuple[str, ...]]) -> set[str]:
         """Nodes whose last link came about through the server are dialed there again: the addresses that they announce may lie

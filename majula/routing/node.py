@@ -376,11 +376,13 @@ class RouterCore:
         self._effects += self.announcer.announce_state(self.reach.rows.keys(), now, is_mesh_known=self._is_mesh_known)
         if self._is_mesh_known:
             admitted, pings = self._claimants.step(now)
-            self._effects += [SendToRole(one.role, link.Verdict(one.claim.number, False)) for one in admitted]
+            for claimant in admitted:
+                self._effects.append(SendToRole(claimant.role, link.Verdict(claimant.claim.number, False)))
             for node, number in pings:
                 self._send(node, Ping(number))
         for peer, body in self.flooding.take_messages(now):
-            connection, session = self.neighbours.get(peer), self.flooding.session(peer)
+            connection = self.neighbours.get(peer)
+            session = self.flooding.session(peer)
             if connection is not None and session is not None:
                 message = link.Transmit(peer, connection.up.connection, body, is_routine=not session.is_urgent)
                 session.is_urgent = False
