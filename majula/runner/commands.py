@@ -60,7 +60,7 @@ def init(arguments: list[str]) -> int:
     The file contains the node's name and an absolute data directory beside the file, so neither depends on the working directory.
     """
     names = [word for word in arguments if not word.startswith("--")]
-    options = {name: value for name, _, value in (word.partition("=") for word in arguments if word.startswith("--"))}
+    options = _options([word for word in arguments if word.startswith("--")])
     port = options.get("--port", "18080")
     if len(names) != 1 or not options.keys() <= {"--force", "--port", "--node-id"} or not port.isdecimal():
         raise NodeExit(USAGE, "usage: python -m majula.runner init FILE [--force] [--port=PORT] [--node-id=ID]")
@@ -134,13 +134,15 @@ def archive(arguments: list[str]) -> int:
 def restore(arguments: list[str]) -> int:
     """`restore GROUP SOURCE CONFIG [--above=REVISION] [--from-group=NAME]`: found a Raft group anew from a backup, or from the
     directory of a stopped member."""
-    options = {name: value for name, _, value in (word.partition("=") for word in arguments[3:])}
+    options = _options(arguments[3:])
     if len(arguments) < 3 or not options.keys() <= {"--above", "--from-group"} or not options.get("--above", "0").isdecimal():
         raise NodeExit(USAGE, "usage: python -m majula.runner restore GROUP SOURCE CONFIG [--above=REVISION] [--from-group=NAME]")
     above = int(options["--above"]) if "--above" in options else None
     from majula.raft.restore import read_member, restore  # noqa: PLC0415 - only this command needs SQLite
 
-    name, source, config = arguments[0], Path(arguments[1]), load_node_config(Path(arguments[2])).config
+    name = arguments[0]
+    source = Path(arguments[1])
+    config = load_node_config(Path(arguments[2])).config
     group = next((raft for raft in config.raft if raft.group == name), None)
     if group is None:
         raise NodeExit(USAGE, f"{arguments[2]} has no Raft group {name!r}")
@@ -163,6 +165,15 @@ def restore(arguments: list[str]) -> int:
     print(f"restored {name!r} to {target}: {summary.rows} keys, revision {summary.revision}; now start all its nodes")
     print(f"the group begins when {', '.join(group.peers)} run with these `peers`, and none has files of the former group")
     return OK
+
+
+def _options(words: list[str]) -> dict[str, str]:
+    """The value of each `--name=value`, by its name."""
+    options = {}
+    for word in words:
+        name, _, value = word.partition("=")
+        options[name] = value
+    return options
 
 
 COMMANDS: Mapping[str, Callable[[list[str]], int]] = {
@@ -197,10 +208,18 @@ def _parts(found: Checked) -> dict[str, list[str]]:
     }
 
 
-def _lines(found: Checked, name: str) -> list[str]:
-    lines = [f"problem: {line}" for line in found.problems]
-    lines += [f"warning: {line}" for line in found.warnings]
-    lines += [f"reachable: {line}" for line in found.reachable]
-    failure = "is refused at start" if any(f": {REFUSED}: " in line for line in found.warnings) else "leaves a listener closed"
-    verdict = "can be used" if found.starts else "cannot be used" if found.problems else failure
-    return [*lines, f"{name}: {verdict}"]
+def _lines(checked: Checked, name: str) -> list[str]:
+    lines = [f"problem: {line}" for line in checked.problems]
+    lines += [f"warning: {line}" for line in checked.warnings]
+    lines += [f"reachable: {line}" for line in checked.reachable]
+    return [*lines, f"{name}: {_verdict(checked)}"]
+
+
+def _verdict(checked: Checked) -> str:
+    if checked.starts:
+        return "can be used"
+    if checked.problems:
+        return "cannot be used"
+    if any(f": {REFUSED}: " in line for line in checked.warnings):
+        return "is refused at start"
+    return "leaves a listener closed"

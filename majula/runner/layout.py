@@ -52,10 +52,14 @@ def node_files(folder: Path) -> tuple[Path, ...]:
     Raises:
         NodeExit: there are none, or too many (USAGE).
     """
-    found = sorted(folder.glob("*.yaml")) if folder.is_dir() else [folder] if folder.is_file() else []
-    if not 0 < len(found) <= MAX_NODES:
-        raise NodeExit(USAGE, f"{folder} contains {len(found)} node files (*.yaml); 1 to {MAX_NODES} make a cluster")
-    return tuple(path.absolute() for path in found)
+    paths = []
+    if folder.is_dir():
+        paths = sorted(folder.glob("*.yaml"))
+    elif folder.is_file():
+        paths = [folder]
+    if not 0 < len(paths) <= MAX_NODES:
+        raise NodeExit(USAGE, f"{folder} contains {len(paths)} node files (*.yaml); 1 to {MAX_NODES} make a cluster")
+    return tuple(path.absolute() for path in paths)
 
 
 def prepare(files: tuple[Path, ...], state: Path) -> tuple[Member, ...]:
@@ -78,14 +82,16 @@ def prepare(files: tuple[Path, ...], state: Path) -> tuple[Member, ...]:
             raise NodeExit(BAD_CONFIG, f"{shown(path)} has no 'node_id', which the nodes of a cluster need")
     _make_keys(list(documents.values()), state)
     loaded = {path: load_node_config(path, directory=state) for path in files}
-    for found in loaded.values():
-        if refusals := (*found.refusals, *chain.from_iterable(found.unreadable_tls.values())):
+    for node in loaded.values():
+        refusals = (*node.refusals, *chain.from_iterable(node.unreadable_tls.values()))
+        if refusals:
             raise ConfigError(problems=refusals)
     _check_names(loaded)
-    if any(found.config.mesh.auth == "authority" for found in loaded.values()):
-        _make_authority([found for found in loaded.values() if found.config.mesh.auth == "authority"])
+    under_authority = [node for node in loaded.values() if node.config.mesh.auth == "authority"]
+    if under_authority:
+        _make_authority(under_authority)
     _check_ports(loaded)
-    return tuple(_member(_copied(path, copies), found) for path, found in loaded.items())
+    return tuple(_member(_copied(path, copies), node) for path, node in loaded.items())
 
 
 def _is_copied(path: Path, copies: Path) -> bool:
@@ -116,18 +122,28 @@ def _make_token(document: dict[str, Any], state: Path) -> None:
 
 def _make_keys(documents: list[dict[str, Any]], state: Path) -> None:
     """Create the public key of `key: file:NAME`, if the peer is a node of this layout, and with it the keys of that node."""
+    data_dirs = _data_dirs(documents, state)
+    for document in documents:
+        for peer in _peers(document):
+            path = _named_file(peer.get("key"), state)
+            data_dir = data_dirs.get(str(peer.get("id")))
+            if path is not None and data_dir is not None and not path.exists():
+                public_key = load_keys(data_dir, secrets.token_bytes).public
+                make_file(path, public_key.hex().encode() + b"\n")
+
+
+def _data_dirs(documents: list[dict[str, Any]], state: Path) -> dict[str, Path]:
+    """By node id. The files cannot be loaded yet, because the keys that they name may be missing."""
     around = Surroundings.own(directory=state)
-    try:
-        data_dirs = {
-            str(found["node_id"]): around.path(str(found.get("data_dir") or f"majula-data/{found['node_id']}"))
-            for found in documents
-        }
-    except ValueError as error:
-        raise ConfigError(problems=(str(error),)) from error
-    for peer in (entry for document in documents for entry in _peers(document)):
-        path, data_dir = _named_file(peer.get("key"), state), data_dirs.get(str(peer.get("id")))
-        if path is not None and data_dir is not None and not path.exists():
-            make_file(path, load_keys(data_dir, secrets.token_bytes).public.hex().encode() + b"\n")
+    data_dirs = {}
+    for document in documents:
+        node_id = str(document["node_id"])
+        data_dir = document.get("data_dir") or f"majula-data/{node_id}"
+        try:
+            data_dirs[node_id] = around.path(str(data_dir))
+        except ValueError as error:
+            raise ConfigError(problems=(str(error),)) from error
+    return data_dirs
 
 
 def _peers(document: dict[str, Any]) -> Iterator[dict[str, Any]]:

@@ -120,7 +120,9 @@ def _is_name(host: str) -> bool:
 def _sites(config: NodeConfig) -> Iterator[str]:
     with suppress(ConfigError, OSError):  # the node reports it
         entries = load_file(Path(config.data_dir, "proxies.json"), lambda data: decode_entries(data, config.node_id))
-        for proxy in entries.proxies.values() if entries is not None else ():
+        if entries is None:
+            return
+        for proxy in entries.proxies.values():
             yield from filter(_is_name, proxy.hosts)
 
 

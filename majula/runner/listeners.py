@@ -88,9 +88,13 @@ class Closed(Struct, frozen=True):
 def closed_findings(closed: Iterable[Closed]) -> tuple[Finding, ...]:
     """A finding for each, with the role of its listener."""
     by_role: dict[Role, list[Finding]] = {}
-    for one in closed:
-        by_role.setdefault(one.listener.role, []).append(findings.LISTENER_CLOSED(one.text, subject=one.listener.shown))
-    return tuple(finding for role, found in by_role.items() for finding in findings.of_role(role, found))
+    for entry in closed:
+        finding = findings.LISTENER_CLOSED(entry.text, subject=entry.listener.shown)
+        by_role.setdefault(entry.listener.role, []).append(finding)
+    of_all_roles: list[Finding] = []
+    for role, its_findings in by_role.items():
+        of_all_roles += findings.of_role(role, its_findings)
+    return tuple(of_all_roles)
 
 
 class Listeners:
@@ -125,15 +129,16 @@ class Listeners:
 
     def open(self, wanted: Iterable[Listener]) -> None:
         """Bind each of these that has no socket yet. One that cannot be bound is closed."""
-        missing = [one for one in wanted if one.name not in self._sockets]
+        missing = [listener for listener in wanted if listener.name not in self._sockets]
         held = list(self._sockets.values())
-        ports = [one.port for one in (*missing, *(closed.listener for closed in self.closed.values())) if one.port]
+        closed_before = [closed.listener for closed in self.closed.values()]
+        lowest_port = min((listener.port for listener in (*missing, *closed_before) if listener.port), default=0)
         for listener in missing:
             try:
                 self._sockets[listener.name] = self._bind(listener)
                 self.closed.pop(listener.name, None)
             except OSError as error:
-                self.closed[listener.name] = Closed(listener, _why_not(listener, error, held, min(ports, default=0)))
+                self.closed[listener.name] = Closed(listener, _why_not(listener, error, held, lowest_port))
 
     def keep_closed(self, listener: Listener, cause: str) -> None:
         """Give up its socket, if it has one, until the next `open`."""

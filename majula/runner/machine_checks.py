@@ -76,10 +76,13 @@ def room(folder: str, disk: files.Disk) -> Iterator[Finding]:
 
 def keys(data_dir: Path, paths: WatchedPaths) -> Iterator[Finding]:
     """Private keys to which other users have access."""
-    own = [str(path) for name in _OWN_KEYS for path in (data_dir / name, copy_of(data_dir / name))]
+    own: list[str] = []
+    for name in _OWN_KEYS:
+        own += [str(data_dir / name), str(copy_of(data_dir / name))]
     with suppress(OSError):  # `directories` names that
         own += sorted(str(path) for pattern in _ACME_KEYS for path in data_dir.glob(pattern))
-    is_for_group = dict.fromkeys(paths.group_keys, True) | dict.fromkeys((*own, *paths.keys), False)
+    is_for_group = dict.fromkeys(paths.group_keys, True)
+    is_for_group |= dict.fromkeys((*own, *paths.keys), False)  # a key of both kinds gets the stricter check
     for path, allows_group in is_for_group.items():
         with suppress(OSError):  # whoever needs the key says why it cannot be read
             if exposure := files.exposure(path, allows_group=allows_group):

@@ -83,10 +83,13 @@ class MachineWatch:
         self._report()
 
     def _report(self) -> tuple[Finding, ...]:
-        once = {(one.code, one.subject or one.text): one for look in self._looks for one in look.findings()}
-        found = findings.of_role(roles.RUNNER, once.values())
-        self._send(found)
-        return found
+        distinct: dict[tuple[str, str], Finding] = {}
+        for look in self._looks:
+            for finding in look.findings():
+                distinct[finding.code, finding.subject or finding.text] = finding
+        reported = findings.of_role(roles.RUNNER, distinct.values())
+        self._send(reported)
+        return reported
 
 
 class _Look:

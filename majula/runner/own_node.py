@@ -174,12 +174,14 @@ class OwnNode:
 
     def _change(self, pid: int, text: bytes, store: Callable[[], None] | None, *, restarts: bool) -> bool:
         """Restart the running node if that is needed. Returns whether it was."""
-        service, is_wanted = self._service, restarts or store is not None
+        service = self._service
+        is_wanted = restarts or store is not None
         if not is_wanted and not self._options.service:
             return False
-        config, status = self._read(text), background.status_of(self.config)
+        config = self._read(text)
+        status = background.status_of(self.config)
         in_force = self._text_in_force(status)
-        edits = b"" if in_force == self.stored else self.stored
+        has_edits = bool(self.stored) and in_force != self.stored
         if store is not None and has_links(config) and not self.is_in_mesh:  # its new certificate allows no other name
             in_force = machine_file.with_name(in_force, config.node_id)
         former = Way(in_force, self._read(in_force), service.text, service.is_active)
@@ -187,10 +189,12 @@ class OwnNode:
         if self._options.service:
             service.install()
         # The restart may end the user's last login, and with it a unit that does not outlast logins.
-        new = Way(text, config, service.text, former.by_unit or (service.is_usable and service.outlasts_login))
-        if not is_wanted and (not new.by_unit or (former.by_unit and former.unit == new.unit)):
+        by_unit = former.by_unit or (service.is_usable and service.outlasts_login)
+        new = Way(text, config, service.text, by_unit)
+        gets_new_unit = new.by_unit and (not former.by_unit or former.unit != new.unit)
+        if not is_wanted and not gets_new_unit:
             return False
-        Restart(self.file, service, former, new, keeps_edits=bool(edits)).run(store)
+        Restart(self.file, service, former, new, keeps_edits=has_edits).run(store)
         return True
 
     def _text_in_force(self, status: dict[str, Any]) -> bytes:

@@ -69,17 +69,14 @@ _NOTHING = b"\x80"
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """What the main process starts.
-
-    Args:
-        root: settings of the root supervisor, including those of the whole tree.
-        listeners: sockets to bind before the first fork.
-        modules: to import before the first fork, so that children need not.
-    """
+    """What the main process starts."""
 
     root: SupervisorSettings
+    """Of the root supervisor, including the settings of the whole tree."""
     listeners: tuple[Listener, ...]
+    """Sockets to bind before the first fork."""
     modules: tuple[str, ...]
+    """To import before the first fork, so that children need not."""
 
     @property
     def roles(self) -> tuple[Role, ...]:
@@ -95,7 +92,7 @@ class Plan(msgspec.Struct, frozen=True):
         """The plan with these sockets of channels and tunnels instead of the present ones."""
         varying = {kind for kinds in VARYING.values() for kind in kinds}
         stays = tuple(listener for listener in self.listeners if roles.kind_of(listener.role) not in varying)
-        return msgspec.structs.replace(self, listeners=(*stays, *(listener_of(found) for found in wanted)))
+        return msgspec.structs.replace(self, listeners=(*stays, *map(listener_of, wanted)))
 
 
 def make_plan(
@@ -119,17 +116,15 @@ def make_plan(
         boot_epoch: the number of this start of the node.
     """
     gateways = tuple(gateway_role(entry) for entry in config.majula_servers)
-    listeners = tuple(listener for entry in config.majula_servers for listener in _listeners(entry))
-    listeners += tuple(listener_of(found) for found in listening_of(config))
+    listeners = _all_listeners(config)
     own_paths = () if loaded is None else loaded.own_paths
     typed = settings_of(config, transports=transports, version=__version__, boot_epoch=boot_epoch, own_paths=own_paths)
     varying = children_of(typed, config)
-    settings = {role: msgspec.msgpack.encode(found) for role, found in typed.items()}
-    keeper = (
-        ConfigActorSettings(data_dir=config.data_dir)
-        if loaded is None
-        else config_settings(loaded, transports=transports, version=__version__, boot_epoch=boot_epoch)
-    )
+    settings = {role: msgspec.msgpack.encode(of_role) for role, of_role in typed.items()}
+    if loaded is None:
+        keeper = ConfigActorSettings(data_dir=config.data_dir)
+    else:
+        keeper = config_settings(loaded, transports=transports, version=__version__, boot_epoch=boot_epoch)
     versions = varying[roles.CONTROL_SUPERVISOR].versions
 
     def child(role: Role, actor: str, supervisor: Role) -> ChildSpec:
@@ -147,19 +142,40 @@ def make_plan(
     served = [_gateway(child(role, gateway, roles.DATA_SUPERVISOR), listeners) for role in gateways]
     served[0] = msgspec.structs.replace(served[0], isolation=isolation_of_first_gateway(config))
     is_compact = config.processes != "separate"
-    pings = _COMPACT_PINGS if is_compact else PingSettings()
-    pings = msgspec.structs.replace(pings, misses=pings.misses + int(busy_s(config) / pings.interval_s))
-    supervisors = [
-        _supervisor(role, stays, varying, pings, _SUPERVISORS_HOST if is_compact else "process")
-        for role, stays in ((roles.CONTROL_SUPERVISOR, decided), (roles.DATA_SUPERVISOR, tuple(served)))
-    ]
-    varying_actors = [child.actor for found in varying.values() for child in found.children]
-    classes = [SUPERVISOR, *keeping.values(), *observing.values(), *control.values(), gateway, *dict.fromkeys(varying_actors)]
+    pings = _pings(config, is_compact=is_compact)
+    host = _SUPERVISORS_HOST if is_compact else "process"
+    supervisors = (
+        _supervisor(roles.CONTROL_SUPERVISOR, decided, varying, pings, host),
+        _supervisor(roles.DATA_SUPERVISOR, tuple(served), varying, pings, host),
+    )
+    fixed_actors = [SUPERVISOR, *keeping.values(), *observing.values(), *control.values(), gateway]
     return Plan(
         root=SupervisorSettings(children=(*kept, *looking_on, *supervisors), is_root=True, pings=pings),
         listeners=listeners,
-        modules=(*(path.rpartition(".")[0] for path in classes), *(transport.partition(":")[0] for transport in transports)),
+        modules=_modules(fixed_actors, varying, transports),
     )
+
+
+def _all_listeners(config: NodeConfig) -> tuple[Listener, ...]:
+    listeners: list[Listener] = []
+    for entry in config.majula_servers:
+        listeners += _listeners(entry)
+    listeners += map(listener_of, listening_of(config))
+    return tuple(listeners)
+
+
+def _pings(config: NodeConfig, *, is_compact: bool) -> PingSettings:
+    usual = _COMPACT_PINGS if is_compact else PingSettings()
+    missed_while_busy = int(busy_s(config) / usual.interval_s)
+    return msgspec.structs.replace(usual, misses=usual.misses + missed_while_busy)
+
+
+def _modules(fixed_actors: list[str], varying: Mapping[Role, Children], transports: tuple[str, ...]) -> tuple[str, ...]:
+    """The modules of all actors and transports. An actor is named `module.Class`, a transport `module:Class`."""
+    varying_actors = dict.fromkeys(child.actor for of_supervisor in varying.values() for child in of_supervisor.children)
+    of_actors = [actor.rpartition(".")[0] for actor in (*fixed_actors, *varying_actors)]
+    of_transports = [transport.partition(":")[0] for transport in transports]
+    return (*of_actors, *of_transports)
 
 
 def listener_of(found: Listening) -> Listener:

@@ -192,7 +192,8 @@ class Restart:
 
     def _go_back(self) -> list[str]:
         """Start the node as it was, else in any way. No failure ends this. Returns the outcome in words."""
-        former, name = self._former, self._former.config.node_id
+        former = self._former
+        name = former.config.node_id
         failures: list[str] = []
 
         def attempt(step: Callable[[], object]) -> bool:
@@ -211,7 +212,8 @@ class Restart:
             attempt(partial(files.replace, self._spare, self._target))
         if self._service.text != former.unit:
             attempt(partial(self._service.write, former.unit))
-        for by_unit in (True, False) if former.by_unit else (False,):
+        ways = (True, False) if former.by_unit else (False,)  # if its unit does not start it, try without
+        for by_unit in ways:
             attempt(partial(start, self._file, former.config, self._service, by_unit=by_unit))
             if background.pid_of(self._data_dir) is not None:
                 how = "again" if failures else "as before"

@@ -151,9 +151,13 @@ class SingleNode(Node):
         loaded = dataclasses.replace(loaded, path=Path(memory.path) if memory.path else None, warnings=memory.warnings)
         super().__init__(loaded, memory.plan, pid=leash.pid, started_at=memory.started_at, is_terminal=memory.is_terminal)
         self._leash, self._memory = leash, memory
-        self._trees, self._is_ready, self._reloader.drain_s = memory.trees, memory.was_ready, memory.drain_s
-        self._incarnations, self._unstored = memory.incarnations, memory.unstored
-        if leash.reason and not (memory.ends and memory.ends[-1].tree == memory.trees):  # else that process knew its reason
+        self._trees = memory.trees
+        self._is_ready = memory.was_ready
+        self._reloader.drain_s = memory.drain_s
+        self._incarnations = memory.incarnations
+        self._unstored = memory.unstored
+        has_noted_own_end = bool(memory.ends) and memory.ends[-1].tree == memory.trees  # that process knew its reason
+        if leash.reason and not has_noted_own_end:
             memory.note_end(leash.reason)
         for end in memory.ends:
             self._board.tree_ended(end.reason, end.tree, end.at)

@@ -65,21 +65,21 @@ class StatusBoard:
         """
         lines = [] if tree is None else await self._roles(tree, trees)
         of_machine = await self._machine.read()
-        found = node_findings(state, lines, (*of_machine, *closed_findings(closed.values())))
+        of_node = node_findings(state, lines, (*of_machine, *closed_findings(closed.values())))
         return {
             "node_id": self._config.node_id,
             "version": majula.__version__,
             "state": state,
-            "problem": findings.joined(findings.sentences(found, "problem")),
-            "warnings": findings.sentences(found, "warning"),
-            "findings": msgspec.to_builtins(found),
+            "problem": findings.joined(findings.sentences(of_node, "problem")),
+            "warnings": findings.sentences(of_node, "warning"),
+            "findings": msgspec.to_builtins(of_node),
             "up_s": round(time.monotonic() - self._began_at, 3),
             "data_dir": self._config.data_dir,
             "run_dir": self._config.run_dir,
             "addresses": [_address_line(listener) for listener in self.listeners if listener.name not in closed],
-            "closed": [{**_address_line(one.listener), "reason": one.text} for one in closed.values()],
+            "closed": [{**_address_line(entry.listener), "reason": entry.text} for entry in closed.values()],
             "insecure": [*insecure_listeners(self._config), *insecure_paths(lines)],
-            "damaged": [one.text for one in found if one.code == findings.FILE_DAMAGED.name],
+            "damaged": [finding.text for finding in of_node if finding.code == findings.FILE_DAMAGED.name],
             "admin_pid": 0 if tree is None else tree.admin_pid,
             "roles": msgspec.to_builtins(lines),
         }
@@ -162,5 +162,9 @@ def address_of(listener: Listener) -> str:
     if roles.kind_of(listener.role) in _WHAT:
         return listener.shown
     if listener.is_gateway_port:
-        return f"http{'s' if listener.has_tls else ''}://{listener.shown}/majula"
-    return listener.shown if listener.path else f"majula{'s' if listener.has_tls else ''}://{listener.shown}"
+        scheme = "https" if listener.has_tls else "http"
+        return f"{scheme}://{listener.shown}/majula"
+    if listener.path:
+        return listener.shown
+    scheme = "majulas" if listener.has_tls else "majula"
+    return f"{scheme}://{listener.shown}"

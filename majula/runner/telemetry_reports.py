@@ -45,8 +45,11 @@ class TelemetryReports:
         """Report an event that the main process has just logged."""
         if fields.get("offender") == roles.TELEMETRY and name in _ENDS and self._entry is not None:
             # The registry may report this end later than the supervisor; events sent until then would be lost.
-            self._ended, self._entry = self._entry.incarnation, None
-        plain: dict[str, Figure] = {key: v if isinstance(v, int | float) else str(v)[:200] for key, v in fields.items()}
+            self._ended = self._entry.incarnation
+            self._entry = None
+        plain: dict[str, Figure] = {}
+        for key, value in fields.items():
+            plain[key] = value if isinstance(value, int | float) else str(value)[:200]
         self._waiting.append(Event(name=name, role=role, pid=pid, at=time.time(), fields=plain))
         self._flush()
 

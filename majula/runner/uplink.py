@@ -46,10 +46,12 @@ def keep_proxy(config: NodeConfig) -> None:
     Raises:
         NodeExit: the node is linked, and would not reach its server any more.
     """
-    data_dir, given = Path(config.data_dir), variables_of(os.environ)
+    data_dir = Path(config.data_dir)
+    given = variables_of(os.environ)
     if given is None:
         return
-    file, kept = data_dir / proxy_file.FILE, None
+    file = data_dir / proxy_file.FILE
+    kept = None
     with suppress(ValueError):  # it is damaged
         kept = proxy_file.read_variables(data_dir) if file.exists() else None
     if given == kept:

@@ -85,15 +85,21 @@ class Watchdog:
         self._to_child.put(b"%d %s %s" % (os.getpid(), self._memory, former_reason.encode()))
         _begin(_write_lines, self._to_child, child.stdin)
         _begin(_read_lines, child.stdout, self._events)
-        patience, missed, reason = _STARTING_TICKS, 0, ""
+        patience = _STARTING_TICKS
+        missed = 0  # ticks since the child's last sign of life
+        reason = ""
         while (line := self._next_event()) != b"":
             if os.getpid() == 1:
                 _reap_orphans(child.pid)
             if line == b"alive":
-                patience, missed = self._order["hung_ticks"], 0
-            elif line is not None:
+                patience = self._order["hung_ticks"]
+                missed = 0
+                continue
+            if line is not None:
                 self._take(line)
-            elif (missed := missed + 1) == patience:
+                continue
+            missed += 1
+            if missed == patience:
                 reason = f"hung: no answer for {missed * TICK_S:g} s"
                 self._to_child.put(reason.encode())
             elif missed == patience + 1:
