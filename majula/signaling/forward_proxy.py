@@ -103,14 +103,18 @@ def read_proxy(text: str) -> ForwardProxy:
     Raises:
         ValueError: it is invalid, or another kind of proxy.
     """
-    found = re.match(r"([A-Za-z][A-Za-z0-9]*)://", text)
-    scheme, rest = (found[1].lower(), text[found.end() :]) if found else ("http", text)
+    scheme = "http"
+    rest = text
+    if prefix := re.match(r"([A-Za-z][A-Za-z0-9]*)://", text):
+        scheme = prefix[1].lower()
+        rest = text[prefix.end() :]
     if scheme not in _DEFAULT_PORTS:
         raise ValueError(f"HTTPS_PROXY is a {scheme[:16]}:// proxy, and Majula can use only an HTTP proxy: http://HOST:PORT")
     credentials, _, address = rest.rpartition("@")  # before `urlsplit`: a password may have a raw `/`, `#` or `@`
     try:
         parts = urlsplit(f"//{address}")
-        host, port = (parts.hostname or "").encode("idna").decode(), parts.port
+        host = (parts.hostname or "").encode("idna").decode()
+        port = parts.port
     except ValueError:
         host, port = "", None
     if not re.fullmatch(r"[a-z0-9._:%-]+", host) or port == 0 or not text.isprintable():

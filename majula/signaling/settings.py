@@ -39,8 +39,9 @@ class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def sockets(self) -> dict[str, tuple[str, str, int]]:
         """Protocol, host and port of each socket that the main process holds, by its name."""
-        ports = (("tcp", self.http_port), ("udp", self.udp_port), ("udp", self.http_port))
-        found = [(protocol, host, port) for host in self.hosts for protocol, port in ports]
+        sockets = []
+        for host in self.hosts:
+            sockets += [("tcp", host, self.http_port), ("udp", host, self.udp_port), ("udp", host, self.http_port)]
         for host, port in self.former:
-            found += [("tcp", host, port), ("udp", host, port + 1), ("udp", host, port)]
-        return {f"signaling@{host}:{port}/{protocol}": (protocol, host, port) for protocol, host, port in found}
+            sockets += [("tcp", host, port), ("udp", host, port + 1), ("udp", host, port)]
+        return {f"signaling@{host}:{port}/{protocol}": (protocol, host, port) for protocol, host, port in sockets}

@@ -432,10 +432,14 @@ FINDING: Final = Metric("1 for each code that a role has among its findings; abs
 def metric(group: str, name: str) -> Metric:
     """The declaration of a metric. An undeclared one has no description."""
     declared = METRICS.get(group, {}).get(name) or ACTOR.get(name)
-    return declared if declared is not None else Metric("", "counter" if name.endswith("_total") else "gauge")
+    if declared is not None:
+        return declared
+    return Metric("", "counter" if name.endswith("_total") else "gauge")
 
 
 def metric_name(group: str, name: str, kind: Kind) -> str:
     """The exported name, `majula_<group>_<name>`; a counter ends in `_total`."""
     clean = "".join(char if char.isascii() and (char.isalnum() or char == "_") else "_" for char in name)
-    return f"majula_{group}_{clean}" + ("_total" if kind == "counter" and not clean.endswith("_total") else "")
+    if kind == "counter" and not clean.endswith("_total"):
+        clean += "_total"
+    return f"majula_{group}_{clean}"

@@ -78,21 +78,32 @@ def allowed_addresses(
         PermissionDenied: there are none.
     """
     check_admitted(settings, node, target)
-    hosts = [one.host for one in settings.own_ports if one.port == port and one.protocol == protocol]
-    own = {_reached(address) for address in own_addresses}
+    own_hosts = [own.host for own in settings.own_ports if own.port == port and own.protocol == protocol]
+    interfaces = {_reached(address) for address in own_addresses}
     reached = {address: _reached(address) for address in addresses}
-    others = [address for address, found in reached.items() if not any(_arrives_at(host, found, own) for host in hosts)]
-    others = [address for address in others if reached[address] not in INTERNAL_NETWORK]
-    if addresses and not others:
+    foreign = [address for address in reached if not _is_own_port(reached[address], own_hosts, interfaces)]
+    if addresses and not foreign:
         raise PermissionDenied(f"{target} is a port of node {settings.node_id!r} itself, which tunnels never reach")
     entries = [entry for entry in settings.expose if _has_port(entry, port) and _has_node(entry, node)]
-    allowed = tuple(address for address in others if any(_covers(entry, reached[address]) for entry in entries))
+    allowed = tuple(address for address in foreign if _is_exposed(reached[address], entries))
     if not allowed:
-        # The command replaces the nodes of an entry for exactly this service.
-        others_too = [entry.nodes for entry in settings.expose if entry.address in addresses and entry.ports == ((port, port),)]
-        command = _expose_command(target, (*chain.from_iterable(others_too), node))
+        # The command replaces the nodes of an entry for exactly this service, so it has to name the present ones too.
+        replaced = [entry for entry in settings.expose if entry.address in addresses and entry.ports == ((port, port),)]
+        present_nodes = chain.from_iterable(entry.nodes for entry in replaced)
+        command = _expose_command(target, (*present_nodes, node))
         raise PermissionDenied(f"node {settings.node_id!r} does not expose {target} to node {node!r}: run `{command}` there")
     return allowed
+
+
+def _is_own_port(
+    address: IPv4Address | IPv6Address, own_hosts: Sequence[str], interfaces: Collection[IPv4Address | IPv6Address]
+) -> bool:
+    """own_hosts: where the node itself listens at the port of the tunnel."""
+    return any(_arrives_at(host, address, interfaces) for host in own_hosts) or address in INTERNAL_NETWORK
+
+
+def _is_exposed(address: IPv4Address | IPv6Address, entries: Sequence[Exposed]) -> bool:
+    return any(_covers(entry, address) for entry in entries)
 
 
 def check_admitted(settings: TunnelSettings, node: str, target: str) -> None:
