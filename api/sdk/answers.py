@@ -218,8 +218,10 @@ class Answers:
 
     def waits_for(self, name: str) -> bool:
         """Whether a result or call of the function with this registered name waits."""
-        numbers = (number for line in self._lines.values() for number in (*line.results, *line.calls))
-        return any(name in (called, registered_name(called)) for called in {self._open[number].function for number in numbers})
+        functions: set[str] = set()
+        for line in self._lines.values():
+            functions.update(self._open[number].function for number in (*line.results, *line.calls))
+        return any(name in (called, registered_name(called)) for called in functions)
 
     def wait_for_move(self) -> asyncio.Future[None]:
         """Await this: it is done when less may be waiting."""

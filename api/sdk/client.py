@@ -579,7 +579,8 @@ def connect(
     if address is None:
         addresses: tuple[Address, ...] = (find_default_address(),)
     else:
-        addresses = tuple(parse_address(one) for one in ([address] if isinstance(address, str) else address))
+        texts = [address] if isinstance(address, str) else address
+        addresses = tuple(map(parse_address, texts))
     if not addresses:
         raise InvalidRequest("no address was given")
     if client_id:
@@ -591,8 +592,8 @@ def connect(
     trust = trust or Trust()
     trust.digest()
     secret = token_source(token, os.environ)
-    for one in addresses:
-        check_plaintext(one, secret, trust)
+    for candidate in addresses:
+        check_plaintext(candidate, secret, trust)
     return Client(
         addresses,
         client_id=client_id,

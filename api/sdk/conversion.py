@@ -150,8 +150,10 @@ def field_keys(annotation: Any) -> frozenset[str]:
     """The keys of the map that a dataclass, struct, model or TypedDict travels as; of a union, those of all members."""
     annotation = _without_alias(annotation)
     origin, arguments = get_origin(annotation), get_args(annotation)
-    if origin in (Union, UnionType, Annotated):
-        return frozenset().union(*map(field_keys, arguments[:1] if origin is Annotated else arguments))
+    if origin is Annotated:
+        return field_keys(arguments[0])
+    if origin in (Union, UnionType):
+        return frozenset().union(*map(field_keys, arguments))
     kind = origin or annotation
     if not isinstance(kind, type):
         return frozenset()
@@ -166,7 +168,9 @@ def field_keys(annotation: Any) -> frozenset[str]:
         return frozenset(field.name for field in dataclasses.fields(kind))
     if hasattr(kind, "__attrs_attrs__"):
         return frozenset(field.name for field in kind.__attrs_attrs__)
-    return frozenset(kind.__annotations__ if hasattr(kind, "__required_keys__") else ())
+    if hasattr(kind, "__required_keys__"):  # a TypedDict
+        return frozenset(kind.__annotations__)
+    return frozenset()
 
 
 def _slot(convert: _Convert) -> Any:
@@ -210,7 +214,13 @@ def _unfit(error: msgspec.ValidationError) -> Unfit:
 
 
 def _place(path: str) -> Place:
-    return tuple(int(index) if index else any_key or name for index, any_key, name in _STEP.findall(path.removesuffix("`")))
+    steps: list[int | str] = []
+    for index, any_key, name in _STEP.findall(path.removesuffix("`")):
+        if index:
+            steps.append(int(index))
+        else:
+            steps.append(any_key or name)
+    return tuple(steps)
 
 
 # --- what is in a type
@@ -226,11 +236,16 @@ def _without_alias(annotation: Any) -> Any:
 
 def _parts(annotation: Any, aliases: tuple[Any, ...] = ()) -> Iterator[Any]:
     """The classes and metadata that an annotation names, without the fields of these classes. An alias may contain itself."""
-    if annotation not in aliases:
-        meant = _without_alias(annotation)
-        yield get_origin(meant) or meant
-        for argument in () if get_origin(meant) is Literal else get_args(meant):
-            yield from _parts(argument, aliases if meant is annotation else (*aliases, annotation))
+    if annotation in aliases:
+        return
+    meant = _without_alias(annotation)
+    yield get_origin(meant) or meant
+    if get_origin(meant) is Literal:  # its arguments are values
+        return
+    if meant is not annotation:
+        aliases = (*aliases, annotation)
+    for argument in get_args(meant):
+        yield from _parts(argument, aliases)
 
 
 def _is_foreign(part: Any) -> bool:

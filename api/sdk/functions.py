@@ -150,10 +150,11 @@ def describe(call: Callable[..., Any], *, name: str = "", note: str = "", idempo
     if not name or name == "<lambda>":
         raise InvalidRequest("this callable has no name; pass `name`")
     chain = list(layers(call))
-    partials = [one for one in chain if isinstance(one, functools.partial)]
-    bound_keywords = {key for one in partials for key in one.keywords}
+    partials = [layer for layer in chain if isinstance(layer, functools.partial)]
+    bound_keywords = {key for layer in partials for key in layer.keywords}
+    # A partial turns the parameters after its keywords into keyword-only ones, so their kind is read from its function.
     declared = signature_of(partials[-1].func).parameters if partials else signature.parameters
-    free = [one for one in signature.parameters.values() if one.name not in bound_keywords]
+    free = [parameter for parameter in signature.parameters.values() if parameter.name not in bound_keywords]
     scope = Scope(chain[-1])
     parameters: list[Parameter] = []
     hints: dict[str, Any] = {}
@@ -248,7 +249,7 @@ def _type_and_note(annotation: Any) -> tuple[str, str]:
     if get_origin(annotation) is Annotated:
         annotation, *extras = get_args(annotation)
         notes = [extra if isinstance(extra, str) else getattr(extra, "description", None) for extra in extras]
-        note = next((one for one in notes if isinstance(one, str)), "")
+        note = next((text for text in notes if isinstance(text, str)), "")
     if annotation is Any:
         return "", note
     if isinstance(annotation, type) and not get_args(annotation):

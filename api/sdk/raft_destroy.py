@@ -146,11 +146,17 @@ class GroupDestruction(GroupSteps):
         return (PermissionDenied if is_denied else Unavailable)(text, nodes=sorted(failed), commands=commands, aside=aside)
 
 
-def _members_by_files(found: Mapping[str, DestroyAnswer | MajulaError]) -> set[str]:
-    """The members of a group that runs nowhere within reach."""
-    answers = [one for one in found.values() if isinstance(one, DestroyAnswer)]
-    if members := {node for one in answers if one.copies for node in one.members}:
+def _members_by_files(outcomes: Mapping[str, DestroyAnswer | MajulaError]) -> set[str]:
+    """The members of a group that runs nowhere within reach. outcomes: by the node that was asked."""
+    answers = [outcome for outcome in outcomes.values() if isinstance(outcome, DestroyAnswer)]
+    members: set[str] = set()
+    former: set[str] = set()
+    for answer in answers:
+        if answer.copies:
+            members.update(answer.members)
+        if answer.earlier:
+            former.update(answer.members)
+    if members:
         return members
     # The command is repeated. A former member that answers, if only by a refusal, would announce the group if it still ran it.
-    former = {node for one in answers if one.earlier for node in one.members}
-    return {node for node in former if not isinstance(found.get(node), (PermissionDenied, Conflict))}
+    return {node for node in former if not isinstance(outcomes.get(node), (PermissionDenied, Conflict))}

@@ -119,19 +119,26 @@ def _member(name: str, member: Any, *, level: str = "###") -> list[str]:
 
 def _function(name: str, function: Callable[..., Any], *, level: str = "###") -> list[str]:
     signature = inspect.signature(function)
-    taken = [one for one in signature.parameters.values() if one.name != "self"]
-    shown = [_parameter(one) for one in taken]
-    named = [at for at, one in enumerate(taken) if one.kind is one.KEYWORD_ONLY]
-    if named:
-        shown.insert(named[0], "*")
+    parameters = [parameter for parameter in signature.parameters.values() if parameter.name != "self"]
+    shown = [_parameter(parameter) for parameter in parameters]
+    keyword_only = [at for at, parameter in enumerate(parameters) if parameter.kind is parameter.KEYWORD_ONLY]
+    if keyword_only:
+        shown.insert(keyword_only[0], "*")
     returns = "" if signature.return_annotation is signature.empty else f" -> {signature.return_annotation}"
-    word = (
-        "await " if inspect.iscoroutinefunction(function) else "async for m in " if inspect.isasyncgenfunction(function) else ""
-    )
-    line = f"{word}{name}({', '.join(shown)}){returns}"
+    prefix = _call_prefix(function)
+    line = f"{prefix}{name}({', '.join(shown)}){returns}"
     if len(line) > 120:
-        line = f"{word}{name}(\n" + "".join(f"    {one},\n" for one in shown) + f"){returns}"
+        parameter_lines = "".join(f"    {text},\n" for text in shown)
+        line = f"{prefix}{name}(\n{parameter_lines}){returns}"
     return [f"{level} `{name}`", "", "```text", line, "```", "", *_prose(inspect.getdoc(function) or "")]
+
+
+def _call_prefix(function: Callable[..., Any]) -> str:
+    if inspect.iscoroutinefunction(function):
+        return "await "
+    if inspect.isasyncgenfunction(function):
+        return "async for m in "
+    return ""
 
 
 def _parameter(one: inspect.Parameter) -> str:

@@ -128,12 +128,19 @@ def attempt_error(
 
     attempt: from 0; the addresses take turns. is_first: there was no connection yet. wait: for a gateway that comes later.
     """
-    address, others = addresses[attempt % len(addresses)], len(addresses) > 1
+    address = addresses[attempt % len(addresses)]
+    has_others = len(addresses) > 1
     if getattr(error, "verify_code", 0):  # ssl.SSLCertVerificationError, without loading that module
         error = unknown_certificate(address, getattr(error, "verify_message", "") or str(error), trust)
     if isinstance(error, OSError):
-        is_final = (not wait and attempt + 1 >= len(addresses)) or (error.errno in {EACCES, EPERM} and not others)
-        return Unreachable(f"no connection to {address.text}: {reason_of(error)}") if is_final and is_first else None
-    if (isinstance(error, Distrusted) and not is_first) or (isinstance(error, Unreachable) and (others or not is_first)):
+        has_tried_all = attempt + 1 >= len(addresses)
+        is_forbidden = error.errno in {EACCES, EPERM}
+        is_final = (has_tried_all and not wait) or (is_forbidden and not has_others)
+        if is_final and is_first:
+            return Unreachable(f"no connection to {address.text}: {reason_of(error)}")
+        return None
+    if isinstance(error, Distrusted) and not is_first:
+        return None
+    if isinstance(error, Unreachable) and (has_others or not is_first):
         return None
     return error
