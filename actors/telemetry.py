@@ -345,7 +345,9 @@ class TelemetryActor(MajulaActor):
         if not chosen:
             self._check_role(request.role)
         now = self.loop.time()
-        for role in [EVERYBODY] if request.role == EVERYBODY else chosen:
+        # One entry for all also holds for a role that starts later.
+        changed = [EVERYBODY] if request.role == EVERYBODY else chosen
+        for role in changed:
             self._levels.change(role, request.level, request.for_s, now)
         self._arm()
         self._send_levels(chosen)

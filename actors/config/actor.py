@@ -136,7 +136,9 @@ class ConfigActor(MajulaActor):
         if address is not None:
             self._withdrawals.role_started(role)
             changed = self._live.changed()
-            for name in changed if role.startswith(roles.SUPERVISORS) else changed.keys() & {role}:
+            # A supervisor keeps the settings of its children, with which it restarts them.
+            names = changed.keys() if role.startswith(roles.SUPERVISORS) else changed.keys() & {role}
+            for name in names:
                 self.send(address, Settings(name, changed[name], self._live.revision))
 
     def on_message(self, message: Message, sender: Address) -> None:

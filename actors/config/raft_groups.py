@@ -69,26 +69,29 @@ class GroupDestroyer:
 
     def _look(self, group: str) -> tuple[DestroyAnswer, list[Path]]:
         """What this node has of the group, and the directories in which its files may be."""
-        config, entry = self._live.config, self._entry(group)
+        config = self._live.config
+        entry = self._entry(group)
         latest = entry or self._live.former_group(group)
-        paths = {RaftGroup(group=group, peers=()).default_dbpath(config.data_dir), default_directory(group, config.data_dir)}
-        if latest is not None:
-            paths.add(latest.dbpath)
-        in_use = {Path(one.dbpath).resolve(): one.group for one in config.raft}
-        directories = sorted(path for path in {Path(one).resolve() for one in paths} if in_use.get(path, group) == group)
-        copies = _copies([path for path in directories if path not in in_use], group)
+        groups_by_directory = {Path(running.dbpath).resolve(): running.group for running in config.raft}
+        candidates = _possible_directories(group, latest, config.data_dir)
+        # A directory that another group uses by now is left alone.
+        directories = sorted(path for path in candidates if groups_by_directory.get(path, group) == group)
+        unused = [path for path in directories if path not in groups_by_directory]
+        copies = _copies(unused, group)
         places = [str(copy.directory) for copy in copies]
         members = next((copy.voters for copy in copies if copy.voters), ())
         if entry is not None:
             report = self._live.voters.get(group)
             places.insert(0, entry.dbpath)
             members = report.nodes if report is not None else ()
+        if not members:
+            members = latest.peers if latest is not None else ()
         answer = DestroyAnswer(
             node=config.node_id,
             has_entry=entry is not None,
             copies=tuple(places),
             identities=tuple(identity(copy.identity) for copy in copies if copy.identity),
-            members=members or (latest.peers if latest is not None else ()),
+            members=members,
             earlier=tuple(str(folder) for path in directories for folder in folders_aside(path)),
         )
         return answer, directories
@@ -115,6 +118,14 @@ class GroupDestroyer:
             if self._actor.loop.time() > deadline:
                 raise ConfigError(f"the files of the group {group!r} stay: {'; '.join(obstacles)}")
             await asyncio.sleep(_LOOK_S)
+
+
+def _possible_directories(group: str, latest: RaftGroup | None, data_dir: str) -> set[Path]:
+    """The default directories of a member and of a learner, and that of the group's latest entry."""
+    paths = {RaftGroup(group=group, peers=()).default_dbpath(data_dir), default_directory(group, data_dir)}
+    if latest is not None:
+        paths.add(latest.dbpath)
+    return {Path(path).resolve() for path in paths}
 
 
 def _copies(directories: list[Path], group: str) -> list[Copy]:

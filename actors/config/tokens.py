@@ -346,10 +346,15 @@ class TokenWriter:
     async def _write_entries(self, wall: float) -> MajulaError | None:
         """Entries beyond the bound are counted. The count itself becomes an entry as soon as the disk takes one again."""
         portion = _PORTION if self._disk.has_failed else _RECENT_ENTRIES
-        for _ in range(0, len(self._entries) + bool(self._audit_lost), portion):
+        due = len(self._entries)
+        if self._audit_lost:
+            due += 1
+        for _ in range(0, due, portion):
             entries = self._entries[:portion]
-            lost = self._audit_lost if len(entries) < portion else 0
-            notes = [entry.note for entry in entries] + ([AuditNote("", "audit.lost", {"entries": lost})] if lost else [])
+            lost = self._audit_lost if len(entries) < portion else 0  # the count follows the last entry
+            notes = [entry.note for entry in entries]
+            if lost:
+                notes.append(AuditNote("", "audit.lost", {"entries": lost}))
             try:
                 await asyncio.to_thread(self._files.note, notes, wall)
             except MajulaError as error:
@@ -415,9 +420,10 @@ class TokenWriter:
 
     def _publish(self, entries: dict[str, bytes]) -> None:
         now = self._actor.loop.time()
-        for record in self._files.registry if self._revocations else ():
-            if record.id in self._revocations:
-                entries.pop(record.digest, None)
+        if self._revocations:
+            for record in self._files.registry:
+                if record.id in self._revocations:
+                    entries.pop(record.digest, None)
         for digest in [digest for digest, _ in self._table.items() if digest not in entries]:
             self._table.remove(digest, now)
         for digest, entry in entries.items():

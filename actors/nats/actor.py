@@ -110,15 +110,21 @@ class NatsActor(MajulaActor):
         return self._shown()
 
     def _shown(self) -> NatsAnswer:
-        counts, duty = self._counts, self._duty
+        counts = self._counts
+        on_duty = False
+        waiting_bytes = 0
+        if self._duty is not None:
+            exporter, importer = self._duty
+            on_duty = exporter.is_subscribed and importer.is_subscribed
+            waiting_bytes = exporter.waiting_bytes
         return NatsAnswer(
             site=self._settings.connection.site,
             server=self._connection.server,
-            on_duty=duty is not None and all(part.is_subscribed for part in duty),
-            problem=findings.joined([one.text for one in self.findings()]),
+            on_duty=on_duty,
+            problem=findings.joined([finding.text for finding in self.findings()]),
             exported=counts.exported,
             imported=counts.imported,
-            waiting_bytes=duty[0].waiting_bytes if duty else 0,
+            waiting_bytes=waiting_bytes,
             calls_sent=counts.calls_sent,
             calls_served=counts.calls_served,
             refused=dict(counts.refused),

@@ -39,15 +39,17 @@ class AccessLog:
             self.descriptor = -1
 
     def _read(self) -> bytes:
-        found, rest = [], b""
-        offset, size = self._offset, os.fstat(self.descriptor).st_size
+        whole_lines = []
+        rest = b""  # the start of a line whose end has not been read
+        offset = self._offset
+        size = os.fstat(self.descriptor).st_size
         while offset < size and (piece := os.pread(self.descriptor, min(_PIECE_BYTES, size - offset), offset)):
             offset += len(piece)
             lines, end, rest = (rest[-_LINE_BYTES:] + piece).rpartition(b"\n")
-            found.append(lines + end)
+            whole_lines.append(lines + end)
         self._offset = offset - len(rest)
         self._free()
-        return b"".join(found)
+        return b"".join(whole_lines)
 
     def _free(self) -> None:
         """Punch a hole. Truncating the file would lose what nginx writes meanwhile."""

@@ -216,12 +216,13 @@ def _log_in(authority: client.ClientV2, email: str) -> None:
 def _reason(error: Exception, order: Order) -> str:
     if isinstance(error, errors.ValidationError):
         failed = error.failed_authzrs[0].body
-        said = "; ".join(_said(one.error) for one in failed.challenges or () if one.error) or failed.status.name
-        return f"the authority could not verify the host ({said}): port 80 of {order.host} must lead to proxy.http of this node"
+        problems = [_in_words(challenge.error) for challenge in failed.challenges or () if challenge.error]
+        why = "; ".join(problems) or failed.status.name
+        return f"the authority could not verify the host ({why}): port 80 of {order.host} must lead to proxy.http of this node"
     if isinstance(error, errors.IssuanceError):
         error = error.error
     if isinstance(error, messages.Error):
-        return f"the authority has refused ({_said(error)})"
+        return f"the authority has refused ({_in_words(error)})"
     if isinstance(error, errors.TimeoutError):
         return NOT_COMPLETED
     if isinstance(error, requests.JSONDecodeError | errors.ClientError | jose_errors.DeserializationError | KeyError):
@@ -235,7 +236,7 @@ def _reason(error: Exception, order: Order) -> str:
     return str(error)
 
 
-def _said(error: messages.Error) -> str:
+def _in_words(error: messages.Error) -> str:
     kind = error.typ.rpartition(":")[2]
     return f"{kind}: {error.detail}" if error.detail else str(kind)
 

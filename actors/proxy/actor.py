@@ -228,9 +228,12 @@ class ProxyManagerActor(MajulaActor):
 
     @serves(operations.LIST)
     def list_proxies(self, request: ProxiesRequest, caller: Caller) -> ProxiesAnswer:
-        health, proxies = self._targets.health, self._store.entries.proxies.values()
-        lines = (self._line(proxy, [health[target_socket(proxy, one)] for one in proxy.targets]) for proxy in proxies)
-        return ProxiesAnswer(tuple(lines), self._problem or "; ".join(self._ports.closed.values()))
+        lines = []
+        for proxy in self._store.entries.proxies.values():
+            health = [self._targets.health[target_socket(proxy, target)] for target in proxy.targets]
+            lines.append(self._line(proxy, health))
+        problem = self._problem or "; ".join(self._ports.closed.values())
+        return ProxiesAnswer(tuple(lines), problem)
 
     @serves(operations.CONFIG)
     def show_configuration(self, request: ProxiesRequest, caller: Caller) -> NginxAnswer:
@@ -297,14 +300,21 @@ class ProxyManagerActor(MajulaActor):
     async def show_site(self, request: SiteRequest, caller: Caller) -> SiteLine:
         self._require_addresses()
         proxy = own_site(self._store.entries, request.host, caller.who)
-        health = self._targets.health[target_socket(proxy, proxy.targets[0])]
-        tried = await self._targets.connect(proxy.name, proxy.targets[0].node, proxy.targets[0].url)
-        error = tried.problem or ("" if health.is_up else health.line().error)
-        own = next((one for one in self._certificates.lines() if request.host in one.hosts), None)
+        target = proxy.targets[0]
+        health = self._targets.health[target_socket(proxy, target)]
+        tried = await self._targets.connect(proxy.name, target.node, target.url)
+        error = tried.problem
+        if not error and not health.is_up:
+            error = health.line().error
+        certificate = next((line for line in self._certificates.lines() if request.host in line.hosts), None)
+        certificate_state = certificate.state if certificate else ""
+        certificate_error = certificate.error if certificate else ""
         is_served = self._nginx.text and proxy.name in self._served.proxies
-        problem = self._problem or self._why_closed(proxy) or ("" if is_served else "nginx is starting")
+        problem = self._problem or self._why_closed(proxy)
+        if not problem and not is_served:
+            problem = "nginx is starting"
         url = next(iter(self._line(proxy, []).urls), "")
-        return SiteLine(url, proxy.user, error, own.state if own else "", own.error if own else "", problem)
+        return SiteLine(url, proxy.user, error, certificate_state, certificate_error, problem)
 
     async def _until_removed(self, names: Set[str]) -> None:
         if (problem := await self._until_applied()) and not names.isdisjoint(self._maybe_served):

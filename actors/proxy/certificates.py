@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import chain
 from pathlib import Path
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -145,10 +145,14 @@ class Certificates:
                 yield findings.PROXY_CERTIFICATE_EXPIRING(f"{name}: {end}{outlook}", subject=one.file)
 
     def _line(self, file: str) -> CertificateLine:
-        one, refused, now = self.served.get(file, _NONE), self._refused.get(file, _Refusal("")).reason, time.time()
-        error = refused or self._why_useless(file, one, now)
-        state = one.state(now) if one is not _NONE else "failed" if error else "pending"
-        return CertificateLine(file, one.names, rfc3339(one.expires_at), refused, tuple(self._hosts.get(file, ())), state, error)
+        certificate = self.served.get(file, _NONE)
+        refused = self._refused[file].reason if file in self._refused else ""
+        now = time.time()
+        error = refused or self._why_useless(file, certificate, now)
+        hosts = tuple(self._hosts.get(file, ()))
+        state_if_missing: Literal["failed", "pending"] = "failed" if error else "pending"
+        state = state_if_missing if certificate is _NONE else certificate.state(now)
+        return CertificateLine(file, certificate.names, rfc3339(certificate.expires_at), refused, hosts, state, error)
 
     def _why_useless(self, file: str, one: Certificate, now: float) -> str:
         if now < one.begins_at - _CLOCK_S:

@@ -73,7 +73,9 @@ class Nginx:
             self.folder.mkdir(mode=0o700, exist_ok=True)
         written = (read_file(file).strip() for file in self.folder.glob(f"{PID_FILE}*"))
         groups = {int(text) for text in written if text.isdigit()}
-        for pid in psutil.pids() if groups else ():
+        if not groups:
+            return
+        for pid in psutil.pids():
             with contextlib.suppress(OSError):  # it has ended, or is of another user
                 if (group := os.getpgid(pid)) in groups and self.folder.samefile(f"/proc/{pid}/cwd"):
                     os.killpg(group, signal.SIGKILL)

@@ -118,27 +118,27 @@ class Targets:
 
     def use(self, *versions: Entries) -> None:
         """Keep the targets of all these versions, with the settings of the last. `open` tells the tunnel actor."""
-        wanted = {
-            target_socket(proxy, one): (proxy, one)
-            for entries in versions
-            for proxy in entries.proxies.values()
-            for one in proxy.targets
-        }
+        wanted = {}
+        for entries in versions:
+            for proxy in entries.proxies.values():
+                wanted.update({target_socket(proxy, target): (proxy, target) for target in proxy.targets})
         for name in self.health.keys() - wanted:
-            if (old := self.health.pop(name)).is_up and len(self._retired) < MOST_TARGETS:
+            old = self.health.pop(name)
+            if old.is_up and len(self._retired) < MOST_TARGETS:
                 self._retired[name] = old, self._actor.spawn(self._close_later(name), name="proxy.retire")
             self._checking.pop(name).cancel()
             del self._suspected[name]
         for name, (proxy, target) in wanted.items():
             if name in self._retired:
-                self._retired.pop(name)[1].cancel()
-            one = self.health.setdefault(name, Health(proxy, target))
-            if name in self._checking and one.proxy.check_interval_s != proxy.check_interval_s:
+                _, closing = self._retired.pop(name)
+                closing.cancel()
+            health = self.health.setdefault(name, Health(proxy, target))
+            if name in self._checking and health.proxy.check_interval_s != proxy.check_interval_s:
                 self._suspected[name].set()  # else the former interval would run out first
-            one.apply(proxy, target)
+            health.apply(proxy, target)
             if name not in self._checking:
                 self._suspected[name] = asyncio.Event()
-                self._checking[name] = self._actor.spawn(self._keep_checking(name, one), name="proxy.check")
+                self._checking[name] = self._actor.spawn(self._keep_checking(name, health), name="proxy.check")
         self._mapped = dict(versions[-1].mappings)
         self._route()
 
@@ -253,10 +253,13 @@ class Targets:
         outcome = await self.connect(one.proxy.name, one.target.node, one.target.url, within_s)
         return outcome.problem or problem, outcome.code == DeadlineExceeded.code
 
-    async def _request(self, name: str, one: Health) -> str:
-        proxy, service = one.proxy, service_of(one.target.url)
-        context = None if service.scheme == "http" else (proxy.verify and self.verifying) or self._trusting
-        tls_name = (proxy.tls_name or service.host.strip("[]")) if context else None
+    async def _request(self, name: str, health: Health) -> str:
+        proxy = health.proxy
+        service = service_of(health.target.url)
+        context = tls_name = None
+        if service.scheme != "http":
+            context = self.verifying if proxy.verify and self.verifying else self._trusting
+            tls_name = proxy.tls_name or service.host.strip("[]")
         reader, writer = await asyncio.open_connection(*self.endpoint(check_socket(name)), ssl=context, server_hostname=tls_name)
         with contextlib.closing(writer):
             if tls_name and context is not self._trusting and not has_name(writer.get_extra_info("peercert"), tls_name):

@@ -9,7 +9,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
-from itertools import count
+from itertools import chain, count
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -169,25 +169,31 @@ class SignalingClient:
             servers = self._check.answering if is_routine and local == self.reachability.local else []
             check = self._check = Netcheck(servers or self._server.endpoints, must_answer=self._server.must_answer)
             self._is_answered.clear()
-            for wait_s in _CHECK_WAITS_S if self._sock is not None else ():
-                for server, request in check.requests(secrets.token_bytes(NONCE_BYTES), time.perf_counter()):
-                    self.send(server, [request])
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(wait_s):
-                        await self._is_answered.wait()
-                    break
+            if self._sock is not None:
+                await self._ask_until_answered(check)
         if self._sock is None:
             raise Unavailable(f"the signaling server {self._settings.url} cannot be used: {self.problem}", retry_after_s=1.0)
-        found, loss, rtt_ms = check.result(local), round(check.loss, 2), round(1e3 * (check.rtt_s or self._sock.rtt_s), 3)
-        public = joined(found.public) if found.public else ""
-        report = Report(__version__, CAPABILITIES, public, found.nat, loss, self._settings.wants_all)
+        measured = check.result(local)
+        loss = round(check.loss, 2)
+        rtt_ms = round(1e3 * (check.rtt_s or self._sock.rtt_s), 3)
+        public = joined(measured.public) if measured.public else ""
+        report = Report(__version__, CAPABILITIES, public, measured.nat, loss, self._settings.wants_all)
         if report != self._report and self._sock.send(encode(report)):
             self._report = report
-        if found != self.reachability:
-            self.reachability = found
+        if measured != self.reachability:
+            self.reachability = measured
             self._on_change()
         shown = tuple(map(joined, local))
-        return NetcheckAnswer(self.address, bool(public), public, shown, found.nat, found.direct_with, rtt_ms, loss)
+        return NetcheckAnswer(self.address, bool(public), public, shown, measured.nat, measured.direct_with, rtt_ms, loss)
+
+    async def _ask_until_answered(self, check: Netcheck) -> None:
+        for wait_s in _CHECK_WAITS_S:
+            for server, request in check.requests(secrets.token_bytes(NONCE_BYTES), time.perf_counter()):
+                self.send(server, [request])
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(wait_s):
+                    await self._is_answered.wait()
+                return
 
     # --- UDP
 
@@ -210,8 +216,9 @@ class SignalingClient:
     def _local_addresses(self) -> tuple[Endpoint, ...]:
         if self._settings.is_loopback:
             return (("127.0.0.1", self._port),)
-        found = (usable((one.address, self._port)) for interface in psutil.net_if_addrs().values() for one in interface)
-        return tuple(filter(None, found))
+        entries = chain.from_iterable(psutil.net_if_addrs().values())
+        endpoints = [usable((entry.address, self._port)) for entry in entries]
+        return tuple(endpoint for endpoint in endpoints if endpoint is not None)
 
     def _receive(self, datagrams: list[bytes], sender: Any, ancillary: Ancillary) -> None:
         source = (sender[0].removeprefix(_MAPPED), sender[1])
@@ -226,15 +233,19 @@ class SignalingClient:
     # --- the WebSocket
 
     async def _stay_registered(self) -> None:
-        settings, loop, backoff = self._settings, self._actor.loop, self._backoff
+        settings = self._settings
+        loop = self._actor.loop
+        backoff = self._backoff
         while True:
-            began_at, is_copy = loop.time(), False
+            began_at = loop.time()
+            is_copy = False  # another machine with this node's key was there first
             try:
                 problem = await self._connect()
             except NotReached as error:
                 problem = str(error)
             except HandshakeRefused as error:
-                problem, is_copy = describe(error), error.code == DUPLICATE_KEY
+                problem = describe(error)
+                is_copy = error.code == DUPLICATE_KEY
                 if error.code == KEY_REMOVED:  # the relay may have closed before a peer could say so
                     for role in filter(roles.has_streams, self._actor.roles()):
                         self._actor.send_role(role, Expelled("the signaling server"))
@@ -242,18 +253,21 @@ class SignalingClient:
                 problem = "it does not answer"
             except (OSError, aiohttp.ClientError, ProtocolError) as error:
                 problem = describe(error)
-            open_s, self._sock = 0.0 if self._sock is None else loop.time() - began_at, None
+            open_s = 0.0 if self._sock is None else loop.time() - began_at
+            self._sock = None
             if problem != self.problem:
                 self._actor.event("signaling.unreachable", url=settings.url, reason=problem)
                 self._set_problem(problem)
+            pause_s = backoff.slow() if is_copy else backoff.failed(open_s=open_s)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(backoff.slow() if is_copy else backoff.failed(open_s=open_s)):
+                async with asyncio.timeout(pause_s):
                     await self._has_woken.wait()
             self._has_woken.clear()
 
     async def _stay_at_own_server(self) -> None:
         """The server believes its Unix socket, so there is no handshake."""
-        loop, backoff = self._actor.loop, Backoff(Random(), most_s=1.0)  # noqa: S311 - jitter, no secret
+        loop = self._actor.loop
+        backoff = Backoff(Random(), most_s=1.0)  # noqa: S311 - jitter, no secret
         lost_at = loop.time()
         while True:
             try:
@@ -261,12 +275,14 @@ class SignalingClient:
                     async with asyncio.timeout(HANDSHAKE_S):
                         sock = SignalingSocket(await session.ws_connect(f"ws://localhost{OWN_PATH}", autoping=False))
                         welcome = await self._welcome(sock)
-                    self._sock, self._message_bytes = sock, welcome.message_bytes
+                    self._sock = sock
+                    self._message_bytes = welcome.message_bytes
                     self._set_problem("")
                     await sock.run(self._read(sock), ping_s=_PING_S, pong_s=_PONG_S, write_s=_WRITE_S)
             except (OSError, aiohttp.ClientError, ProtocolError) as error:
                 if self._sock is not None:
-                    self._sock, lost_at = None, loop.time()
+                    self._sock = None
+                    lost_at = loop.time()
                 elif loop.time() > lost_at + _OWN_SERVER_S:
                     self._set_problem(f"this node's own one does not answer at its Unix socket ({describe(error)})")
             await asyncio.sleep(backoff.failed())
@@ -308,16 +324,20 @@ class SignalingClient:
 
     async def _register(self, websocket: aiohttp.ClientWebSocketResponse, approach: Approach) -> None:
         settings = self._settings
-        server, own = (websocket.get_extra_info(name, ("",))[0] for name in ("peername", "sockname"))
+        server = websocket.get_extra_info("peername", ("",))[0]
+        own = websocket.get_extra_info("sockname", ("",))[0]
         sock = SignalingSocket(websocket)
         async with asyncio.timeout(DIAL_S + HANDSHAKE_S):
             self._server_id = (await sock.handshake(self._trust, is_node=True, server=settings.server)).node_id
             welcome = await self._welcome(sock)
-        self.address, self._proxied = str(approach), None if approach.proxy is None else welcome
+        self.address = str(approach)
+        self._proxied = None if approach.proxy is None else welcome
         if approach.proxy is None:
             ipv4_hosts = await self._ipv4_hosts(welcome) if is_ipv6(server) else ()
             self._ask_at(ServerAddresses(server, (settings.udp_port, welcome.second_port), ipv4_hosts, welcome.has_ipv6))
-        self._sock, self._message_bytes, self._report = sock, welcome.message_bytes, None
+        self._sock = sock
+        self._message_bytes = welcome.message_bytes
+        self._report = None  # so that the next check reports to this connection, whatever it finds
         sock.send(encode(Report(__version__, CAPABILITIES, wants_all=settings.wants_all)))
         self._actor.event("signaling.registered", url=self.address)
         self._actor.send_role(roles.ROUTER, Registered(self._server_id))

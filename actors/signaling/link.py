@@ -152,13 +152,16 @@ class SignalingLinkActor(LinkActor):
         if located := await self._remembered.locate(peer):
             key, endpoint = located
             address = sock.address = joined(endpoint)
-            send, way = partial(self._send_direct, endpoint, key=key), f"at {address}"
+            send = partial(self._send_direct, endpoint, key=key)
+            way = f"at {address}"
         else:
             await self._client.has_tried.wait()
             if problem := self._client.problem:
                 return f"the signaling server {self._signaling.url} cannot be used: {problem}{self._remembered.describe(peer)}"
             self._client.look_up(peer)
-            address, send, way = _address(peer), partial(self._send_to, peer), "through the signaling server"
+            address = _address(peer)
+            send = partial(self._send_to, peer)
+            way = "through the signaling server"
         try:
             async with asyncio.timeout(DIAL_S):
                 await self._endpoint.dial(sock, address, context=self._context, send=send)
@@ -366,10 +369,13 @@ class SignalingLinkActor(LinkActor):
             self._arm_at(path.ways.next_deadline())
 
     def _report_way(self, path: _Path) -> None:
-        direct, reason = path.ways.confirmed, path.ways.why_relayed(self.node_id, path.peer)
-        reason = self._client.why_relayed(path.peer) or reason
-        way, address = ("direct", joined(direct)) if direct else ("relayed", self._client.address)
-        before, path.reported = path.reported, link.WayChanged(path.peer, path.connection.number, way, address, reason)
+        direct = path.ways.confirmed
+        by_ways = path.ways.why_relayed(self.node_id, path.peer)
+        reason = self._client.why_relayed(path.peer) or by_ways
+        way = "direct" if direct else "relayed"
+        address = joined(direct) if direct else self._client.address
+        before = path.reported
+        path.reported = link.WayChanged(path.peer, path.connection.number, way, address, reason)
         if path.reported != before:
             self.send_role(roles.ROUTER, path.reported)
         if before is None or before.address != address:

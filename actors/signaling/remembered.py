@@ -183,7 +183,8 @@ class RememberedPeers:
                     await self._is_due.wait()
 
     def _step(self, now: float) -> None:
-        client, links = self._client, self._links()
+        client = self._client
+        links = self._links()
         ways = {node: (key, endpoint) for node, (key, endpoint) in links.items() if endpoint is not None}
         peers = with_ways(self._file.peers, ways, time.time())
         peers = still_valid(peers, time.time(), is_refused=self._trust.refusal, allows_loopback=self._allows_loopback)
@@ -196,7 +197,8 @@ class RememberedPeers:
         for target, datagram, is_opener in self._locator.take_requests(now):
             client.send(target, [datagram], with_ttl(target[0], OPENER_TTL) if is_opener else None)
 
-        before, self._found = self._found, set(self._locator.found)
+        before = self._found
+        self._found = set(self._locator.found)
         reachable = self._found | links.keys() if is_away else set()
         if reachable != self._reported and self._actor.send_role(roles.ROUTER, link.Located(tuple(sorted(reachable)))):
             self._reported = reachable

@@ -385,7 +385,8 @@ def _ipv4_hosts(listening: str) -> tuple[str, ...]:
         return ()
     if not ip_address(listening).is_unspecified:
         return (listening,)
-    interfaces = psutil.net_if_addrs().values()
-    own = [one.address for found in interfaces for one in found if one.family == socket.AF_INET and usable((one.address, 1))]
+    own: list[str] = []
+    for entries in psutil.net_if_addrs().values():
+        own += [entry.address for entry in entries if entry.family == socket.AF_INET and usable((entry.address, 1))]
     public = [host for host in own if ip_address(host).is_global]
     return tuple(public or own)[: netcheck.IPV4_HOSTS]

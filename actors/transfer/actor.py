@@ -100,8 +100,11 @@ class TransferActor(MajulaActor):
         self._jobs = {job.id: job for job in jobs}
         self._pipes: dict[Stream, StreamPipe] = {}
         self._served: Counter[str] = Counter()
-        self._slots, self._storing, self._news = asyncio.Semaphore(RUNNING), asyncio.Lock(), asyncio.Event()
-        self._admitting, self._listings = asyncio.Lock(), asyncio.Semaphore(_LISTINGS)
+        self._slots = asyncio.Semaphore(RUNNING)
+        self._storing = asyncio.Lock()
+        self._news = asyncio.Event()
+        self._admitting = asyncio.Lock()
+        self._listings = asyncio.Semaphore(_LISTINGS)
         self._peers: dict[str, int] = {}  # which start of this role is there
         self._paths_known = asyncio.Event()
         self._rights_known = asyncio.Event()
@@ -296,22 +299,26 @@ class TransferActor(MajulaActor):
             patience.reschedule(self.loop.time() + left_s)
             if not job.error:
                 job.state = "running"
-            progress, moved, measured_at = Progress(), 0, self.loop.time()
+            progress = Progress()
+            measured_bytes = 0
+            measured_at = self.loop.time()
             result = self._open(job.request.peer, partial(self._copy, job, progress))
             try:
                 while True:
                     await asyncio.wait([result], timeout=_PROGRESS_S)
-                    has_ended, now = result.done(), self.loop.time()
+                    has_ended = result.done()
+                    now = self.loop.time()
                     if progress.is_agreed and job.progress is not progress:
                         job.progress = progress
                         job.enter("running")
                         await self._store(job)
-                    if progress.moved_bytes > moved:
+                    if progress.moved_bytes > measured_bytes:
                         patience.reschedule(now + self._settings.give_up_s)
                     if has_ended:
                         return result.result()
-                    job.measure(progress.moved_bytes - moved, now - measured_at)
-                    moved, measured_at = progress.moved_bytes, now
+                    job.measure(progress.moved_bytes - measured_bytes, now - measured_at)
+                    measured_bytes = progress.moved_bytes
+                    measured_at = now
                     self._tell()
             finally:
                 result.cancel()

@@ -213,12 +213,15 @@ class TunnelActor(MajulaActor):
         return TunnelsAnswer(tuple(self._line(rule) for rule in self.settings.rules))
 
     def _line(self, rule: Rule) -> TunnelLine:
-        found = self._tunnels[rule.socket]
+        tunnel = self._tunnels[rule.socket]
         remote = self._remote.core.get(rule)
-        sent_bytes = found.sent_bytes + sum(one.read_bytes for one in found.connections)
-        received_bytes = found.received_bytes + sum(one.written_bytes for one in found.connections)
+        sent_bytes = tunnel.sent_bytes + sum(connection.read_bytes for connection in tunnel.connections)
+        received_bytes = tunnel.received_bytes + sum(connection.written_bytes for connection in tunnel.connections)
         unreachable = self._unreachable(rule) if self._streams.knows_paths else ""
         closed = self._why_closed.get(rule.socket, "")
+        remote_error = remote.error if remote is not None else ""
+        errors = (closed, remote_error, unreachable, tunnel.failed)  # the line shows the first
+        is_waiting = bool(closed) or (remote is not None and not remote.is_open)
         if rule.at:  # these are the connections to the service, not those of programs
             sent_bytes, received_bytes = received_bytes, sent_bytes
         return TunnelLine(
@@ -226,14 +229,14 @@ class TunnelActor(MajulaActor):
             listen=rule.listen,
             node=rule.node,
             target=rule.target,
-            connections=len(found.connections),
-            opened=found.opened,
+            connections=len(tunnel.connections),
+            opened=tunnel.opened,
             sent_bytes=sent_bytes,
             received_bytes=received_bytes,
-            error=closed or (remote and remote.error) or unreachable or found.failed,
+            error=next(filter(None, errors), ""),
             protocol=rule.protocol,
             at=rule.at,
-            state="waiting" if closed or (remote is not None and not remote.is_open) else "listening",
+            state="waiting" if is_waiting else "listening",
         )
 
     @serves(CHECK)

@@ -145,7 +145,7 @@ class TunnelSocket(asyncio.Protocol):
         self.program: tuple[str, int] | None = None
         """IP address and port of the other end; None: it was reset at once."""
         self.listener: tuple[str, int] | None = None
-        """Likewise, of this end."""
+        """IP address and port of this end; None: it was reset at once."""
         self.dialled: tuple[str, str, str] | None = None
         """For which node, to which target and at which IP address; None: the connection was accepted."""
         self.rights: tuple[Right, ...] = ()
