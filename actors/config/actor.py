@@ -88,9 +88,10 @@ Awaited = Literal["applied"] | ChildChange
 
 
 class _Settings(ConfigActorSettings, frozen=True):
-    """unstored: a `_Unstored`, from the supervisor."""
+    """The settings, and what a former config actor could not store."""
 
     unstored: bytes = b""
+    """A `_Unstored`, from the supervisor."""
 
 
 class _Unstored(Struct, frozen=True):

@@ -68,17 +68,19 @@ _Answer = TypeVar("_Answer", bound=msgspec.Struct | None)
 
 
 class _Request(NamedTuple):
-    """A request that waits for the disk. answer: None if nobody waits for it."""
+    """A request that waits for the disk."""
 
     wanted: Change | AuditRequest
     answer: asyncio.Future[_Result] | None = None
+    """None if nobody waits for it."""
 
 
 class _Entry(NamedTuple):
-    """An entry that waits for the disk. settled: done when it is written, or counted as lost."""
+    """An entry that waits for the disk."""
 
     note: AuditNote
     settled: asyncio.Future[None]
+    """Done when it is written, or counted as lost."""
 
 
 class TokenWriter:

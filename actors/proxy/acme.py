@@ -47,10 +47,12 @@ _ERROR_CHARACTERS = 600
 
 
 class Held(NamedTuple):
-    """What a host has. certificate: that visitors get. is_lost: its file is gone or damaged."""
+    """What a host has."""
 
     certificate: Certificate | None = None
+    """The one that visitors get."""
     is_lost: bool = False
+    """Its file is gone or damaged."""
 
 
 class AcmeAccount:
@@ -58,9 +60,6 @@ class AcmeAccount:
 
     Args:
         has_ended: is set after each order.
-
-    Attributes:
-        obstacle: why this installation can order nothing.
     """
 
     def __init__(self, actor: MajulaActor, settings: AcmeSettings, data_dir: str, nginx_folder: Path, has_ended: asyncio.Event):
@@ -75,6 +74,7 @@ class AcmeAccount:
         self._task: asyncio.Task[None] | None = None
         self._ordering = ""
         self.obstacle = ""
+        """Why this installation can order nothing."""
 
     async def load(self) -> None:
         """Read the history. Without it the authority still enforces its limits, so a damaged one stops nothing."""

@@ -31,10 +31,11 @@ _NONE = Certificate("", (), 0.0)
 
 
 class _Refusal(NamedTuple):
-    """is_lost: the file is gone or damaged. Else the fault is of the machine, and a new certificate would not help."""
+    """Why the files of a certificate are not used."""
 
     reason: str
     is_lost: bool = True
+    """The file is gone or damaged. Else the fault is of the machine, and a new certificate would not help."""
 
 
 class Certificates:
@@ -42,10 +43,6 @@ class Certificates:
 
     Args:
         has_changed: is set when the files should be read again.
-
-    Attributes:
-        usable: the last usable content of each file, by its path.
-        served: those that nginx has taken.
     """
 
     def __init__(self, actor: MajulaActor, nginx_folder: Path, settings: ProxySettings, has_changed: asyncio.Event) -> None:
@@ -54,7 +51,9 @@ class Certificates:
         self._settings = settings
         self._has_changed = has_changed
         self.usable: dict[str, Certificate] = {}
+        """The last usable content of each file, by its path."""
         self.served: dict[str, Certificate] = {}
+        """The certificates that nginx has taken."""
         self._refused: dict[str, _Refusal] = {}
         self._hosts: dict[str, list[str]] = {}  # by the file that they get
         self._account: AcmeAccount | None = None

@@ -41,11 +41,6 @@ class Nginx:
     Args:
         sockets: listening; nginx inherits them, so no restart refuses a connection. The caller may change the list.
         has_ended: is set when the master ends.
-
-    Attributes:
-        text: the configuration that nginx has last confirmed; empty: it does not run.
-        is_in_doubt: it was given another one since, which it may still take.
-        served: the sockets that the master has inherited.
     """
 
     def __init__(self, run_dir: Path, sockets: list[socket.socket], has_ended: asyncio.Event) -> None:
@@ -55,12 +50,16 @@ class Nginx:
         self._master: subprocess.Popen[bytes] | None = None
         self._former: list[subprocess.Popen[bytes]] = []  # fewer than the addresses
         self.served: list[socket.socket] = []
+        """The sockets that the master has inherited."""
         self._is_gone = asyncio.Event()
         self._testing = asyncio.Lock()
         self._log = AccessLog()
-        self._tested = self.text = ""
+        self._tested = ""
+        self.text = ""
+        """The configuration that nginx has last confirmed; empty: it does not run."""
         self._test_s = 0.0
         self.is_in_doubt = False
+        """nginx was given another configuration since `text`, which it may still take."""
 
     @property
     def master_pids(self) -> list[int]:

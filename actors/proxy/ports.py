@@ -11,20 +11,17 @@ from majula.proxy.settings import ProxySettings
 
 
 class Ports:
-    """A port is open only while nginx serves it, or is about to. Else visitors would wait for an answer that never comes.
-
-    Attributes:
-        sockets: the open ones, in a list that changes.
-        closed: why the others are closed, by address.
-        obstacle: the failure of nginx for which they were closed; empty: none.
-    """
+    """A port is open only while nginx serves it, or is about to. Else visitors would wait for an answer that never comes."""
 
     def __init__(self, run_dir: str, settings: ProxySettings) -> None:
         self._run_dir, self._settings = run_dir, settings
         self._open: dict[str, socket.socket] = {}
         self.sockets: list[socket.socket] = []
+        """Those of the open ports, in a list that changes."""
         self.closed: dict[str, str] = {}
+        """Why the other ports are closed, by address."""
         self.obstacle = ""
+        """The failure of nginx for which they were closed; empty: none."""
 
     async def take(self, obstacle: str = "") -> None:
         """Ask for the missing sockets. With an obstacle the main process closes them instead. Raises OSError."""

@@ -48,17 +48,15 @@ class Targets:
 
     Args:
         reload: returns when nginx has got the present routes, or has refused them.
-
-    Attributes:
-        health: by the name of the target's socket.
-        verifying: the authorities of `https` targets; None: there are none yet.
     """
 
     def __init__(self, actor: MajulaActor, tunnel: TunnelSettings, reload: Callable[[], Awaitable[object]]) -> None:
         self._actor = actor
         self._reload = reload
         self.health: dict[str, Health] = {}
+        """By the name of the target's socket."""
         self.verifying: ssl.SSLContext | None = None
+        """The authorities of `https` targets; None: there are none yet."""
         self._trusting = _like_nginx(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
         self._trusting.verify_mode = ssl.CERT_NONE
         self._direct = DirectDials(Path(actor.run_dir), tunnel)

@@ -63,11 +63,6 @@ class SignalingClient:
         on_message: called with what the server sends.
         on_datagrams: called with what comes by UDP, except from the server.
         on_change: called when `problem` or `reachability` has changed.
-
-    Attributes:
-        problem: why the node is not registered; empty: it is.
-        address: of the server, with the approach by which it was reached last.
-        has_tried: set when the first attempt has ended.
     """
 
     def __init__(
@@ -83,8 +78,11 @@ class SignalingClient:
         self._actor, self._settings, self._trust = actor, settings, trust
         self._on_message, self._on_datagrams, self._on_change = on_message, on_datagrams, on_change
         self.problem = "connecting"
+        """Why the node is not registered; empty: it is."""
         self.address = settings.url
+        """Of the server, with the approach by which it was reached last."""
         self.has_tried = asyncio.Event()
+        """Set when the first attempt has ended."""
         self.reachability = Reachability()
         self._sock: SignalingSocket | None = None
         self._server_id = ""

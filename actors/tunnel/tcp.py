@@ -56,10 +56,12 @@ _RESOLVERS = ThreadPoolExecutor(4, thread_name_prefix="tunnel.resolve")
 
 
 class Connection(Protocol):
-    """A TCP connection, or a client of a UDP service. read_bytes, written_bytes: from and to the program."""
+    """A TCP connection, or a client of a UDP service."""
 
     read_bytes: int
+    """From the program."""
     written_bytes: int
+    """To the program."""
 
 
 class Port(Protocol):
@@ -69,22 +71,25 @@ class Port(Protocol):
 
 
 class ActiveTunnel(Struct, eq=False):
-    """A rule of this node, and its use.
-
-    port: None: it is not open yet, or another node has it. connections: at present. opened: all that there were.
-    sent_bytes, received_bytes: of those that have ended. failed: why the last connection that failed did so.
-    proxy_socket: the name that the proxy manager has given it; empty: it is a tunnel. is_down: as in `ProxySocket`.
-    """
+    """A rule of this node, and its use."""
 
     rule: Rule
     port: Port | None = None
+    """None: it is not open yet, or another node has it."""
     connections: set[Connection] = field(default_factory=set)
+    """Those that are open now."""
     opened: int = 0
+    """The number of all connections so far."""
     sent_bytes: int = 0
+    """Of the connections that have ended."""
     received_bytes: int = 0
+    """Of the connections that have ended."""
     failed: str = ""
+    """Why the last connection that failed did so."""
     proxy_socket: str = ""
+    """The name that the proxy manager has given it; empty: it is a tunnel."""
     is_down: bool = False
+    """As in `ProxySocket`."""
     streak: FailureStreak = field(default_factory=FailureStreak)
 
     def began(self, connection: Connection) -> None:

@@ -34,19 +34,19 @@ OnFailed = Callable[[TunnelRequest, str, str, ActiveTunnel | None], None]
 
 
 class ClientFlow(Flow, eq=False, kw_only=True):
-    """The datagrams of a client of this node's rule. Its key is the address of the client.
-
-    number: tells the flow in frames. came_to: the address of this machine to which the client sends.
-    read_bytes, written_bytes: from and to the client.
-    """
+    """The datagrams of a client of this node's rule. Its key is the address of the client."""
 
     number: int
+    """Identifies the flow in frames."""
     rule: Rule
     tunnel: ActiveTunnel
     port: UdpSocket
     came_to: Ancillary
+    """The address of this machine to which the client sends."""
     read_bytes: int = 0
+    """From the client."""
     written_bytes: int = 0
+    """To the client."""
 
 
 class UdpTunnels:

@@ -35,23 +35,23 @@ def _cost(data: bytes) -> int:
 
 
 class ServiceFlow(Flow, eq=False, kw_only=True):
-    """The datagrams between a client at `node`, which may be this one, and a service.
-
-    number: of the flow, chosen by that node.
-    socket: connected to `address`; None: there is none yet, or the service cannot be reached. task: looks for its addresses.
-    waiting: datagrams until then.
-    others: further addresses of the service, until it has answered. unanswered: the last datagram while there are others.
-    """
+    """The datagrams between a client at `node`, which may be this one, and a service."""
 
     node: str
     number: int
+    """Of the flow, chosen by `node`."""
     request: TunnelRequest
     socket: UdpSocket | None = None
+    """Connected to `address`; None: there is none yet, or the service cannot be reached."""
     address: str = ""
     task: asyncio.Task[None] | None = None
+    """Looks for the addresses of the service."""
     waiting: list[bytes] = field(default_factory=list)
+    """Datagrams that wait for the socket."""
     others: list[str] = field(default_factory=list)
+    """Further addresses of the service, until it has answered."""
     unanswered: bytes | None = None
+    """The last datagram, while there are `others`."""
     retry_at: float = 0.0
 
 

@@ -19,20 +19,18 @@ ENVIRONMENT = "MAJULA_ADDRESS"
 
 
 class Address(Struct, frozen=True):
-    """The address of a gateway.
-
-    kind: `unix` (path), `tcp` (host, port), `websocket` (url) or `http` (url).
-    text: as given, for messages.
-    is_encrypted: with TLS.
-    """
+    """The address of a gateway."""
 
     kind: Literal["unix", "tcp", "websocket", "http"]
+    """`unix` (path), `tcp` (host, port), `websocket` (url) or `http` (url)."""
     text: str
+    """As given, for messages."""
     path: str = ""
     host: str = ""
     port: int = 0
     url: str = ""
     is_encrypted: bool = False
+    """With TLS."""
 
 
 def parse_address(text: str) -> Address:

@@ -75,12 +75,6 @@ class Answers:
     Args:
         write: writes a result. False: the connection is full, and `resume` follows when it has room.
         on_idle: called when nothing waits any more.
-
-    Attributes:
-        node_id: of the gateway.
-        may_exceed_limit: the results of `concurrency` calls can be more than `LIMIT_BYTES`.
-        find: returns the function that a call would run now; None: it runs none.
-        begin: gives a call to the provider; with its function if it has waited, as the name may be withdrawn by then.
     """
 
     def __init__(
@@ -90,10 +84,14 @@ class Answers:
         on_idle: Callable[[], None],
     ) -> None:
         self.node_id = ""
+        """Of the gateway."""
         self.may_exceed_limit = False
+        """The results of `concurrency` calls can be more than `LIMIT_BYTES`."""
         self._room_bytes = _TURN_BYTES  # what is left of this turn of the loop
         self.begin: Callable[[Call, bytes, Function | None], None]
+        """Gives a call to the provider; with its function if it has waited, as the name may be withdrawn by then."""
         self.find: Callable[[Call], Function | None]
+        """Returns the function that a call would run now; None: it runs none."""
         self._write, self._on_idle = write, on_idle
         self._open: dict[int, Call] = {}  # calls whose result is not written yet
         self._lines: OrderedDict[_CallerKey, _Line] = OrderedDict()  # in the order of their turns

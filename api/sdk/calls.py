@@ -234,16 +234,13 @@ class Caller:
         send: sends a frame of the current session behind the waiting ones.
         set_timer: called when `sweep_at` has become earlier.
         encode: encodes the arguments.
-
-    Attributes:
-        is_open: whether the session is open; if not, calls wait for it.
-        sweep_at: when `sweep` is due, loop time.
-        waiting_calls: those that wait for a connection, for room in the outbox, or for the end of an open call.
     """
 
     def __init__(self, *, outbox: Outbox, send: Callable[[bytes], None], set_timer: Callable[[], None], encode: Encode) -> None:
         self.is_open = False
+        """Whether the session is open; if not, calls wait for it."""
         self.sweep_at = inf
+        """When `sweep` is due, loop time."""
         self._outbox = outbox
         self._send = send
         self._set_timer = set_timer
@@ -251,6 +248,7 @@ class Caller:
         self._open: OpenCalls[_Waiter] = OpenCalls()
         self._frames = CallFrames()
         self.waiting_calls: OrderedDict[_Waiter, _Waiting] = OrderedDict()
+        """Calls that wait for a connection, for room in the outbox, or for the end of an open call."""
         self._is_scheduled = False
 
     @property

@@ -36,16 +36,13 @@ class _Slot(type):
 class Converter:
     """Checks and converts values of one type.
 
-    Attributes:
-        is_native: msgspec needs no help with the type, so it can convert while it decodes.
-        unresolved: why each field is not checked whose annotation cannot be resolved.
-        unknown: classes in the type that no payload is an instance of.
     Raises:
         TypeError: the type is not supported.
     """
 
     def __init__(self, annotation: Any) -> None:
         self.unresolved: list[str] = []
+        """For each field whose annotation cannot be resolved, why it is not checked."""
         self._records: dict[type, Any] = {}
         self._types: list[Any] = []
         try:
@@ -57,7 +54,9 @@ class Converter:
             raise TypeError("the type contains itself") from None
         custom = {kind for kind in _custom_classes(infos, set()) if kind is not object}
         self.unknown = [kind for kind in custom if not isinstance(kind, _Slot) and not _is_foreign(kind)]
+        """Classes in the type that no payload is an instance of."""
         self.is_native = self._type is annotation and len(custom) == len(self.unknown)
+        """msgspec needs no help with the type, so it can convert while it decodes."""
         self._hook = None if self.is_native else _hook
 
     def convert(self, value: Any) -> Any:

@@ -42,16 +42,14 @@ class Received(Struct, frozen=True):
 
 
 class AddDesired(Struct, frozen=True):
-    """Event: the program wants this subscription or function, now and after each reconnection.
-
-    template: SUBSCRIBE or REGISTER; its request number is filled in.
-    again: ask the gateway even if it is active already (for retained values, or a new description).
-    """
+    """Event: the program wants this subscription or function, now and after each reconnection."""
 
     template: Subscribe | Register
+    """SUBSCRIBE or REGISTER; its request number is filled in."""
     ticket: Ticket
     deadline: float
     again: bool = False
+    """Ask the gateway even if it is active already (for retained values, or a new description)."""
 
 
 class RemoveDesired(Struct, frozen=True):

@@ -34,18 +34,7 @@ _Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 
 
 class Function(msgspec.Struct, frozen=True):
-    """An offered function.
-
-    converters: of each parameter; None: it is not checked. Empty if none is.
-    convert_others: of `**keywords`.
-    whole: name of the parameter that gets the whole payload if that is no map of parameters; empty: none does.
-    whole_by_name: that parameter follows a keyword of a partial, so it cannot be passed by position.
-    whole_keys: the fields of that parameter's type, if one of them is named like the parameter.
-    required: parameters without a default.
-    context: of the code that offered it. Each call runs in a copy.
-    threads: how many threads run such functions, in the synchronous client; else 0.
-    bound: parameters that a partial has filled; a caller cannot set them.
-    """
+    """An offered function."""
 
     name: str
     call: Callable[..., Any]
@@ -56,16 +45,25 @@ class Function(msgspec.Struct, frozen=True):
     idempotent: bool
     names: frozenset[str]
     required: frozenset[str]
+    """Parameters without a default."""
     whole: str
+    """Name of the parameter that gets the whole payload if that is no map of parameters; empty: none does."""
     takes_any: bool
     converters: dict[str, Callable[[Any], Any] | None]
+    """Of each parameter; None: it is not checked. Empty if none is."""
     takes_encoded: bool
     context: Context = msgspec.field(default_factory=lasting_context)
+    """Of the code that offered it. Each call runs in a copy."""
     threads: int = 0
+    """How many threads run such functions, in the synchronous client; else 0."""
     convert_others: Callable[[Any], Any] | None = None
+    """The converter of `**keywords`."""
     whole_by_name: bool = False
+    """The parameter `whole` follows a keyword of a partial, so it cannot be passed by position."""
     whole_keys: frozenset[str] = frozenset()
+    """The fields of the type of the parameter `whole`, if one of them is named like the parameter."""
     bound: frozenset[str] = frozenset()
+    """Parameters that a partial has filled; a caller cannot set them."""
 
     def bind(self, payload: Any) -> _Arguments:
         """Positional and keyword arguments for `payload`.

@@ -32,13 +32,11 @@ class EventReader:
 
     Args:
         limit_bytes: of one event.
-
-    Attributes:
-        last_id: id of the last complete event, for `Last-Event-ID`.
     """
 
     def __init__(self, *, limit_bytes: int) -> None:
         self.last_id = ""
+        """Id of the last complete event, for `Last-Event-ID`."""
         self._limit_bytes = limit_bytes
         self._rest = bytearray()
 

@@ -46,17 +46,15 @@ class Inbox:
     Args:
         spawn: starts a task that ends with the client.
         on_room: called when a full queue is half empty.
-
-    Attributes:
-        failures: number of exceptions of the callback. Each is logged; the next message follows.
-        is_full: acknowledge no further message before `on_room` is called. True from reaching a limit until half of the messages
-            are taken.
     """
 
     def __init__(self, *, spawn: Callable[..., asyncio.Task[None]], on_room: Callable[[], None]) -> None:
         self.failures = 0
+        """Number of exceptions of the callback. Each is logged; the next message follows."""
         self._spawn, self._on_room = spawn, on_room
         self.is_full = False
+        """Acknowledge no further message before `on_room` is called. True from reaching a limit until half of the messages are
+        taken."""
         self._queue: deque[PrivateMessage] = deque()
         self._queued_bytes = 0
         self._callback: Callable[[PrivateMessage], Any] | None = None

@@ -67,18 +67,16 @@ class Passed(dict[str, str]):
 class OpenStep:
     """A step whose middleware has been entered. `end`, or the end of a `with` block, leaves it.
 
-    Attributes:
-        context: a copy of the context in which the step began, with the variables that the middleware has set.
-        headers: as the middleware has left them.
-
     Raises:
         BaseException: the refusal of a middleware. The outer ones have seen it.
     """
 
     def __init__(self, middleware: Iterable[Middleware], step: Step) -> None:
         self.context = copy_context()
+        """A copy of the context in which the step began, with the variables that the middleware has set."""
         self._entered = self.context.run(_enter, middleware, step)
         self.headers = Passed(step.headers)
+        """As the middleware has left them."""
 
     def end(self, error: BaseException | None = None) -> None:
         """Leave the middleware, the innermost first; again does nothing. Raises what a middleware raises in place of `error`."""

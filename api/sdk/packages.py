@@ -113,15 +113,13 @@ class JsonPackages:
         gateway: name of the gateway for WELCOME, which the JSON package does not have.
         name: client id for a HELLO without one, because the JSON package needs it.
         limit_bytes: of one package; larger ones are refused here. 0: no limit here.
-
-    Attributes:
-        refused: answers to frames that cannot be translated. The connection passes them to the client after each `render`.
-        knows_msgpack: whether the gateway reads `{"msgpack": "<base64>"}`.
     """
 
     def __init__(self, *, gateway: str, name: str, limit_bytes: int = 0) -> None:
         self.refused: list[bytes] = []
+        """Answers to frames that cannot be translated. The connection passes them to the client after each `render`."""
         self.knows_msgpack = False
+        """Whether the gateway reads `{"msgpack": "<base64>"}`."""
         self._gateway = gateway
         self._name = name
         self.limit_bytes = limit_bytes

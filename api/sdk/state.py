@@ -106,14 +106,15 @@ class Reports:
     Args:
         on_state: the program's callback for states.
         tasks: of the client.
-
-    Attributes:
-        slow_notices: how often messages were dropped because the program was too slow. dropped: how many.
-        refused: number of frames that the gateway refused, and that no call of this client waited for.
     """
 
     def __init__(self, on_state: StateCallback | None, tasks: Tasks) -> None:
-        self.slow_notices = self.dropped = self.refused = 0
+        self.slow_notices = 0
+        """How often messages were dropped because the program was too slow."""
+        self.dropped = 0
+        """How many messages were dropped because the program was too slow."""
+        self.refused = 0
+        """Number of frames that the gateway refused, and that no call of this client waited for."""
         self._on_state, self._tasks = on_state, tasks
         self._left: deque[tuple[Awaitable[object], Context]] = deque()
         self._finishing: asyncio.Task[None] | None = None

@@ -90,13 +90,11 @@ class Streams:
 
     Args:
         spawn: starts a task that the client ends when it closes.
-
-    Attributes:
-        tasks: of each stream, with its function, until the generator has ended.
     """
 
     def __init__(self, owner: Owner, spawn: Callable[..., asyncio.Task[None]]) -> None:
         self.tasks: dict[asyncio.Task[None], Function] = {}
+        """Of each stream, with its function, until the generator has ended."""
         self._owner = owner
         self._spawn = spawn
         self._streams: dict[_Key, _Stream] = {}

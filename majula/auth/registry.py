@@ -42,13 +42,11 @@ RandomBytes = Callable[[int], bytes]
 
 
 class TokenRecord(Struct, frozen=True, omit_defaults=True):
-    """One stored token. Other fields as in `operations.TokenLine`.
-
-    digest: SHA-256 of the secret, in hexadecimal. used_by: the claimant that has used a single-use token.
-    """
+    """One stored token. Fields without a text are as in `operations.TokenLine`."""
 
     id: Name
     digest: Digest
+    """SHA-256 of the secret, in hexadecimal."""
     scopes: tuple[str, ...]
     clients: tuple[str, ...] = ("*",)
     note: str = ""
@@ -62,6 +60,7 @@ class TokenRecord(Struct, frozen=True, omit_defaults=True):
     revoked_at: Wall = 0.0
     used_at: Wall = 0.0
     used_by: str = ""
+    """The claimant that has used a single-use token."""
 
     def is_expired(self, wall: float) -> bool:
         """Whether it has expired, with the leeway."""
@@ -107,18 +106,20 @@ class TokenRecord(Struct, frozen=True, omit_defaults=True):
 
 
 class Create(Struct, frozen=True):
-    """Create a token. who: the caller."""
+    """Create a token."""
 
     request: TokenCreateRequest
     who: str
+    """The caller."""
 
 
 class Revoke(Struct, frozen=True):
-    """Revoke a token for good. at: seconds since 1970, if it has held before it is stored."""
+    """Revoke a token for good."""
 
     token: str
     who: str
     at: float = 0.0
+    """Seconds since 1970, if it has held before it is stored."""
 
     def is_of_its_own(self) -> bool:
         """Whether a session revokes its own token."""
@@ -143,19 +144,22 @@ Change = Create | Revoke | Claim | MarkUsed
 
 
 class AuditNote(NamedTuple):
-    """The content of an entry in the audit. at: seconds since 1970; 0: the time of its writing."""
+    """The content of an entry in the audit."""
 
     who: str
     what: str
     detail: dict[str, Any]
     at: float = 0.0
+    """Seconds since 1970; 0: the time of its writing."""
 
 
 class ChangeResult(NamedTuple):
-    """The result of a change. answer: of the operation. audit_note: None if nothing important has changed."""
+    """The result of a change."""
 
     answer: Struct | None
+    """Of the operation."""
     audit_note: AuditNote | None
+    """None if nothing important has changed."""
 
     def event(self) -> tuple[str, Mapping[str, str]] | None:
         """Name and fields of the event for this change; None: there is none."""
@@ -371,9 +375,10 @@ def _ended_at(record: TokenRecord) -> float:
 
 
 class _Stored(Struct, frozen=True):
-    """The content of the file. version: of its format, 1."""
+    """The content of the file."""
 
     version: int
+    """Of the format, 1."""
     tokens: tuple[TokenRecord, ...]
 
 

@@ -24,14 +24,14 @@ from majula.wire.reserved import is_reserved
 
 
 class RemoteRule(msgspec.Struct, frozen=True):
-    """Rights of the clients of other nodes.
-
-    nodes: patterns of node ids, `*` stands for any text. allow, deny: scopes as those of tokens; deny wins.
-    """
+    """Rights of the clients of other nodes."""
 
     nodes: tuple[str, ...]
+    """Patterns of node ids, `*` stands for any text."""
     allow: tuple[str, ...] = ()
+    """Scopes, as those of tokens."""
     deny: tuple[str, ...] = ()
+    """Scopes too. They win over `allow`."""
 
 
 DEFAULT = (RemoteRule(("*",), REMOTE_SCOPES),)
@@ -44,24 +44,24 @@ _NODES = 10_000
 
 
 class Rights:
-    """The rights of the clients of one node.
-
-    Attributes:
-        grants: all rights.
-        publish, call, send, subscribe: the grants to check for this kind of frame; None: everything is allowed.
-        is_shut_out: everything is denied, as by `*:*`.
-    """
+    """The rights of the clients of one node."""
 
     __slots__ = ("call", "grants", "is_shut_out", "publish", "send", "subscribe")
 
     def __init__(self, grants: Grants) -> None:
         self.grants = grants
+        """All rights."""
         self.publish = None if grants.allows("publish", "") else grants
+        """The grants to check for a published message; None: everything is allowed."""
         self.call = None if grants.allows("call", "") else grants
+        """As `publish`, for calls."""
         self.send = None if grants.allows("send", "") else grants
+        """As `publish`, for private messages."""
         self.subscribe = None if grants.allows("subscribe", "") and grants.allows("observe", "") else grants
+        """As `publish`, for subscriptions."""
         denied = {scope.verb for scope in grants.scopes if scope.denies and scope.pattern in (EVERYTHING, ">")}
         self.is_shut_out = EVERYTHING in denied or denied.issuperset(set(VERBS) - {"serve"})  # `proxy` denies that too
+        """Everything is denied, as by `*:*`."""
 
     def missing_to_provide(self, name: str) -> str:
         """The scope that keeps the node from providing this function; empty: none."""

@@ -42,20 +42,24 @@ _PORTION: Final = 1_000
 
 
 class _Sealed(msgspec.Struct, frozen=True, array_like=True):
-    """A sealed value. sequence, node: its place. keys: that of the body, for each audience of the series that may read it."""
+    """A sealed value."""
 
     sequence: int
+    """With `node`, the value's place."""
     node: str
     series: bytes
     keys: dict[int, bytes]
+    """The key of the body, for each audience of the series that may read it."""
     body: bytes
 
 
 class _AudienceKey(msgspec.Struct, frozen=True, array_like=True):
-    """series: names the keys that a node has drawn for its rules at one time. audience: the number of the reader's rule."""
+    """The key of one audience."""
 
     series: bytes
+    """Names the keys that a node has drawn for its rules at one time."""
     audience: int
+    """The number of the reader's rule."""
     key: bytes
 
 

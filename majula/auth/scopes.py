@@ -45,9 +45,10 @@ CLIENTS_MOST = 32
 
 
 class Scope(Struct, frozen=True):
-    """One scope. verb: one of VERBS, or `*`."""
+    """One scope."""
 
     verb: str
+    """One of VERBS, or `*`."""
     pattern: str
     denies: bool = False
 

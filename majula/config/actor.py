@@ -12,28 +12,26 @@ from majula.config.signaling_server import ServerNode
 
 
 class ConfigActorSettings(Struct, frozen=True):
-    """
-    Args:
-        data_dir: of the node; tokens and the audit are in its folder `auth`, revisions in `config`.
-        text: the configuration file at the start of the node, byte for byte.
-        file: its path; empty: the built-in configuration.
-        name: of the file in messages.
-        directory: base of relative paths.
-        secrets: secrets at the start, by reference (`file:PATH`, `env:NAME`).
-        transports, version, boot_epoch: for the settings of gateways.
-        is_server: the file is that of a signaling server.
-    """
+    """The settings of the config actor."""
 
     data_dir: str
+    """Of the node; tokens and the audit are in its folder `auth`, revisions in `config`."""
     text: bytes = DEFAULT_NODE_FILE.encode()
+    """The configuration file at the start of the node, byte for byte."""
     file: str = ""
+    """The path of that file; empty: the built-in configuration."""
     name: str = DEFAULT_NAME
+    """What messages call the file."""
     directory: str = "/"
+    """Base of relative paths."""
     secrets: dict[str, str] = {}
+    """Secrets at the start, by reference (`file:PATH`, `env:NAME`)."""
     transports: tuple[str, ...] = ()
+    """For the settings of gateways, as are `version` and `boot_epoch`."""
     version: str = ""
     boot_epoch: int = 0
     is_server: bool = False
+    """The file is that of a signaling server."""
 
     def __repr__(self) -> str:
         """Without the secrets: settings may end up in a traceback."""

@@ -28,21 +28,18 @@ Certificate = Callable[[str, str], str]
 
 
 class Checked(Struct, frozen=True):
-    """The result of a check.
-
-    Args:
-        kind: of the file.
-        problems: `file:line:column: message`; empty: the file is valid.
-        warnings: likewise. A node does not start with one that says `refused at start` (exit code 78).
-        reachable: a line for each listener: its address, who can reach it, and its protection.
-        starts: whether a node starts with the file, and has the certificates of its listeners.
-    """
+    """The result of a check."""
 
     kind: FileKind
+    """Of the file."""
     problems: tuple[str, ...] = ()
+    """`file:line:column: message`; empty: the file is valid."""
     warnings: tuple[str, ...] = ()
+    """In the form of `problems`. A node does not start with one that says `refused at start` (exit code 78)."""
     reachable: tuple[str, ...] = ()
+    """A line for each listener: its address, who can reach it, and its protection."""
     starts: bool = False
+    """Whether a node starts with the file, and has the certificates of its listeners."""
 
 
 def check_file(

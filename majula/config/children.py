@@ -66,21 +66,18 @@ _LIVE = {
 
 
 class _Kind(msgspec.Struct, frozen=True):
-    """How the children of one kind run. The functions take the settings of the child.
-
-    Args:
-        actor: path of the class.
-        isolation: with the default settings.
-        sockets: names of its listening sockets.
-        fixed: the settings that it cannot apply while it runs, so that a change of them restarts it. None: it applies all.
-    """
+    """How the children of one kind run. The functions take the settings of the child."""
 
     actor: str | Callable[[Any], str]
+    """Path of the class."""
     supervisor: Role = roles.DATA_SUPERVISOR
     isolation: str = "process"
+    """With the default settings."""
     shutdown_s: float = _FAREWELL_S
     sockets: Callable[[Any], Iterable[str]] = lambda _: ()
+    """Names of its listening sockets."""
     fixed: Callable[[Any], msgspec.Struct] | None = None
+    """The settings that it cannot apply while it runs, so that a change of them restarts it. None: it applies all."""
 
 
 def _link_actor(link: LinkSettings) -> str:

@@ -45,18 +45,17 @@ class Mark:
 
 @dataclass(slots=True)
 class Located:
-    """One value of the tree, and where it begins.
-
-    value: None, bool, int, float, str, a list of `Located`, or a dict from key to `Located`. keys: for a dict, the place of each
-    key. is_broken: a problem is already reported for this value, so do not report another.
-    as_text: of a boolean with capitals, which is text to a key that takes text, as in `node_id: TRUE`.
-    """
+    """One value of the tree, and where it begins."""
 
     value: Any
+    """None, bool, int, float, str, a list of `Located`, or a dict from key to `Located`."""
     mark: Mark
     keys: dict[str, Mark] = field(default_factory=dict)
+    """For a dict, the place of each key."""
     is_broken: bool = False
+    """A problem is already reported for this value, so do not report another."""
     as_text: str = ""
+    """Of a boolean with capitals, which is text to a key that takes text, as in `node_id: TRUE`."""
 
 
 @dataclass(slots=True)

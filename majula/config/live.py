@@ -89,12 +89,14 @@ def _count_nothing(names: Sequence[str]) -> list[WaitingCounted]:
 
 
 class UnstoredRevision(Struct, frozen=True):
-    """The active revision while it is not on disk. file_text: what the operator's file has meanwhile. reason: for people."""
+    """The active revision while it is not on disk."""
 
     entry: Entry
     text: bytes
     file_text: bytes
+    """What the operator's file has meanwhile."""
     reason: str
+    """For people."""
 
 
 class LiveConfiguration:

@@ -45,31 +45,27 @@ _NATS_FILES = {"ca_file": False, "cert_file": False, "key_file": True, "credenti
 
 @dataclass(frozen=True, slots=True)
 class LoadedConfig:
-    """A node's configuration, every default filled in, every path absolute.
-
-    Attributes:
-        config: the settings.
-        warnings: a line for each, ``file:line:column: message``.
-        source: name of the file, `DEFAULT_NAME` for the built-in configuration.
-        path: the file, absolute; None: the built-in configuration.
-        refusals: reasons why a node must not start with it (exit code 78), as `warnings`.
-        unreadable_tls: likewise, why the files of a listener's certificate cannot be used. That listener stays closed.
-        text: the file, byte for byte. May contain secrets.
-        given: the plain values in the file, without defaults. May contain secrets.
-        secret_variables: names of the environment variables that secrets were read from.
-        own_paths: `path`, and the files and folders that it names for secrets, keys and data.
-    """
+    """A node's configuration, every default filled in, every path absolute."""
 
     config: NodeConfig
     warnings: tuple[str, ...]
+    """A line for each, ``file:line:column: message``."""
     source: str
+    """Name of the file, `DEFAULT_NAME` for the built-in configuration."""
     refusals: tuple[str, ...] = ()
+    """Reasons why a node must not start with it (exit code 78), in the form of `warnings`."""
     text: bytes = field(default=b"", repr=False)
+    """The file, byte for byte. May contain secrets."""
     given: dict[str, Any] = field(default_factory=dict, repr=False)
+    """The plain values in the file, without defaults. May contain secrets."""
     secret_variables: tuple[str, ...] = ()
+    """Names of the environment variables that secrets were read from."""
     path: Path | None = None
+    """The file, absolute; None: the built-in configuration."""
     own_paths: tuple[str, ...] = ()
+    """`path`, and the files and folders that it names for secrets, keys and data."""
     unreadable_tls: dict[Tls, tuple[str, ...]] = field(default_factory=dict)
+    """Why the files of a listener's certificate cannot be used, in the form of `warnings`. That listener stays closed."""
 
     def secrets(self) -> dict[str, str]:
         """The secrets that the file refers to, by reference (`file:PATH`, `env:NAME`)."""
@@ -81,23 +77,20 @@ class LoadedConfig:
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """Inputs of a configuration besides its file.
-
-    Attributes:
-        environment: for `env:NAME` and for the default of `run_dir`.
-        uid: for the default of `run_dir`.
-        directory: base of relative paths.
-        secrets: secrets that were read before, by reference; they are not read again.
-        node_id: of a running node whose file has none.
-        is_server: whether the file must be that of a signaling server or of a node; None: its keys decide.
-    """
+    """Inputs of a configuration besides its file."""
 
     environment: Mapping[str, str] = field(repr=False)
+    """For `env:NAME` and for the default of `run_dir`."""
     uid: int
+    """For the default of `run_dir`."""
     directory: Path
+    """Base of relative paths."""
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """Secrets that were read before, by reference; they are not read again."""
     node_id: str = ""
+    """Of a running node whose file has none."""
     is_server: bool | None = None
+    """Whether the file must be that of a signaling server or of a node; None: its keys decide."""
 
     @staticmethod
     def own(environment: Mapping[str, str] | None = None, uid: int | None = None, directory: Path | None = None) -> Surroundings:

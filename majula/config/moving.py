@@ -85,16 +85,16 @@ def strands_members(before: NodeConfig, after: NodeConfig) -> str:
 
 
 class Following(Struct, frozen=True):
-    """What a member's file needs for an address.
-
-    change: of the file; empty: none. left_link: the address that a changed channel has dialed; empty: no channel changes.
-    own: the addresses of the public node that the owner has written. is_used: the file has the address, at least after `change`.
-    """
+    """What a member's file needs for an address."""
 
     change: dict[str, Any]
+    """Of the file; empty: none."""
     left_link: str
+    """The address that a changed channel has dialed; empty: no channel changes."""
     own: tuple[str, ...]
+    """The addresses of the public node that the owner has written."""
     is_used: bool
+    """The file has the address, at least after `change`."""
 
 
 def following(document: Mapping[str, Any], address: str, replaced: Collection[str]) -> Following:

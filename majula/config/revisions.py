@@ -27,11 +27,13 @@ _FILE = re.compile(r"([0-9]{8})\.revision")
 
 
 class Entry(msgspec.Struct, frozen=True):
-    """The origin of a revision. at: seconds since 1970. who: the caller; empty: somebody edited the file."""
+    """The origin of a revision."""
 
     revision: Annotated[int, msgspec.Meta(ge=0, lt=99_999_999)]
     at: Annotated[float, msgspec.Meta(ge=0, le=2e11)]  # dates end with the year 9999
+    """Seconds since 1970."""
     who: str
+    """The caller; empty: somebody edited the file."""
     source: Source
 
 

@@ -33,14 +33,17 @@ _Address = Annotated[str, msgspec.Meta(max_length=300)]
 
 
 class Notice(msgspec.Struct, frozen=True):
-    """node: the authority's. address: HOST:PORT of its joining port. former: those before it, the oldest first.
-    signature: by the authority, hex."""
+    """The authority's announcement of its address."""
 
     serial: Annotated[int, msgspec.Meta(ge=0)]
     node: NodeId
+    """The id of the authority."""
     address: _Address
+    """HOST:PORT of its joining port."""
     former: Annotated[tuple[_Address, ...], msgspec.Meta(max_length=FORMER_ADDRESSES)]
+    """The addresses before this one, the oldest first."""
     signature: Signature
+    """By the authority, hex."""
 
     @property
     def rank(self) -> tuple[int, str]:
@@ -72,8 +75,6 @@ class AddressBook:
     Args:
         authority: the public key of this node's authority.
         data: a former result of `encode`. That of another authority is ignored.
-    Attributes:
-        in_file: the last announced address that this node's file has had. Another one there is a decision of its owner.
     Raises:
         ValueError: `data` is damaged.
     """
@@ -82,6 +83,7 @@ class AddressBook:
         self._authority = authority
         self.notice: Notice | None = None
         self.in_file = ""
+        """The last announced address that this node's file has had. Another one there is a decision of its owner."""
         stored = None if data is None else decode_stored(data, _AddressFile)
         if stored is not None and stored.authority == authority.hex():
             self.notice, self.in_file = stored.notice, stored.in_file
@@ -135,15 +137,12 @@ class AddressBook:
 
 
 class AddressExchange:
-    """The rows of the reachable nodes, and those of this node. What others offer is added to `book`.
-
-    Attributes:
-        progress: of this node.
-    """
+    """The rows of the reachable nodes, and those of this node. What others offer is added to `book`."""
 
     def __init__(self, book: AddressBook) -> None:
         self._book = book
         self.progress = Progress()
+        """Of this node."""
         self._others: dict[str, Progress] = {}
         self._listing: set[str] = set()
 

@@ -26,14 +26,12 @@ class AudienceCipher:
 
     Args:
         random_bytes: from a cryptographic source, as `secrets.token_bytes`.
-
-    Attributes:
-        public: the X25519 key that other nodes need for `seal_for` and `open_from`.
     """
 
     def __init__(self, random_bytes: Callable[[int], bytes]) -> None:
         keys = NodeKeys(random_bytes(SEED_BYTES))
         self.public = keys.sealing
+        """The X25519 key that other nodes need for `seal_for` and `open_from`."""
         self._sealer = Sealer(keys, random_bytes)
         self._random_bytes = random_bytes
 

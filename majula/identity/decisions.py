@@ -59,26 +59,29 @@ A = TypeVar("A")
 
 
 class NamedRight(msgspec.Struct, frozen=True):
-    """Something that the authority holds for certain nodes. names: an id, or a pattern. place: where, in words."""
+    """Something that the authority holds for certain nodes."""
 
     names: str
+    """An id, or a pattern."""
     place: str
+    """Where, in words."""
 
 
 class Decision(msgspec.Struct, Generic[A], frozen=True):
-    """The result of an operation. Nothing has changed yet: call `stored` once the register is on disk.
-
-    answer: of the operation. register: the authority's new register, to be stored first; None: it is unchanged.
-    forgotten: id of a node whose key the identity actor must forget. event: to emit. audited: details for the audit.
-    removals: to add to this node's list.
-    """
+    """The result of an operation. Nothing has changed yet: call `stored` once the register is on disk."""
 
     answer: A
+    """Of the operation."""
     register: Register | None = None
+    """The authority's new register, to be stored first; None: it is unchanged."""
     forgotten: str = ""
+    """Id of a node whose key the identity actor must forget."""
     event: IdentityEvent | None = None
+    """The event that the actor emits."""
     audited: Mapping[str, str] | None = None
+    """Details for the audit."""
     removals: tuple[Removal, ...] = ()
+    """To add to this node's list."""
 
 
 class IdentityDecisions:

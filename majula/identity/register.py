@@ -31,16 +31,22 @@ _ANOTHER: Final = "get another one at the authority (`majula invite`)"
 
 
 class Invite(msgspec.Struct, frozen=True):
-    """key: hex. expires_at: seconds since 1970. node: id that may use it, or a pattern with `*`; empty: any. used_by: id that
-    has taken its last use. uses: how many keys it admits. admitted: the keys that have used it, hex. made_by: as in `Caller`."""
+    """An invite, as the authority keeps it."""
 
     key: str
+    """In hexadecimal."""
     expires_at: float
+    """Seconds since 1970."""
     node: str = ""
+    """The id that may use the invite, or a pattern with `*`; empty: any."""
     used_by: str = ""
+    """The id that has taken its last use."""
     uses: int = 1
+    """How many keys it admits."""
     admitted: tuple[str, ...] = ()
+    """The keys that have used it, hex."""
     made_by: str = ""
+    """As in `Caller`."""
 
     @property
     def names(self) -> str:
@@ -53,28 +59,30 @@ class Invite(msgspec.Struct, frozen=True):
 
 
 class Member(msgspec.Struct, frozen=True):
-    """A certified node. key: hex. expires_at: of its newest certificate. is_confirmed: it may renew."""
+    """A certified node."""
 
     key: str
+    """In hexadecimal."""
     expires_at: float
+    """Of its newest certificate."""
     is_confirmed: bool = False
+    """It may renew."""
 
 
 class Register(msgspec.Struct, frozen=True):
-    """Immutable: each change returns a new register. was_restored: it may lack members that joined after its backup.
-
-    stamp: shows a restore, see `majula.identity.files`; empty: a former version has written the file.
-    former: key -> id, of the latest forgotten members. They can still be removed.
-    revoked: the latest revoked invites. They stand apart, so that a version without this field refuses them too.
-    """
+    """Immutable: each change returns a new register."""
 
     version: int = FORMAT
     invites: dict[str, Invite] = {}
     members: dict[str, Member] = {}
     was_restored: bool = False
+    """It may lack members that joined after its backup."""
     stamp: str = ""
+    """Shows a restore, see `majula.identity.files`; empty: a former version has written the file."""
     former: dict[str, str] = {}
+    """Key -> id, of the latest forgotten members. They can still be removed."""
     revoked: dict[str, Invite] = {}
+    """The latest revoked invites. They stand apart, so that a version without this field refuses them too."""
 
     def invited(self, name: str, invite: Invite, now_wall_s: float) -> Register:
         """Add an invite and drop those that expired long ago.

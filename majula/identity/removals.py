@@ -35,12 +35,16 @@ REMOVALS: Final = 50_000
 
 
 class Removal(msgspec.Struct, frozen=True):
-    """key, node: of the removed node. at: seconds since 1970. signature: by the authority, hex."""
+    """The authority's statement that a key is removed."""
 
     key: Hex32
+    """Of the removed node."""
     node: NodeId
+    """The id of that node."""
     at: int
+    """Seconds since 1970."""
     signature: Annotated[str, msgspec.Meta(pattern=rf"^[0-9a-f]{{128}}{END}")]
+    """By the authority, hex."""
 
 
 class _RemovalsFile(msgspec.Struct, frozen=True):
@@ -113,16 +117,13 @@ class RemovalList:
 
 
 class RemovalExchange:
-    """The rows of the reachable nodes, and those that follow for this node. What others offer is added to `own`.
-
-    Attributes:
-        enforced: the digest that this node confirms.
-    """
+    """The rows of the reachable nodes, and those that follow for this node. What others offer is added to `own`."""
 
     def __init__(self, node_id: str, own: RemovalList) -> None:
         self._node_id = node_id
         self._own = own
         self.enforced = b""
+        """The digest that this node confirms."""
         self._digests: dict[str, dict[str, bytes]] = {LISTED: {}, ENFORCED: {}}  # row -> node -> digest
         self._offered_by: dict[str, set[str]] = {}  # key -> other nodes
         self._offered: set[str] = set()

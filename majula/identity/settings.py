@@ -22,20 +22,19 @@ FORMER_ADDRESSES = 32
 
 
 class IdentitySettings(msgspec.Struct, frozen=True, kw_only=True):
-    """How this node authenticates itself and others.
-
-    node_id: of this node. data_dir: directory of its key, its certificate and the keys of known nodes.
-    mode: how nodes authenticate. `auto`: `authority` if this node has a certificate, else `pinned` if there are pins, else
-        `token`.
-    token: the secret that the nodes of a mesh share; for mode `token`. Empty: nodes without a token may link.
-    pins: node id -> its ed25519 public key (32 bytes). In every mode, another key is refused for this id.
-    """
+    """How this node authenticates itself and others."""
 
     node_id: str
+    """Of this node."""
     data_dir: str
+    """Directory of its key, its certificate and the keys of known nodes."""
     mode: Literal["auto", "token", "pinned", "authority"] = "auto"
+    """How nodes authenticate. `auto`: `authority` if this node has a certificate, else `pinned` if there are pins, else
+    `token`."""
     token: str = ""
+    """The secret that the nodes of a mesh share; for mode `token`. Empty: nodes without a token may link."""
     pins: dict[str, bytes] = {}
+    """Node id -> its ed25519 public key (32 bytes). In every mode, another key is refused for this id."""
 
     def __repr__(self) -> str:
         """Without the token, because settings may end up in a traceback."""
@@ -45,17 +44,15 @@ class IdentitySettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class IdentityRoleSettings(IdentitySettings, frozen=True, kw_only=True):
-    """The settings of the role `identity`.
-
-    certificate_s: lifetime of the certificates that this node issues as the authority.
-    public_address: HOST:PORT of this node's joining port, for invites; empty: it has none.
-    former_addresses: those that it has had before, and still serves.
-    signaling_url: of this node's signaling server, whose port may be the authority's joining port; empty: there is none.
-    unstored: the removals that the former identity actor could not store; from the supervisor.
-    """
+    """The settings of the role `identity`."""
 
     certificate_s: float = NODE_S
+    """Lifetime of the certificates that this node issues as the authority."""
     public_address: str = ""
+    """HOST:PORT of this node's joining port, for invites; empty: it has none."""
     former_addresses: tuple[str, ...] = ()
+    """The public addresses that it has had before, and still serves."""
     signaling_url: str = ""
+    """Of this node's signaling server, whose port may be the authority's joining port; empty: there is none."""
     unstored: bytes = b""
+    """The removals that the former identity actor could not store; from the supervisor."""

@@ -14,34 +14,34 @@ KEY_REMOVED: Final = "key_removed"
 
 
 class Accepted(Struct, frozen=True):
-    """The proof is valid.
-
-    is_new: no key was known for the id; tell the identity actor (`Seen`).
-    expires_at: end of the certificate, seconds since 1970; 0: there is none. An open link may outlive it by ten minutes.
-    issued_at: its beginning. Of two machines that were certified for one id, the later one has replaced the other.
-    """
+    """The proof is valid."""
 
     is_new: bool
+    """No key was known for the id; tell the identity actor (`Seen`)."""
     expires_at: float = 0.0
+    """End of the certificate, seconds since 1970; 0: there is none. An open link may outlive it by ten minutes."""
     issued_at: float = 0.0
+    """Beginning of the certificate. Of two machines that were certified for one id, the later one has replaced the other."""
 
 
 class Rejected(Struct, frozen=True):
-    """The proof is invalid. code: `wrong_mode`, `wrong_token`, `wrong_signature`, `unknown_node`, `other_key`, `wrong_authority`,
-    `wrong_certificate`, `certificate_expired`, `key_removed`, `key_forgotten`, `malformed`.
-    message: what an operator can do about it."""
+    """The proof is invalid."""
 
     code: str
+    """`wrong_mode`, `wrong_token`, `wrong_signature`, `unknown_node`, `other_key`, `wrong_authority`, `wrong_certificate`,
+    `certificate_expired`, `key_removed`, `key_forgotten`, `malformed`."""
     message: str
+    """What an operator can do about it."""
 
 
 class Introduction(Struct, frozen=True):
-    """A verified introduction of a node. is_new, expires_at, issued_at: as in `Accepted`."""
+    """A verified introduction of a node."""
 
     node_id: str
     key: bytes
     sealing_key: bytes
     boot_epoch: int
     is_new: bool
+    """As in `Accepted`, like the two fields that follow."""
     expires_at: float = 0.0
     issued_at: float = 0.0

@@ -40,11 +40,12 @@ _SILENT_S: Final = 33.0
 
 
 class Request(NamedTuple):
-    """A LOCATE to send. is_opener: with `OPENER_TTL`."""
+    """A LOCATE to send."""
 
     target: Endpoint
     datagram: bytes
     is_opener: bool
+    """With `OPENER_TTL`."""
 
 
 class _Sought:

@@ -21,11 +21,12 @@ _RENEWED_S: Final = 86_400.0  # the time of an address in use is this exact, to 
 
 
 class UsedAddress(Struct, frozen=True):
-    """used_wall_s: when a direct way last led there, seconds since 1970."""
+    """An address at which a peer was reached."""
 
     host: str
     port: int
     used_wall_s: float
+    """When a direct way last led there, seconds since 1970."""
 
     @property
     def endpoint(self) -> Endpoint:
@@ -33,10 +34,12 @@ class UsedAddress(Struct, frozen=True):
 
 
 class RememberedPeer(Struct, frozen=True):
-    """key: its ed25519 public key. addresses: the one that was used last comes first."""
+    """What a node keeps of a peer to which it had a direct way."""
 
     key: Annotated[bytes, Meta(min_length=32, max_length=32)]
+    """Its ed25519 public key."""
     addresses: Annotated[tuple[UsedAddress, ...], Meta(min_length=1)]
+    """The one that was used last comes first."""
 
 
 Remembered = dict[str, RememberedPeer]

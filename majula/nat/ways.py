@@ -72,9 +72,6 @@ class Ways:
         conversation: number of its KCP connection. key: random.
         silence_s: after which the link is given up under traffic.
         allows_loopback: the signaling server is on this machine, and so are the peers.
-
-    Attributes:
-        direct: the candidate in use; None: the way is `relayed`.
     """
 
     def __init__(
@@ -82,6 +79,7 @@ class Ways:
     ) -> None:
         self.way: Way = "relayed"
         self.direct: Endpoint | None = None
+        """The candidate in use; None: the way is `relayed`."""
         self.silence_s = silence_s
         self._conversation, self._key, self._own, self._allows_loopback = conversation, key, own, allows_loopback
         self._theirs: Addresses | None = None

@@ -52,11 +52,14 @@ class Limit(NamedTuple):
 
 
 class Limits(NamedTuple):
-    """Those that an authority publishes, with a margin. failures, issued: of one host. orders: of one account."""
+    """The limits that an authority publishes, with a margin."""
 
     failures: Limit = Limit()
+    """Of one host."""
     issued: Limit = Limit()
+    """Of one host."""
     orders: Limit = Limit()
+    """Of one account."""
 
 
 _LETS_ENCRYPT: Final = Limits(Limit(4, _HOUR_S), Limit(5, _WEEK_S), Limit(290, 3 * _HOUR_S))  # it allows 5, 5 and 300
@@ -64,72 +67,84 @@ _STAGING: Final = Limits(failures=Limit(190, _HOUR_S), orders=Limit(1_490, 3 * _
 
 
 class NextOrder(NamedTuple):
-    """at: 0 if nothing delays it. reason: why then, for people."""
+    """When the next order may begin."""
 
     at: float
+    """0 if nothing delays it."""
     reason: str
+    """Why it may begin only then, for people."""
 
 
 class Unfinished(Struct, frozen=True):
-    """An order that the authority has told the node to come back to. key: PEM; empty if it is that of the former certificate."""
+    """An order that the authority has told the node to come back to."""
 
     url: str
     began_at: float
     key: str = ""
+    """PEM; empty if it is that of the former certificate."""
     is_finalized: bool = False
 
 
 class Order(Struct, frozen=True):
-    """What the ordering process reads. account_file: holds the account's key. challenges: the folder that nginx serves.
-    former_file: the certificate to be renewed, whose key is kept. unfinished: is continued in place of a new order."""
+    """What the ordering process reads."""
 
     host: str
     email: str
     directory: str
     ca_file: str
     account_file: str
+    """Holds the account's key."""
     challenges: str
+    """The folder that nginx serves."""
     former_file: str
+    """The certificate to be renewed, whose key is kept."""
     unfinished: Unfinished | None = None
+    """Is continued in place of a new order."""
     patience_s: float = PATIENCE_S
 
 
 class OrderResult(Struct, frozen=True):
-    """What the ordering process writes. Without `pem` and `error`, the authority is still working on the order.
-
-    pem: chain and key. retry_after_s: the pause that the authority demands. is_for_all: it demands it for all hosts.
-    life_s: of the certificate, once it is stored.
-    """
+    """What the ordering process writes. Without `pem` and `error`, the authority is still working on the order."""
 
     pem: str = ""
+    """Chain and key."""
     error: str = ""
     retry_after_s: float = 0.0
+    """The pause that the authority demands."""
     is_for_all: bool = False
+    """The authority demands that pause for all hosts."""
     unfinished: Unfinished | None = None
     life_s: float = 0.0
+    """Of the certificate, once it is stored."""
 
 
 class HostOrders(Struct, frozen=True):
-    """The orders for one host. failures: in a row. error: of the last order. refused_until: as the authority has demanded.
-    life_s: of the last certificate. is_waiting: the authority is working on `unfinished`."""
+    """The orders for one host."""
 
     failed: tuple[float, ...] = ()
     issued: tuple[float, ...] = ()
     failures: int = 0
+    """In a row."""
     error: str = ""
+    """Of the last order."""
     refused_until: float = 0.0
+    """As the authority has demanded."""
     life_s: float = 0.0
+    """Of the last certificate."""
     unfinished: Unfinished | None = None
     is_waiting: bool = False
+    """The authority is working on `unfinished`."""
 
 
 class OrderHistory(Struct, frozen=True):
-    """The file `orders.json` of one authority. began: the latest orders of all hosts. refused_until: for all hosts."""
+    """The file `orders.json` of one authority."""
 
     hosts: dict[str, HostOrders] = {}
     began: tuple[float, ...] = ()
+    """The latest orders of all hosts."""
     version: int = 1
     refused_until: float = 0.0
+    """For all hosts."""
 
     def of(self, host: str) -> HostOrders:
         return self.hosts.get(host, HostOrders())

@@ -29,25 +29,23 @@ _PEM_BODY: Final = re.compile(rb"(-----BEGIN [A-Z0-9 ]+-----)([A-Za-z0-9+/=\s]+)
 
 
 class Certificate(Struct, frozen=True):
-    """A certificate whose key fits.
-
-    Args:
-        copy: name of its file in nginx's folder. nginx reads only copies, so files that are half renewed harm no reload.
-        names: host names and IP addresses.
-        expires_at, begins_at: seconds since 1970.
-        is_current: it was valid when its files were last read.
-        is_renewed_in_place: its successor has the same key and replaces its copy, so nginx needs no reload. A reload closes
-            idle connections, and a request that is just being sent on one is lost.
-        obtained_at: when the node got it from its authority; 0: unknown.
-    """
+    """A certificate whose key fits."""
 
     copy: str
+    """Name of its file in nginx's folder. nginx reads only copies, so files that are half renewed harm no reload."""
     names: tuple[str, ...]
+    """Host names and IP addresses."""
     expires_at: float
+    """Seconds since 1970."""
     begins_at: float = 0.0
+    """Seconds since 1970."""
     is_current: bool = True
+    """It was valid when its files were last read."""
     is_renewed_in_place: bool = False
+    """Its successor has the same key and replaces its copy, so nginx needs no reload. A reload closes idle connections, and a
+    request that is just being sent on one is lost."""
     obtained_at: float = 0.0
+    """When the node got it from its authority; 0: unknown."""
 
     @property
     def life_s(self) -> float:

@@ -11,25 +11,31 @@ Directive = dict[str, Any]
 
 
 class Route(Struct, frozen=True):
-    """address: that nginx dials for a target. is_tried: whether it gets new requests."""
+    """How nginx reaches a target."""
 
     address: str
+    """The one that nginx dials."""
     is_tried: bool = True
+    """Whether the target gets new requests."""
 
 
 class Machine(Struct, frozen=True):
-    """is_root: else the workers would run as nobody, who cannot open the run directory. ca_file: the authorities of `https`
-    targets. ca_folder: if given, OpenSSL looks them up there instead. routes: by the name of a target's socket. permit: see
-    `permit_check`. closed: the addresses whose sockets the node lacks."""
+    """What the configuration of nginx needs to know of this machine and node."""
 
     run_dir: str
     is_root: bool
+    """The node runs as root. Then the workers must too: by default they run as nobody, who cannot open the run directory."""
     ca_file: str
+    """The authorities of `https` targets."""
     routes: dict[str, Route] = {}
+    """By the name of a target's socket."""
     permit: str = ""
+    """See `permit_check`."""
     nginx_version: tuple[int, ...] = ()
     ca_folder: str = ""
+    """If given, OpenSSL looks the authorities up there instead of in `ca_file`."""
     closed: tuple[str, ...] = ()
+    """The addresses whose sockets the node lacks."""
 
 
 def line(name: str, *args: object) -> Directive:

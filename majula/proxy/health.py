@@ -23,19 +23,20 @@ _WILDCARD: Final = re.compile(r"(\*[a-z0-9-]*|[a-z0-9-]+\*)\.([^.*]+(?:\.[^.*]+)
 
 
 class Health(Struct):
-    """One target of one proxy.
-
-    error: of the last check. failures: of the last checks in a row. is_late: the last check has got no answer in time.
-    is_listed_up: follows `is_up` when nginx has taken the change. has_passed: a check of the present kind has succeeded.
-    """
+    """One target of one proxy."""
 
     proxy: Proxy
     target: ProxyTarget
     error: str = ""
+    """Of the last check."""
     failures: int = 0
+    """How many of the last checks have failed in a row."""
     is_late: bool = False
+    """The last check has got no answer in time."""
     is_listed_up: bool = True
+    """Follows `is_up` when nginx has taken the change."""
     has_passed: bool = False
+    """A check of the present kind has succeeded."""
     traffic: ProxyTraffic = field(default_factory=ProxyTraffic)
 
     @property

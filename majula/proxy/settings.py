@@ -16,23 +16,25 @@ class AcmeSettings(Struct, frozen=True):
 
 
 class ProxySettings(Struct, frozen=True, kw_only=True):
-    """`proxy` of the node's file. certificates: each with its key file. has_open_gateway: one has `auth: none`.
-    tunnel: those of its settings that say what may be dialled.
-    public_hosts: by which members reach this node; empty: it is not public."""
+    """`proxy` of the node's file."""
 
     data_dir: str
     http: str = ""
     https: str = ""
     certificates: tuple[tuple[str, str], ...] = ()
+    """Each with its key file."""
     challenge_dir: str = ""
     ca_file: str = ""
     acme: AcmeSettings | None = None
     has_open_gateway: bool = False
+    """A gateway has `auth: none`."""
     tunnel: TunnelSettings = TunnelSettings(node_id="", boot_epoch=0)
+    """Those settings of tunnels that say what may be dialled."""
     public_http_port: int = 0
     public_https_port: int = 0
     trusted_networks: tuple[str, ...] = ()
     public_hosts: tuple[str, ...] = ()
+    """The hosts by which members reach this node; empty: it is not public."""
 
     def addresses(self, scheme: str) -> tuple[str, ...]:
         """Where nginx listens for `http` or `https`. `[::]` stands for both families, which have a socket each."""

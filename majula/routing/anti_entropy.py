@@ -59,32 +59,33 @@ Row = tuple[str, int, int, int]
 
 
 class Greet(Struct, frozen=True, array_like=True, tag=1):
-    """Begins a session. of: the sender's number. to: the receiver's number; 0: not known yet."""
+    """Begins a session."""
 
     of: int
+    """The sender's number."""
     to: int
+    """The receiver's number; 0: not known yet."""
 
 
 class Batch(Struct, frozen=True, array_like=True, tag=2):
-    """Every other message.
-
-    of, to: numbers of the session.
-    number: of this batch, to be acknowledged; 0: no acknowledgement needed.
-    acks: numbers of received batches.
-    offers: positions that the sender holds.
-    wants: positions after which the receiver is to send the rest.
-    starts: by node, the first sequence of its STATE that the sender holds, if it lacks earlier ones.
-    blobs: encoded announcements.
-    """
+    """Every other message."""
 
     of: int
+    """The sender's number of the session."""
     to: int
+    """The receiver's number of the session."""
     number: int
+    """Of this batch, to be acknowledged; 0: no acknowledgement needed."""
     acks: tuple[int, ...] = ()
+    """Numbers of received batches."""
     offers: tuple[Row, ...] = ()
+    """Positions that the sender holds."""
     wants: tuple[Row, ...] = ()
+    """Positions after which the receiver is to send the rest."""
     starts: dict[str, int] = {}
+    """By node, the first sequence of its STATE that the sender holds, if it lacks earlier ones."""
     blobs: tuple[bytes, ...] = ()
+    """Encoded announcements."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -38,14 +38,11 @@ def refusal_text(by: str, kept: str) -> str:
 
 
 class Duplicates:
-    """The recent refusals that this node knows of.
-
-    Attributes:
-        authority: the id of the cluster's authority; empty: the certificate does not name it; None: this node has no certificate.
-    """
+    """The recent refusals that this node knows of."""
 
     def __init__(self, settings: RouterSettings) -> None:
         self.authority: str | None = None
+        """The id of the cluster's authority; empty: the certificate does not name it; None: this node has no certificate."""
         self._node_id = settings.node_id
         self._data_dir = settings.identity.data_dir if settings.identity is not None else ""
         self._is_mere_server = settings.identity is None

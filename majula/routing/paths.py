@@ -41,12 +41,15 @@ NO_EDGES: Final[Mapping[str, int]] = {}
 
 
 class Path(Struct, frozen=True, array_like=True):
-    """How one node is reached. cost: microseconds. before: the last node before it on the path. first: the next hop."""
+    """How one node is reached."""
 
     cost: int
+    """Microseconds."""
     hops: int
     before: str
+    """The last node before the destination."""
     first: str
+    """The next hop."""
 
 
 class Topology:

@@ -28,12 +28,14 @@ AWAY_S: Final = 60.0
 
 
 class PathChanges(Struct, frozen=True):
-    """The effect of new paths. gone: nodes that are no longer reachable, for `leave`. rows: changed rows of the forwarding
-    table. come: nodes that are reachable now, for `join`."""
+    """The effect of new paths."""
 
     gone: list[str]
+    """Nodes that are no longer reachable, for `leave`."""
     rows: list[Put]
+    """Changed rows of the forwarding table."""
     come: list[str]
+    """Nodes that are reachable now, for `join`."""
 
 
 class Reach:

@@ -15,39 +15,39 @@ PUBLIC_CHANNEL = "public"
 
 
 class KnownPeer(msgspec.Struct, frozen=True):
-    """A node that is named in the configuration. addresses: where it takes links, `host:port`; empty: learned from other
-    nodes."""
+    """A node that is named in the configuration."""
 
     id: str
     addresses: tuple[str, ...] = ()
+    """Where it takes links, `host:port`; empty: learned from other nodes."""
 
 
 class RouterSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything has a default. A node without channels has no mesh, and its router handles clients only.
-
-    node_id: of this node. boot_epoch: which start of it. version: of its program.
-    identity: the node's identity and whom it trusts; None: no channels, no mesh.
-    auto_connect: which nodes it dials by itself: none, those in `peers`, also those that it sends to, or all that it learns of.
-    peers: nodes that the configuration names.
-    public_node: the signaling server, if the channel `public` leads to it too; empty: there is none.
-    max_links: how many nodes it dials by itself.
-    advertise: addresses `host:port` at which this node takes links; announced to the mesh.
-    max_nodes: nodes of the mesh that are kept. A larger number costs memory only.
-    origin_bytes: kept of the tables of one other node.
-    total_bytes: kept of the tables of all other nodes. 10,000 nodes with 100 subscriptions and 20 functions each need 240
-        MB, in logs up to twice as long.
-    """
+    """Everything has a default. A node without channels has no mesh, and its router handles clients only."""
 
     node_id: str = ""
+    """Of this node."""
     boot_epoch: int = 0
+    """Which start of this node."""
     version: str = ""
+    """Of this node's program."""
     identity: IdentitySettings | None = None
+    """The node's identity and whom it trusts; None: no channels, no mesh."""
     auto_connect: AutoConnect = "none"
+    """Which nodes it dials by itself: none, those in `peers`, also those that it sends to, or all that it learns of."""
     peers: tuple[KnownPeer, ...] = ()
+    """Nodes that the configuration names."""
     has_signaling: bool = False
     public_node: str = ""
+    """The signaling server, if the channel `public` leads to it too; empty: there is none."""
     max_links: int = 64
+    """How many nodes it dials by itself."""
     advertise: tuple[str, ...] = ()
+    """Addresses `host:port` at which this node takes links; announced to the mesh."""
     max_nodes: int = 10_000
+    """Nodes of the mesh that are kept. A larger number costs memory only."""
     origin_bytes: int = 64 << 20
+    """Kept of the tables of one other node."""
     total_bytes: int = 512 << 20
+    """Kept of the tables of all other nodes. 10,000 nodes with 100 subscriptions and 20 functions each need 240 MB, in logs up to
+    twice as long."""

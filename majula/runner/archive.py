@@ -58,36 +58,36 @@ class BadArchive(Exception):
 
 
 class NamedFile(msgspec.Struct, frozen=True):
-    """A file that the configuration names. place: the keys that lead to its name. path: where it was. entry: of the archive."""
+    """A file that the configuration names."""
 
     place: tuple[str, ...]
+    """The keys that lead to its name."""
     path: str
+    """Where it was."""
     entry: str
+    """Of the archive."""
 
 
 class Manifest(msgspec.Struct, kw_only=True):
-    """What an archive has.
-
-    Args:
-        majula: the version that wrote it.
-        made_at: seconds since 1970.
-        directory: where the relative paths of the configuration began.
-        voters: of each Raft group in the archive, by its log.
-        missing: a sentence for each thing that belongs in the archive, but could not be included.
-        left_out: likewise, for what the operator did not want.
-        sha256: of each entry.
-    """
+    """What an archive has."""
 
     format: int = FORMAT
     majula: str
+    """The version that wrote it."""
     node_id: str
     made_at: int
+    """Seconds since 1970."""
     directory: str
+    """Where the relative paths of the configuration began."""
     named_files: list[NamedFile] = []
     voters: dict[str, tuple[str, ...]] = {}
+    """Of each Raft group in the archive, by its log."""
     missing: list[str] = []
+    """A sentence for each thing that belongs in the archive, but could not be included."""
     left_out: list[str] = []
+    """A sentence for each thing that the operator did not want in the archive."""
     sha256: dict[str, str] = {}
+    """Of each entry."""
 
 
 def path_of_origin(path: str) -> PurePath:

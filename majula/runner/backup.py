@@ -73,11 +73,13 @@ _OTHER_SUFFIXES: Final = (".xz", ".txz", ".bz2", ".tbz2", ".zst", ".lz4", ".zip"
 
 
 class BackupOptions(msgspec.Struct, frozen=True):
-    """Those of the command line. file: `-` for standard output. without: names of stores and Raft groups."""
+    """The options of the command line."""
 
     file: str
+    """`-` for standard output."""
     config: str | None = None
     without: tuple[str, ...] = ()
+    """Names of stores and Raft groups."""
 
 
 def backup(options: BackupOptions) -> None:

@@ -39,11 +39,14 @@ COPIES = "nodes"
 
 
 class Member(Struct, frozen=True):
-    """One node of a layout. file: its copy of the configuration, absolute. name: the node id. address: of its first gateway."""
+    """One node of a layout."""
 
     file: Path
+    """Its copy of the configuration, absolute."""
     name: str
+    """The node id."""
     address: str
+    """Of its first gateway."""
 
 
 def node_files(folder: Path) -> tuple[Path, ...]:

@@ -40,24 +40,21 @@ _LISTENING = "0A"  # the state in /proc/net/tcp
 
 
 class Listener(Struct, frozen=True):
-    """One socket to bind.
-
-    Args:
-        name: unique in the node; the actor requests the socket by it.
-        role: of the actor that serves it.
-        host, port: of a TCP or UDP socket; an empty host: a Unix socket at `path`.
-        path: of a Unix socket; a stale file there is replaced.
-        has_tls: for the shown address.
-        is_udp: it receives datagrams; the kernel keeps some of them while the actor restarts.
-    """
+    """One socket to bind."""
 
     name: str
+    """Unique in the node; the actor requests the socket by it."""
     role: Role
+    """Of the actor that serves it."""
     host: str = ""
+    """Of a TCP or UDP socket, with `port`; empty: a Unix socket at `path`."""
     port: int = 0
     path: str = ""
+    """Of a Unix socket; a stale file there is replaced."""
     has_tls: bool = False
+    """For the shown address."""
     is_udp: bool = False
+    """It receives datagrams; the kernel keeps some of them while the actor restarts."""
 
     @property
     def shown(self) -> str:
@@ -74,10 +71,11 @@ class Listener(Struct, frozen=True):
 
 
 class Closed(Struct, frozen=True):
-    """A listener without a socket. cause: why, and what helps."""
+    """A listener without a socket."""
 
     listener: Listener
     cause: str
+    """Why, and what helps."""
 
     @property
     def text(self) -> str:
@@ -98,16 +96,13 @@ def closed_findings(closed: Iterable[Closed]) -> tuple[Finding, ...]:
 
 
 class Listeners:
-    """The open and the closed listeners. It begins as `bind` does.
-
-    Attributes:
-        closed: by name.
-    """
+    """The open and the closed listeners. It begins as `bind` does."""
 
     def __init__(self, wanted: Iterable[Listener]) -> None:
         self._sockets: dict[str, socket.socket] = {}
         self._paths: dict[str, tuple[str, int, int]] = {}
         self.closed: dict[str, Closed] = {}
+        """By name."""
         self.bind(wanted)
 
     def bind(self, wanted: Iterable[Listener]) -> None:

@@ -17,8 +17,6 @@ class DirectoryLock:
 
     The lock file contains the pid of its holder, if that can be written.
 
-    Attributes:
-        descriptors: those that hold it.
     Raises:
         NodeExit: another process holds the lock (ALREADY_RUNNING, with its pid), or as `unusable`.
     """
@@ -40,6 +38,7 @@ class DirectoryLock:
                 raise unusable(self.path, error) from error
             opened.enter_context(holders.announced(self.path, self._file))
             self.descriptors = (*of_folder, self._file)
+            """Those that hold the lock."""
             self._opened = opened.pop_all()
 
     def release(self) -> None:

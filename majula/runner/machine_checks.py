@@ -132,10 +132,11 @@ def stored_files(data_dir: Path, node_id: str) -> Iterator[Finding]:
 
 
 class Installation(NamedTuple):
-    """Majula as it lies on disk. build: tells two builds of one version apart; 0: a checkout, which has no list of its files."""
+    """Majula as it lies on disk."""
 
     version: str
     build: int
+    """Tells two builds of one version apart; 0: a checkout, which has no list of its files."""
 
 
 def installation(package: Path = Path(majula.__file__).parent) -> Installation:

@@ -31,12 +31,11 @@ class MachineWatch:
 
     Args:
         report: gets the findings every few seconds, and at each change.
-    Attributes:
-        paths: by the configuration in force.
     """
 
     def __init__(self, config: NodeConfig, report: Callable[[tuple[Finding, ...]], None]) -> None:
         self.paths = watched_paths(config)
+        """By the configuration in force."""
         self._data_dir, self._run_dir = Path(config.data_dir), Path(config.run_dir)
         self._running = checks.installation()._replace(version=majula.__version__)
         self._send = report

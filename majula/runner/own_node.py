@@ -39,12 +39,13 @@ from majula.system.terminal import held_interrupts
 
 
 class Options(msgspec.Struct, frozen=True):
-    """Those of the command line; None: not given. source: of the invite."""
+    """The options of the command line; None: not given."""
 
     name: str | None = None
     port: int | None = None
     public: str | None = None
     source: str | None = None
+    """Of the invite."""
     compact: bool = False
     single: bool = False
     service: bool = False
@@ -53,13 +54,7 @@ class Options(msgspec.Struct, frozen=True):
 
 
 class OwnNode:
-    """The node as its files describe it.
-
-    Attributes:
-        stored: the text of its file; empty: there is none yet, and `config` is that of a new node.
-        certificate, root: its own and that of its authority; empty: it has none.
-        authority: None: this node is not one.
-    """
+    """The node as its files describe it."""
 
     def __init__(self, options: Options) -> None:
         self._options = options
@@ -70,6 +65,7 @@ class OwnNode:
         elif not options.foreground:
             self._service.check_installed()
         self.stored = read_file(self.file)
+        """The text of its file; empty: there is none yet, and `config` is that of a new node."""
         revisions = folders.data_dir() / "config"
         if not self.stored and self.file.exists() and RevisionStore(revisions).numbers():
             advice = f"the newest file in {files.quoted(revisions)} has its last text, after a first line"
@@ -78,10 +74,12 @@ class OwnNode:
         self.config = self._read(self._text)
         self.data_dir = Path(self.config.data_dir)
         self.certificate, self.root = load_certificates(self.data_dir)
+        """The node's own certificate, and that of its authority; empty: it has none."""
         is_unfinished = unfinished_authority(self.data_dir) is not None
         if is_unfinished and options.public is None:
             raise NodeExit(USAGE, f"`majula up --public HOST` was interrupted here: run it again. {self.how_to_leave()}")
         self.authority = None if is_unfinished else load_authority(self.data_dir)
+        """None: this node is not the authority."""
 
     @property
     def is_in_mesh(self) -> bool:

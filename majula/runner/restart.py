@@ -56,11 +56,14 @@ for folder in sys.argv[1:]:
 
 
 class Way(msgspec.Struct, frozen=True):
-    """How a node is started. text, config: of its file. unit: the text of the installed one; empty: there is none."""
+    """How a node is started."""
 
     text: bytes
+    """Of its file."""
     config: NodeConfig
+    """What `text` says."""
     unit: str
+    """The text of the installed unit; empty: there is none."""
     by_unit: bool
 
 

@@ -46,12 +46,16 @@ _NOT_OF_A_NODE: Final = {LOCK, _STAGE, "lost+found", ".DS_Store"}  # the Finder 
 
 
 class RestoreOptions(msgspec.Struct, frozen=True):
-    """Those of the command line. file: `-` for standard input. port, service: as for `up`. above: as for `raft restore`."""
+    """The options of the command line."""
 
     file: str
+    """`-` for standard input."""
     port: int | None = None
+    """As for `up`."""
     service: bool = False
+    """As for `up`."""
     above: int | None = None
+    """As for `raft restore`."""
 
 
 def restore(options: RestoreOptions) -> None:

@@ -38,31 +38,32 @@ _WATCHDOG: Final = "import sys; sys.path.append(sys.argv[1]); from majula.runner
 
 
 class End(msgspec.Struct, frozen=True):
-    """The end of one process. at: by `time.monotonic`. culprit: the role whose crash has caused it; empty: none."""
+    """The end of one process."""
 
     at: float
+    """By `time.monotonic`."""
     reason: str
     tree: int
     culprit: Role = ""
+    """The role whose crash has caused it; empty: none."""
 
 
 class Memory(msgspec.Struct):
-    """What the runner of the other layouts keeps from one tree to the next. The watchdog keeps it for this one.
-
-    Args:
-        version: of Majula at the start of the node.
-        start, path, warnings: of the configuration at that start.
-        plan, drain_s: with the newest settings.
-        ends: the latest ones, oldest first.
-    """
+    """What the runner of the other layouts keeps from one tree to the next. The watchdog keeps it for this one."""
 
     version: str
+    """Of Majula at the start of the node."""
     node_id: str
     start: ConfigActorSettings
+    """The configuration at the start of the node."""
     path: str
+    """Of that configuration."""
     warnings: tuple[str, ...]
+    """Of that configuration."""
     plan: Plan
+    """With the newest settings."""
     drain_s: float
+    """By the newest settings."""
     started_at: float
     is_terminal: bool
     was_ready: bool = False
@@ -70,6 +71,7 @@ class Memory(msgspec.Struct):
     incarnations: dict[Role, int] = {}
     unstored: dict[Role, bytes] = {}
     ends: list[End] = []
+    """The latest ones, oldest first."""
 
     def as_word(self) -> bytes:
         """For a line to the watchdog."""

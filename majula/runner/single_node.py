@@ -66,11 +66,7 @@ _BARRED_S = BudgetLimits().retry_s / 2
 
 
 class Leash:
-    """The pipes to the watchdog; `watchdog` describes their lines. No other code gets them as standard input and output.
-
-    Attributes:
-        pid, memory, reason: the first line.
-    """
+    """The pipes to the watchdog; `watchdog` describes their lines. No other code gets them as standard input and output."""
 
     def __init__(self) -> None:
         self._input, self._output = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
@@ -80,8 +76,13 @@ class Leash:
         line = self._input.readline()
         if not line.endswith(b"\n"):
             os._exit(CRASHED)
-        pid, self.memory, reason = line[:-1].split(b" ", 2)
-        self.pid, self.reason = int(pid), reason.decode()
+        pid, memory, reason = line[:-1].split(b" ", 2)
+        self.pid = int(pid)
+        """Of the watchdog."""
+        self.memory = memory
+        """What the watchdog was last told to keep."""
+        self.reason = reason.decode()
+        """Why the process before this one has ended."""
         with suppress(OSError):  # `listen` still ends this process, unless it is stopped
             process.end_with_parent(self.pid)
 

@@ -53,19 +53,16 @@ class TreeEnded(Exception):
 
 
 class Hearers(NamedTuple):
-    """What a tree tells the runner.
-
-    Attributes:
-        on_roles: called with each version of the registry.
-        on_report: called with each start and end of an actor.
-        on_level: called with the new log level of the main process.
-        on_config: called with each message of the config actor and each `Unstored`, and its sender.
-    """
+    """What a tree tells the runner."""
 
     on_roles: Callable[[dict[Role, RoleEntry]], None]
+    """Called with each version of the registry."""
     on_report: Callable[[Report], None]
+    """Called with each start and end of an actor."""
     on_level: Callable[[str], None]
+    """Called with the new log level of the main process."""
     on_config: Callable[[Settings | Condition | Prepare | Unstored, Address], None]
+    """Called with each message of the config actor and each `Unstored`, and its sender."""
 
 
 class Tree(ABC):

@@ -26,13 +26,16 @@ OWN_PATH: Final = "/own"
 
 
 class Approach(Struct, frozen=True):
-    """url: to request. host, port: of the server. proxy: None: they are dialed directly."""
+    """One way to reach the signaling server."""
 
     url: str
+    """The one that the node requests."""
     host: str
+    """Of the server, with `port`."""
     port: int
     is_envelope: bool = False
     proxy: ForwardProxy | None = None
+    """None: the server is dialed directly."""
 
     def __str__(self) -> str:
         return self.url if self.proxy is None else f"{self.url} through the proxy {self.proxy.address}"

@@ -17,12 +17,14 @@ _PASSWORD_PAUSES_S = (60.0, 600.0, 3_600.0)
 
 
 class ForwardProxy(Struct, frozen=True):
-    """has_tls: to the proxy itself. credentials: `USER:PASSWORD`; empty: it gets none."""
+    """An HTTP proxy through which a node reaches its signaling server."""
 
     host: str
     port: int
     has_tls: bool = False
+    """To the proxy itself."""
     credentials: bytes = b""
+    """`USER:PASSWORD`; empty: it gets none."""
 
     @property
     def address(self) -> str:

@@ -39,42 +39,47 @@ _Text = Annotated[str, msgspec.Meta(max_length=64)]
 
 
 class Welcome(Struct, frozen=True, array_like=True, tag=1):
-    """The node is registered.
-
-    message_bytes: of the datagrams in one `Packets`. second_port: UDP, beside the configured one. ipv4_hosts: where the server
-    answers UDP, for a node that has come by IPv6. has_ipv6: whether it answers UDP by IPv6. Older servers send neither.
-    """
+    """The node is registered."""
 
     message_bytes: int
+    """Of the datagrams in one `Packets`."""
     second_port: Annotated[int, msgspec.Meta(ge=1, le=65_535)]
+    """UDP, beside the configured one."""
     ipv4_hosts: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=16)] = ()
+    """Where the server answers UDP, for a node that has come by IPv6. Older servers do not send it."""
     has_ipv6: bool | None = None
+    """Whether the server answers UDP by IPv6. Older servers do not send it."""
 
 
 class Refusal(Struct, frozen=True, array_like=True, tag=2):
-    """Why the server closes the connection. code: `duplicate_key`, or empty. kept: then the host of the other machine."""
+    """Why the server closes the connection."""
 
     message: Annotated[str, msgspec.Meta(max_length=512)]
     code: _Text = ""
+    """`duplicate_key`, or empty."""
     kept: _Text = ""
+    """With `duplicate_key`, the host of the other machine."""
 
 
 class Packets(Struct, frozen=True, array_like=True, tag=3):
-    """Datagrams of KCP. node: their receiver; from the server: their sender."""
+    """Datagrams of KCP."""
 
     node: _Name
+    """The receiver of the datagrams; in a message from the server, their sender."""
     datagrams: list[bytes]
 
 
 class Report(Struct, frozen=True, array_like=True, tag=4):
-    """What a node states about itself. loss: of its UDP requests to the server. wants_all: it asks for all `Nodes`."""
+    """What a node states about itself."""
 
     version: _Text = ""
     offers: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=16)] = ()
     public: _Text = ""
     nat: NatKind = "unknown"
     loss: Annotated[float, msgspec.Meta(ge=0, le=1)] = 0.0
+    """Of its UDP requests to the server."""
     wants_all: bool = False
+    """It asks for all `Nodes`."""
 
 
 class Lookup(Struct, frozen=True, array_like=True, tag=5):
@@ -91,10 +96,12 @@ class Nodes(Struct, frozen=True, array_like=True, tag=6):
 
 
 class CopyRefused(Struct, frozen=True, array_like=True, tag=7):
-    """The server has refused another machine with the key of this node. kept, refused: the hosts of the two."""
+    """The server has refused another machine with the key of this node."""
 
     kept: _Text
+    """The host of the machine that stays."""
     refused: _Text
+    """The host of the refused machine."""
 
 
 AnyMessage = Welcome | Refusal | Packets | Report | Lookup | Nodes | CopyRefused

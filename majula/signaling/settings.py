@@ -10,8 +10,7 @@ from majula.identity.settings import IdentitySettings
 
 
 class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The reference of the server's file explains them. attempts_per_minute: of one address; 0: any number.
-    former: host and joining port of further listeners, for the former addresses of a public node."""
+    """The settings of the server. The reference of the server's file explains them."""
 
     identity: IdentitySettings
     http_port: int
@@ -27,8 +26,10 @@ class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
     offline_timeout_s: float = 600.0
     max_nodes: int = 1_000
     attempts_per_minute: int = 100
+    """Of one address; 0: any number."""
     has_joining_port: bool = False
     former: tuple[tuple[str, int], ...] = ()
+    """Host and joining port of further listeners, for the former addresses of a public node."""
 
     @property
     def hosts(self) -> tuple[str, ...]:

@@ -31,14 +31,15 @@ class ChildReady(Struct, frozen=True):
 
 
 class ChildExited(Struct, frozen=True):
-    """Event: the child has ended, or could not be created. normal: it stopped with status 0. is_bystander: the crash of a sibling
-    has ended their host."""
+    """Event: the child has ended, or could not be created."""
 
     role: Role
     incarnation: int
     reason: str
     normal: bool = False
+    """It stopped with status 0."""
     is_bystander: bool = False
+    """The crash of a sibling has ended the host of both."""
 
 
 class ChildAnswered(Struct, frozen=True):
@@ -116,15 +117,12 @@ Event = (
 
 
 class Create(Struct, frozen=True):
-    """Effect: create this child. ChildCreated and ChildReady follow, or ChildExited.
-
-    Args:
-        incarnations: for a child supervisor, the highest known incarnation of each role.
-    """
+    """Effect: create this child. ChildCreated and ChildReady follow, or ChildExited."""
 
     spec: ChildSpec
     incarnation: int
     incarnations: dict[Role, int]
+    """For a child supervisor, the highest known incarnation of each role."""
 
 
 class Kill(Struct, frozen=True):

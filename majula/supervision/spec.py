@@ -26,20 +26,17 @@ class SpecError(ValueError):
 
 
 class PingSettings(msgspec.Struct, frozen=True):
-    """How a supervisor detects children that hang.
-
-    Args:
-        interval_s: seconds between two pings.
-        misses: a child with this number of unanswered pings in a row hangs.
-        is_aligned: ping at multiples of the interval; see `next_tick`.
-    """
+    """How a supervisor detects children that hang."""
 
     # 0.5 s and 4: a child that hangs right after an answer is found 2.5 s later, within the promised 3 s, and a slow one has more
     # than 2 s to answer. Unanswered pings count, not seconds: a supervisor that was frozen for a minute finds only one unanswered
     # ping then, and kills no child.
     interval_s: float = 0.5
+    """Seconds between two pings."""
     misses: int = 4
+    """A child with this number of unanswered pings in a row hangs."""
     is_aligned: bool = False
+    """Ping at multiples of the interval; see `next_tick`."""
 
     def next_at(self, now: float) -> float:
         """The time of the next ping. From now, not from the last time: after a pause of the whole machine, no pings are sent for
@@ -48,30 +45,27 @@ class PingSettings(msgspec.Struct, frozen=True):
 
 
 class SupervisorSettings(msgspec.Struct, frozen=True):
-    """The typed configuration of a supervisor.
-
-    Args:
-        children: in start order; they stop in reverse order.
-        strategy: which children restart when one dies.
-        is_root: whether it publishes the role registry. The others send their subtree to their parent.
-        watcher: the address of the main process, which gets all reports; empty: none.
-        incarnations: the highest known one of each role below, from earlier starts of this supervisor.
-        varying: kinds of children that depend on the configuration, and so start and stop while it runs; see `kind_of`.
-            They drain after all others, the last kind first.
-        optional_host: an isolation that only serves speed, so that a child leaves it if it keeps failing; empty: none.
-        unstored: see `Unstored`; by role, from earlier starts of this supervisor.
-    """
+    """The typed configuration of a supervisor."""
 
     children: tuple[ChildSpec, ...]
+    """In start order; they stop in reverse order."""
     strategy: Strategy = "one_for_one"
+    """Which children restart when one dies."""
     is_root: bool = False
+    """Whether it publishes the role registry. The others send their subtree to their parent."""
     watcher: Address = ""
+    """The address of the main process, which gets all reports; empty: none."""
     incarnations: dict[Role, int] = msgspec.field(default_factory=dict)
+    """The highest known one of each role below, from earlier starts of this supervisor."""
     varying: tuple[str, ...] = ()
+    """Kinds of children that depend on the configuration, and so start and stop while it runs; see `kind_of`. They drain after
+    all others, the last kind first."""
     optional_host: str = ""
+    """An isolation that only serves speed, so that a child leaves it if it keeps failing; empty: none."""
     pings: PingSettings = PingSettings()
     budget: BudgetLimits = BudgetLimits()
     unstored: dict[Role, bytes] = msgspec.field(default_factory=dict)
+    """See `Unstored`; by role, from earlier starts of this supervisor."""
 
 
 def with_settings(children: tuple[ChildSpec, ...], role: Role, config: bytes) -> tuple[ChildSpec, ...]:

@@ -20,19 +20,16 @@ TOPICS: Final = "$SYS."
 
 
 class EventType(Struct, frozen=True):
-    """One kind of event.
-
-    Args:
-        level: of its line in the log.
-        description: one sentence.
-        fields: name and meaning of each.
-        dumps: the event makes the flight recorder write a file.
-    """
+    """One kind of event."""
 
     level: Level
+    """Of its line in the log."""
     description: str
+    """One sentence."""
     fields: Mapping[str, str] = {}
+    """Name and meaning of each."""
     dumps: bool = False
+    """The event makes the flight recorder write a file."""
 
 
 _CHILD = {

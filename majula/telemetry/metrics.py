@@ -40,15 +40,13 @@ GROUPS: Final[Mapping[str, str]] = {
 
 
 class Metric(Struct, frozen=True):
-    """What a metric counts or measures.
-
-    labels: beside `role`. In `statistics()` their values follow the name, each after `|`. The bare name may hold their sum, which
-    is not exported.
-    """
+    """What a metric counts or measures."""
 
     description: str
     kind: Kind = "gauge"
     labels: tuple[str, ...] = ()
+    """Beside `role`. In `statistics()` their values follow the name, each after `|`. The bare name may hold their sum, which is
+    not exported."""
 
 
 def _count(description: str, *labels: str) -> Metric:

@@ -29,10 +29,7 @@ class ProcessUse(Struct, frozen=True):
 
 
 class NodeStatistics(Struct, frozen=True):
-    """What is exported beside the statistics of the roles.
-
-    peers: (channel, peer, values as named in `PEER`) of every link.
-    """
+    """What is exported beside the statistics of the roles."""
 
     version: str
     up_s: float
@@ -41,6 +38,7 @@ class NodeStatistics(Struct, frozen=True):
     trees: int
     event_counts: Mapping[str, int]
     peers: Sequence[tuple[str, str, Mapping[str, Value]]] = ()
+    """(channel, peer, values as named in `PEER`) of every link."""
     findings: Sequence[Finding] = ()
 
 

@@ -33,9 +33,10 @@ _Lines = Iterable[tuple[bytes, FileLine]]
 
 
 class Page(Struct, frozen=True, array_like=True, tag=64):
-    """after: the last name of the page before."""
+    """Asks for one page of a listing."""
 
     after: Annotated[bytes, msgspec.Meta(max_length=4_096)]
+    """The last name of the page before."""
     limit: PageLimit
 
 

@@ -21,29 +21,28 @@ _NAMED_CHARACTERS: Final = 1_000  # of an error, which stands in each list and i
 
 
 class Job(Struct):
-    """The file `transfers/KEY.json` of the data directory.
-
-    Args:
-        who: has asked for it, as in `Caller`. started: seconds since 1970.
-        progress: of the last attempt that was agreed on.
-        changes: of the source so far. wrong_digests: of the block that `wrong_block` names.
-        random_key: see `key`.
-    """
+    """The file `transfers/KEY.json` of the data directory."""
 
     id: str
     request: TransferStartRequest
     who: str
+    """The caller that has asked for the transfer, as in `Caller`."""
     started: float
+    """Seconds since 1970."""
     state: State = "queued"
     progress: Progress = field(default_factory=Progress)
+    """Of the last attempt that was agreed on."""
     bytes_per_s: float = 0.0
     error: str = ""
     code: str = ""
     changes: int = 0
+    """How often the source has changed so far."""
     wrong_digests: int = 0
+    """Of the block that `wrong_block` names."""
     wrong_block: str = ""
     version: int = 1
     random_key: str = ""
+    """See `key`."""
 
     @property
     def key(self) -> str:

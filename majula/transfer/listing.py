@@ -30,12 +30,7 @@ _TIMES_NS = range(-(1 << 63), 1 << 63)  # that an `Entry` can carry
 
 
 class Listing:
-    """Reads a source's names at once. Raises MajulaError and OSError if the source itself cannot be copied.
-
-    Attributes:
-        files: folder by folder. others: folders and links; the first is the source, if it is a folder.
-        is_excluded: a pattern matches the source itself.
-    """
+    """Reads a source's names at once. Raises MajulaError and OSError if the source itself cannot be copied."""
 
     def __init__(self, tree: Tree, source: Place, request: Request, progress: Progress) -> None:
         self._tree, self._source, self._progress = tree, source, progress
@@ -43,7 +38,9 @@ class Listing:
         self._can_report = request.options is not None
         self.may_be_linked = source.is_trusted or source.hard_links
         self.files: list[Entry] = []
+        """Folder by folder."""
         self.others: list[Entry] = []
+        """Folders and links; the first is the source, if it is a folder."""
         found = tree.status(source.names)
         check_not_own(source, source.names, found)
         path = os.path.join(os.fsencode(source.root), *source.names)
@@ -58,6 +55,7 @@ class Listing:
         # In a download the receiver reports that, so both must come to the same answer.
         for_source = self._exclusions if request.action == "receive" else Exclusions(self._options.exclude)
         self.is_excluded = for_source.excludes_source(self._name, is_folder=is_folder)
+        """A pattern matches the source itself."""
         if is_folder and not self.is_excluded:
             self._walk(found)
         elif is_plain(found, may_be_linked=self.may_be_linked):

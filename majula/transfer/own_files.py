@@ -14,15 +14,16 @@ _COPY_ENDING: Final = re.compile(rb"~*|\.(?:bak|backup|old|orig|new|save|tmp|swp
 
 
 class OwnFiles(Struct, frozen=True):
-    """paths: from the root of the share, as names; they need not exist. inodes: device and inode of those that exist anywhere, as
-    a mount can give a file a second path. ways: folders and links through which the node reaches them; no transfer changes their
-    mode, or puts a link there. share_ways: those through which it reaches the entries of `files`; they get no link either.
-    Both are `caseless`."""
+    """The node's own files, as they lie below a share."""
 
     paths: frozenset[tuple[bytes, ...]] = frozenset()
+    """From the root of the share, as names; they need not exist."""
     inodes: frozenset[tuple[int, int]] = frozenset()
+    """Device and inode of those that exist anywhere, as a mount can give a file a second path."""
     ways: frozenset[tuple[bytes, ...]] = frozenset()
+    """Folders and links through which the node reaches them, `caseless`. No transfer changes their mode, or puts a link there."""
     share_ways: frozenset[tuple[bytes, ...]] = frozenset()
+    """Folders and links through which the node reaches the entries of `files`, `caseless`. They get no link either."""
 
     def is_way(self, names: tuple[bytes, ...]) -> bool:
         return bool(self.ways) and _lower(names) in self.ways

@@ -28,11 +28,12 @@ Names = tuple[bytes, ...]
 
 
 class Share(Struct, frozen=True):
-    """An entry of `files`. limit_bytes: of all files in it; 0: none."""
+    """An entry of `files`."""
 
     path: str
     write: bool = False
     limit_bytes: int = 0
+    """Of all files in it; 0: none."""
     nodes: tuple[str, ...] = ("*",)
     outward_links: bool = False
     hard_links: bool = False
@@ -43,37 +44,40 @@ class Share(Struct, frozen=True):
 
 
 class Place(Struct, frozen=True):
-    """A path that may be used.
-
-    root: a folder that the operator has named. names: from there on; none may be a link. is_inside: as a target, the path is the
-    folder in which the copy gets the source's name. is_trusted: the node's own user has named it, so hard links may be read.
-    name: that a copy gets, if the user has named a link; empty: the last of the path. own: what may not be used below `root`.
-    outward_links: symbolic links that point out of the copy may be made here. hard_links: the share allows reading files with
-    several names.
-    """
+    """A path that may be used."""
 
     root: str
+    """A folder that the operator has named."""
     names: Names
+    """The path from `root` on; none of its names may be a link."""
     is_inside: bool = False
+    """As a target, the path is the folder in which the copy gets the source's name."""
     limit_bytes: int = 0
     is_trusted: bool = False
+    """The node's own user has named it, so hard links may be read."""
     name: bytes = b""
+    """The name that a copy gets, if the user has named a link; empty: the last of the path."""
     own: OwnFiles = OwnFiles()
+    """What may not be used below `root`."""
     outward_links: bool = False
+    """Symbolic links that point out of the copy may be made here."""
     hard_links: bool = False
+    """The share allows reading files with several names."""
 
 
 class TransferSettings(Struct, frozen=True, kw_only=True):
-    """give_up_s: time without progress after which a transfer fails. own_paths: files and folders that no share serves.
-    remote_policy: the rules of `mesh.remote_policy`."""
+    """The settings of the role `transfer`."""
 
     node_id: str
     boot_epoch: int
     data_dir: str
     shares: tuple[Share, ...] = ()
     give_up_s: float = 86_400.0
+    """Time without progress after which a transfer fails."""
     own_paths: tuple[str, ...] = ()
+    """Files and folders that no share serves."""
     remote_policy: tuple[RemoteRule, ...] = ()
+    """The rules of `mesh.remote_policy`."""
 
     def allows_the_same(self, other: TransferSettings) -> bool:
         """Whether a path that was checked under the other settings needs no new check."""

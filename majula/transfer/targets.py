@@ -75,9 +75,10 @@ class _Claim(Struct):
 
 
 class _Idle(Struct, frozen=True, array_like=True):
-    """Of a note. modified_ns: only tells whether an attempt has touched it since."""
+    """How long a note has had no attempt."""
 
     modified_ns: int
+    """Only tells whether an attempt has touched it since."""
     idle_s: float
 
 

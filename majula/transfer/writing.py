@@ -45,12 +45,13 @@ from majula.transfer.settings import Names, shown
 
 
 class _Batch(Struct):
-    """Files that have arrived, and wait for their sync. opened: closes them and their folders."""
+    """Files that have arrived, and wait for their sync."""
 
     files: list[tuple[Step, PartialFile]]
     folders: dict[Names, int]
     sync: BackgroundSync
     opened: contextlib.ExitStack
+    """Closes the files and their folders."""
 
 
 class Writer:

@@ -10,10 +10,11 @@ from majula.errors import Cancelled, ConnectionLost, MajulaError, PermissionDeni
 
 
 class Failure(Struct, frozen=True):
-    """code: of an error; `permission_denied` if the service is not exposed, `cancelled` for `BROKEN_OFF`."""
+    """Why a connection of a tunnel has failed."""
 
     reason: str
     code: str = ConnectionLost.code
+    """Of an error; `permission_denied` if the service is not exposed, `cancelled` for `BROKEN_OFF`."""
 
     @classmethod
     def of(cls, error: MajulaError) -> Failure:

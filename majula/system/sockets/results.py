@@ -19,10 +19,12 @@ class Server(Protocol):
 
 
 class TcpProgress(NamedTuple):
-    """The kernel's figures of a TCP connection. repeats, segments: sent again, and sent in all; both counters wrap."""
+    """The kernel's figures of a TCP connection."""
 
     rtt_us: int
     repeats: int
+    """Segments that were sent again. The counter wraps."""
     unsent_bytes: int
     shortest_rtt_us: int
     segments: int
+    """Sent in all. The counter wraps."""
