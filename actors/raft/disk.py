@@ -95,7 +95,7 @@ class RaftDisk:
         while (job := self._jobs.get()) is not None:
             job()
         self._close()
-        gc.unfreeze()  # `load_state` has frozen the actor too, which would keep its state as long as the process lives
+        gc.unfreeze()  # `_frozen_state` has frozen the actor too, which would keep its state as long as the process lives
 
     def _do(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
         outcome: T | Exception
@@ -112,7 +112,7 @@ class RaftDisk:
         try:
             store = self._store = Store(self._path, group=settings.group)
             self._measure()
-            return store, load_state(store)
+            return store, _frozen_state(store)
         except BaseException:
             self._close()
             raise
@@ -137,6 +137,13 @@ class RaftDisk:
 
 
 def load_state(store: Store) -> State:
+    """Read the state again, after a snapshot has replaced it."""
+    # The last `freeze` has also caught what else the process held then, such as connections that have ended since.
+    gc.unfreeze()
+    return _frozen_state(store)
+
+
+def _frozen_state(store: Store) -> State:
     """Read the state. The garbage collector leaves it alone: a pass over a million keys takes 50 ms."""
     state = read_state(store)
     freeze()

@@ -30,3 +30,25 @@ assert ended() is None
 
 def test_actor_that_has_ended_is_collected_with_its_state(tmp_path):
     subprocess.run([sys.executable, "-c", ENDED_ACTOR, tmp_path], check=True)
+
+
+ENDED_CONNECTION = """
+import pathlib, sys, weakref
+from majula.actors.raft.disk import load_state
+from majula.raft.store import Store
+
+class Connection:
+    def __init__(self):
+        self.cycle = self
+
+store, connection = Store(pathlib.Path(sys.argv[1]), group="g"), Connection()
+ended = weakref.ref(connection)
+load_state(store)
+del connection
+load_state(store)
+assert ended() is None
+"""
+
+
+def test_what_the_process_held_at_one_snapshot_is_collected_at_the_next(tmp_path):
+    subprocess.run([sys.executable, "-c", ENDED_CONNECTION, tmp_path], check=True)
