@@ -27,6 +27,7 @@ from majula.raft.restore import read_member
 from majula.raft.state import decode_part
 from majula.raft.store import FILE
 from majula.runner import background
+from majula.sqlite_file import log_of
 from majula.storage import not_stored
 from majula.store.file import FAILURES, StoreFile
 from majula.system import files
@@ -120,7 +121,7 @@ async def _read_group(client: Client, group: str, write: Callable[[bytes], None]
 
 def _copy_closed(original: Path, copy: Path) -> None:
     """Copy an SQLite file with its write-ahead log, which a crash may have left."""
-    log = Path(f"{original}-wal")
+    log = log_of(original)
     before = file_signature(original), file_signature(log)
     shutil.copyfile(original, copy)
     if before[1] is not None:

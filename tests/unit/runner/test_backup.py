@@ -223,6 +223,17 @@ def test_backup_has_what_a_killed_store_left_in_its_log_and_changes_no_file(data
     assert messages_in(folders.data_dir()) == messages_in(data) > 1
 
 
+def test_backup_finds_the_log_of_a_linked_store_beside_its_target(data: Path, enter: Enter, tmp_path: Path) -> None:
+    for path in (REPOSITORY / "tests/stored/store2").glob("jobs.*"):
+        shutil.copy(path, tmp_path)
+    (data / "stores/jobs.sqlite3").unlink(missing_ok=True)
+    (data / "stores/jobs.sqlite3").symlink_to(tmp_path / "jobs.sqlite3")
+    backup(BackupOptions("a.tar"))
+    enter("bob")
+    place_files(RestoreOptions("a.tar"))
+    assert messages_in(folders.data_dir()) == messages_in(data) > 1
+
+
 def test_large_file_takes_little_memory(data: Path, enter: Enter) -> None:
     with closing(sqlite3.connect(data / "stores/jobs.sqlite3")) as connection:
         connection.executescript("CREATE TABLE ballast AS SELECT zeroblob(16 << 20)")
