@@ -38,7 +38,7 @@ FILES: Final = {
     "identity/*.crt": "run `majula node join` again",
     "identity/known.json": "the next key of each node is accepted, so compare them (`majula node identity`)",
     "identity/removed.json": "the node accepts removed nodes until it has linked to another member",
-    "authority/authority.key": "the cluster needs a new authority",
+    "authority/authority.key": "the mesh needs a new authority",
     "authority/register.json": "open invites are invalid, no member renews, and the ids of all members are free",
     "auth/tokens.json": "every program needs a new token",
     "auth/audit*.jsonl": "its entries are lost, so rather delete only the damaged line",

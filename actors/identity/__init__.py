@@ -1,1 +1,1 @@
-"""The role `identity`: the keys of other nodes, the cluster's authority, and the certificate of this node."""
+"""The role `identity`: the keys of other nodes, the mesh's authority, and the certificate of this node."""

@@ -1,4 +1,4 @@
-"""The identity actor: keeps which key belongs to which node, and serves as the cluster's authority if this node is it.
+"""The identity actor: keeps which key belongs to which node, and serves as the mesh's authority if this node is it.
 
 No message waits for it: links and the router use the tables `known` and `known.router`, and continue with their copies while it
 is down. Changes are on disk before it answers. Only removals and renewals hold also if the disk is full or stalls, and are stored

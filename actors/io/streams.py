@@ -150,7 +150,7 @@ class LinkedStreams:
         if effects is not None:
             self.carry_out(effects)
         elif isinstance(message, link.Expelled):
-            self.core.expect_no_paths(f"{message.peer} says that this node was removed from the cluster", self.now)
+            self.core.expect_no_paths(f"{message.peer} says that this node was removed from the mesh", self.now)
         elif isinstance(message, link.Congested):
             if sender in self._links and message.lane == BULK:
                 peers = self._congested.setdefault(self._links[sender], set())

@@ -395,8 +395,8 @@ def purge(options: NodeOptions, name: str, yes: bool) -> None:
 def backup(options: NodeOptions, name: str, file: str) -> None:
     """Write the store NAME to FILE, as it is now.
 
-    The store runs on. To restore it, stop the node and put FILE at <data_dir>/stores/NAME.sqlite3. The dead letters are the store
-    NAME-dead, which needs a backup of its own.
+    The store runs on. To restore it, stop the node and put FILE at `<data_dir>/stores/NAME.sqlite3`. The dead letters are the
+    store NAME-dead, which needs a backup of its own.
     """
 
     async def run() -> object:

@@ -551,8 +551,8 @@ def connect(
 
     Args:
         address: `unix:/path`, `majula://host:port`, `ws://host:port` or `http://host:port`, with TLS `majulas:`, `wss:` or
-            `https:`; several are tried in turn. None: MAJULA_ADDRESS, else the native socket of the only node that this user runs
-            on this machine.
+            `https:`; several are tried in turn. None: MAJULA_ADDRESS, else the running node of `majula up` or `join`, else the
+            only node that this user runs on this machine.
         client_id: 1-128 bytes, unique on the node; empty: the gateway makes one.
         token: bearer token, or `env:NAME` or `file:PATH` to read it from there; None: MAJULA_TOKEN, or no token. A file is read
             again for each connection.

@@ -340,7 +340,7 @@ class Operations(Requests):
         )
 
     async def remove_node(self, node_id: str, *, node: str = "", timeout_s: float = ASK_S) -> RemoveNodeAnswer:
-        """Shut a node out of the cluster for good, at the authority. All nodes refuse its key from then on.
+        """Shut a node out of the mesh for good, at the authority. All nodes refuse its key from then on.
 
         Args:
             node_id: the node to shut out. Every key that has had this id is removed.
@@ -362,7 +362,7 @@ class Operations(Requests):
     async def invite(
         self, expires_in_s: float = 3600.0, *, node_id: str = "", uses: int = 1, node: str = "", timeout_s: float = ASK_S
     ) -> InviteAnswer:
-        """Make an invite, with which a node gets a certificate of this cluster. It is shown only once.
+        """Make an invite, with which a node gets a certificate of this mesh. It is shown only once.
 
         Args:
             expires_in_s: seconds from now, a minute to a year.

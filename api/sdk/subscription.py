@@ -210,8 +210,10 @@ class Subscription:
         await self.unsubscribe()
 
     async def unsubscribe(self) -> None:
-        """End the subscription. An iterator still gets the queued messages. An async callback finishes the message that it works
-        on, and is not called again: `drain` has it handle the queued ones, too."""
+        """End the subscription. An iterator still gets the queued messages.
+
+        An async callback finishes its present message, and is not called again. With `drain` it handles the queued ones too.
+        """
         await self._owner.end_subscription(self)
 
     async def drain(self, *, timeout_s: float = DRAIN_S) -> None:

@@ -1,4 +1,4 @@
-# Nodes show a certificate of the cluster's authority, which is node a. `majula cluster up` makes them at the first start.
+# Nodes show a certificate of the mesh's authority, which is node a. `majula cluster up` makes them at the first start.
 node_id: b
 
 majula_servers:

@@ -211,8 +211,8 @@ majula_servers:
 ## Relations to other nodes: authentication, automatic links, permissions.
 #mesh:
 ##   How nodes authenticate: by the shared `token`, by the keys under `peers` (`pinned`), or by a certificate of
-##   the cluster's authority. `auto` is `authority` if this node has such a certificate, else `pinned` if a peer
-##   has a key, else `token`. `authority`, `auto`, `pinned`, `token`.
+##   the mesh's authority. `auto` is `authority` if this node has such a certificate, else `pinned` if a peer has
+##   a key, else `token`. `authority`, `auto`, `pinned`, `token`.
 #  auth: "auto"
 ##   Other nodes, with their keys or addresses.
 #  peers:

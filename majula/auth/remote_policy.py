@@ -36,7 +36,7 @@ class RemoteRule(msgspec.Struct, frozen=True):
 
 DEFAULT = (RemoteRule(("*",), REMOTE_SCOPES),)
 """The rules of a node without `mesh.remote_policy`: everything but `admin`, `tunnel`, `proxy`, `serve` and `file`. Clients
-of a group's members need no rule for this group, see `GroupRequests.ask`."""
+of a group's members need no rule for this group, see `IncomingGroupRequests.ask`."""
 
 
 # Nodes whose rights are cached. Beyond this number the cache starts empty.

@@ -31,7 +31,7 @@ _NAMED_LISTS = ("tunnel.rules", "tunnel.expose", "files", "raft", "channels", "m
 class Withdrawals:
     """The ids of the revoked tokens, and the rules of `mesh.remote_policy`. A token that has expired is not among them.
 
-    nodes: the ids of the nodes that were removed from the cluster.
+    nodes: the ids of the nodes that were removed from the mesh.
     """
 
     def __init__(self, tokens: Iterable[str], rules: Sequence[RemoteRule], nodes: frozenset[str] = frozenset()) -> None:
@@ -41,7 +41,7 @@ class Withdrawals:
 
     def removal(self, node: str) -> str:
         """Why nothing may lead to this node any more; empty: it was not removed."""
-        return f"node {node} was removed from the cluster" if node in self.nodes else ""
+        return f"node {node} was removed from the mesh" if node in self.nodes else ""
 
     def reason(self, who: str, permissions: Iterable[tuple[str, str]]) -> str:
         """Why a caller no longer has these permissions; empty: it has them. who: as in `Caller`."""

@@ -100,7 +100,7 @@ def _peers(config: NodeConfig) -> str:
     """The nodes that can link."""
     match config.mesh.auth:
         case "authority":
-            return "nodes with a certificate of the cluster's authority"
+            return "nodes with a certificate of the mesh's authority"
         case "pinned":
             return "nodes whose keys are listed"
         case "token":

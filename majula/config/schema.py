@@ -355,7 +355,7 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
         Literal["auto", "token", "pinned", "authority"],
         meta(
             "How nodes authenticate: by the shared `token`, by the keys under `peers` (`pinned`), or by a certificate of the"
-            " cluster's authority. `auto` is `authority` if this node has such a certificate, else `pinned` if a peer has a key,"
+            " mesh's authority. `auto` is `authority` if this node has such a certificate, else `pinned` if a peer has a key,"
             " else `token`.",
             applies="restart",
         ),

@@ -52,7 +52,7 @@ class SignalingClient(
 
 
 class Public(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """This node is also a signaling server. If it is the cluster's authority, machines join and renew at the same port."""
+    """This node is also a signaling server. If it is the mesh's authority, machines join and renew at the same port."""
 
     address: Annotated[
         str,

@@ -63,7 +63,7 @@ ANYBODY = Identity()
 
 
 def stranger(address: str) -> Identity:
-    """A client without a token. It may only do what needs no scope, such as join the cluster by an invite."""
+    """A client without a token. It may only do what needs no scope, such as join the mesh by an invite."""
     return Identity(grants=grants_of(()), address=address)
 
 

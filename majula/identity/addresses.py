@@ -1,4 +1,4 @@
-"""The address of the public node, as the cluster's authority announces it, and how nodes pass it on.
+"""The address of the public node, as the mesh's authority announces it, and how nodes pass it on.
 
 Notices are numbered, so no clock matters. A node keeps the highest one that it has seen, and so a restored authority gets its
 newest notice back from any member.

@@ -1,4 +1,4 @@
-"""X.509 certificates: the one for TLS, and those of a cluster's authority.
+"""X.509 certificates: the one for TLS, and those of a mesh's authority.
 
 The certificate for TLS is signed by the node's own key and proves nothing: a node authenticates in the handshake inside the
 connection, which is bound to this certificate. So it has no dates or names to check, and is always the same for one key.
@@ -71,7 +71,7 @@ def self_signed(keys: NodeKeys) -> bytes:
 
 
 def make_authority(keys: NodeKeys, *, serial: bytes, now_wall_s: float) -> bytes:
-    """Make the certificate of a cluster's authority, as DER. serial: 16 random bytes."""
+    """Make the certificate of a mesh's authority, as DER. serial: 16 random bytes."""
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"majula authority {fingerprint(keys.public)}")])
     builder = (
         _dated(serial, now_wall_s, AUTHORITY_S)
@@ -160,7 +160,7 @@ def check(data: bytes, authority: bytes, *, node_id: str, key: bytes, now_wall_s
     certificate = _load(data)
     issuer = x509.load_der_x509_certificate(authority)
     if not _is_issued_by(certificate, issuer):
-        raise CertificateError("wrong_authority", "the certificate is not one of this cluster's authority")
+        raise CertificateError("wrong_authority", "the certificate is not one of this mesh's authority")
     found = _certified(certificate)
     if found.node_id != node_id:
         raise CertificateError("wrong_certificate", "the certificate names another node")

@@ -88,7 +88,7 @@ class IdentityDecisions:
     """Decides the operations of one node. Its methods raise MajulaError for errors that the caller is told.
 
     Args:
-        identity: of this node. authority: None: this node is not the cluster's authority.
+        identity: of this node. authority: None: this node is not the mesh's authority.
         random_bytes: from a cryptographic source.
         certificate_s, public_address: as in `IdentityRoleSettings`.
     """
@@ -193,7 +193,7 @@ class IdentityDecisions:
             raise Conflict(f"{node_id} was not removed: {advice}", reason="not_authority")
         if node_id == self._node_id:
             raise Conflict(
-                f"{node_id} is the authority, which cannot be removed: to replace it, make a new cluster", reason="is_authority"
+                f"{node_id} is the authority, which cannot be removed: to replace it, make a new mesh", reason="is_authority"
             )
         keys = authority.register.keys_of(node_id) | {key for key, one in self._removed.items() if one.node == node_id}
         if linked_key is not None:
@@ -202,7 +202,7 @@ class IdentityDecisions:
             raise NotFound(f"the authority knows no key of {node_id}: `majula nodes --all` lists the members", node=node_id)
         new = tuple(sign_removal(authority.keys, key, node_id, now_wall_s) for key in sorted(keys - self._removed.keys()))
         if new and len(self._removed) >= REMOVALS:
-            raise LimitReached(f"{REMOVALS} keys are removed, the most that nodes keep: make a new cluster", limit="removals")
+            raise LimitReached(f"{REMOVALS} keys are removed, the most that nodes keep: make a new mesh", limit="removals")
         register = authority.register.without_keys(keys)
         if new:
             register = register.without_invites_for(node_id)
@@ -256,7 +256,7 @@ class IdentityDecisions:
         except Unauthorized as error:
             if error.detail["reason"] != "invite_revoked":  # each machine of a fleet behind one address learns the cause
                 self._count_guess(address, now_wall_s)
-            error.detail["authority"] = fingerprint(authority.keys.public)  # shows the node that its invite is another cluster's
+            error.detail["authority"] = fingerprint(authority.keys.public)  # shows the node that its invite is another mesh's
             raise
         self._refuse_removed_key(request.node_id, request.key)
         self._refuse_removed_name(request, authority.register)
@@ -276,7 +276,7 @@ class IdentityDecisions:
     def renew(self, request: RenewRequest, now_wall_s: float) -> Decision[RenewAnswer]:
         authority = self._require_authority()
         if request.authority != authority.keys.public.hex():
-            raise Unauthorized("the authority is that of another cluster: join again, with a new invite", reason="other_cluster")
+            raise Unauthorized("the authority is that of another mesh: join again, with a new invite", reason="other_cluster")
         if not is_signed_renewal(request):
             raise Unauthorized("the signature is not that of the key", reason="wrong_signature")
         self._refuse_removed_key(request.node_id, request.key)
@@ -325,7 +325,7 @@ class IdentityDecisions:
     def _refuse_removed_key(self, node_id: str, key: str) -> None:
         if key in self._removed:
             raise Unauthorized(
-                f"the key of {node_id} was removed from the cluster for good: delete the node's data_dir, then join with a"
+                f"the key of {node_id} was removed from the mesh for good: delete the node's data_dir, then join with a"
                 " new invite",
                 reason=KEY_REMOVED,
             )
@@ -381,7 +381,7 @@ class IdentityDecisions:
         if self._identity.mode != "authority":
             problem = (
                 f"this node has mesh.auth: {self._identity.mode}, and so no authority: `majula cluster init` makes it that of a"
-                " new cluster"
+                " new mesh"
             )
         elif command:
             problem = only_the_authority(self._issuer, command)

@@ -4,7 +4,7 @@
     identity.key            0600, ed25519, PKCS 8 PEM; made once, never replaced
     boot_epoch              the number of the last start (`majula.identity.boot_epoch`)
     identity/               0700
-        node.crt            this node's certificate, issued by the cluster's authority
+        node.crt            this node's certificate, issued by the mesh's authority
         authority.crt       the authority's own certificate
         known.json          the first key that was seen for each node id
         removed.json        the keys that the authority has removed (`majula.identity.removals`)
@@ -180,7 +180,7 @@ def store_certificates(data_dir: Path, certificate: bytes, authority: bytes) -> 
 
 
 def load_authority(data_dir: Path) -> Authority | None:
-    """Load what this node has as the cluster's authority; None: it is not the authority.
+    """Load what this node has as the mesh's authority; None: it is not the authority.
 
     Raises:
         ConfigError: a file cannot be used.
@@ -225,7 +225,7 @@ def _stamp(path: Path) -> str:
 
 
 def init_authority(data_dir: Path, node_id: str, random_bytes: RandomBytes, now_wall_s: float) -> Authority:
-    """Make this node the authority of a new cluster and issue its own certificate. It finishes an interrupted call.
+    """Make this node the authority of a new mesh and issue its own certificate. It finishes an interrupted call.
 
     Raises:
         ConfigError: this node is an authority already, or a file cannot be used.

@@ -1,7 +1,7 @@
-"""Invites: how a node gets a certificate of the cluster's authority. An invite has 256 random bits.
+"""Invites: how a node gets a certificate of the mesh's authority. An invite has 256 random bits.
 
 An invite has two forms. The short one is only the secret (`mji_`). The long one (`mjj_`, `Invitation`) adds all that a new
-machine needs to find the cluster, and a checksum.
+machine needs to find the mesh, and a checksum.
 
 The invite itself is never transmitted. The joining node sends the invite's name (from which the invite cannot be derived), its
 id, its key and a nonce, with a MAC under a key derived from the invite, and a signature. The answer has a MAC too, over the

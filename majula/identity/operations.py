@@ -1,4 +1,4 @@
-"""The operations on this node's identity and on the cluster's authority."""
+"""The operations on this node's identity and on the mesh's authority."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class IdentityAnswer(msgspec.Struct, frozen=True):
 
 def only_the_authority(authority: str, command: str) -> str:
     """The sentence with which a member refuses a command. authority: its node; empty: not known."""
-    return f"only the cluster's authority does this: run `{command}` at {authority or 'the node that has begun the mesh'}"
+    return f"only the mesh's authority does this: run `{command}` at {authority or 'the node that has begun the mesh'}"
 
 
 def invite_command(names: str, uses: int = 1) -> str:
@@ -277,7 +277,7 @@ FORGET = Operation(
 
 REMOVE = Operation(
     name="cluster.remove",
-    summary="Shut a node out of the cluster for good, at the authority. All nodes refuse its key from then on.",
+    summary="Shut a node out of the mesh for good, at the authority. All nodes refuse its key from then on.",
     request=RemoveNodeRequest,
     answer=RemoveNodeAnswer,
     path="/cluster/removals",
@@ -289,7 +289,7 @@ REMOVE = Operation(
 
 INVITE = Operation(
     name="cluster.invite",
-    summary="Make an invite, with which a node gets a certificate of this cluster. It is shown only once.",
+    summary="Make an invite, with which a node gets a certificate of this mesh. It is shown only once.",
     request=InviteRequest,
     answer=InviteAnswer,
     path="/cluster/invites",
@@ -327,7 +327,7 @@ REVOKE_INVITE = Operation(
 
 JOIN = Operation(
     name="cluster.join",
-    summary="Get a certificate of this cluster with an invite. It needs no token.",
+    summary="Get a certificate of this mesh with an invite. It needs no token.",
     request=JoinRequest,
     answer=JoinAnswer,
     scope="",

@@ -1,4 +1,4 @@
-"""The register of a cluster's authority: its invites, and which node has which key.
+"""The register of a mesh's authority: its invites, and which node has which key.
 
 An invite admits as many keys as it has uses. An id belongs to the key that it was certified for, until `forget`. A member renews
 with that key, if it is confirmed: by an invite of this version, or by the operator.
@@ -161,7 +161,7 @@ class Register(msgspec.Struct, frozen=True):
                 reason="name_taken",
             )
         if member is None and len(self.members) >= NODES:
-            raise LimitReached(f"the cluster has {NODES} nodes", limit="nodes")
+            raise LimitReached(f"the mesh has {NODES} nodes", limit="nodes")
         if not is_repeated:
             admitted = (*invite.admitted, request.key)
             invite = replace(invite, admitted=admitted, used_by=node_id if len(admitted) >= invite.uses else "")
@@ -170,7 +170,7 @@ class Register(msgspec.Struct, frozen=True):
     def _valid_invite(self, request: JoinRequest, now_wall_s: float) -> Invite:
         invite = self.invites.get(request.invite) or self.revoked.get(request.invite)
         if invite is None or not is_proven(request, bytes.fromhex(invite.key)):
-            raise Unauthorized(f"this invite is void, or is for another cluster: {_ANOTHER}", reason="unknown_invite")
+            raise Unauthorized(f"this invite is void, or is for another mesh: {_ANOTHER}", reason="unknown_invite")
         if request.invite in self.revoked:
             raise Unauthorized(f"this invite was revoked: {_ANOTHER}", reason="invite_revoked")
         if now_wall_s >= invite.expires_at:
@@ -269,7 +269,7 @@ class Register(msgspec.Struct, frozen=True):
 
 
 class Authority(msgspec.Struct, frozen=True):
-    """What the node that is the cluster's authority has: the authority's keys, its certificate (DER) and its register."""
+    """What the node that is the mesh's authority has: the authority's keys, its certificate (DER) and its register."""
 
     keys: NodeKeys
     certificate: bytes

@@ -1,4 +1,4 @@
-"""The keys that the cluster's authority has removed, and how nodes pass them on.
+"""The keys that the mesh's authority has removed, and how nodes pass them on.
 
 The authority signs each removal by itself, and a node's list is the union of all that it has seen. So a list never shrinks, no
 clock or order matters, and a restored authority gets its entries back from any member.
@@ -69,7 +69,7 @@ class RemovalList:
 
     Args:
         authority: the public key of this node's authority.
-        data: a former result of `encode`. That of another authority is ignored: the node has changed its cluster.
+        data: a former result of `encode`. That of another authority is ignored: the node has changed its mesh.
     Raises:
         ValueError: `data` is damaged.
     """

@@ -122,7 +122,7 @@ def accept_renewal(request: RenewRequest, answer: RenewAnswer, now_wall_s: float
     """
     signed = _ANSWER + _digests(request, answer.certificate, answer.authority)
     if not verify(bytes.fromhex(request.authority), signed, bytes.fromhex(answer.signature)):
-        raise CertificateError("wrong_authority", "the answer is not from this cluster's authority")
+        raise CertificateError("wrong_authority", "the answer is not from this mesh's authority")
     certificate = from_pem(answer.certificate.encode())
     authority = from_pem(answer.authority.encode())
     check_issued(certificate, authority, node_id=request.node_id, key=bytes.fromhex(request.key), now_wall_s=now_wall_s)

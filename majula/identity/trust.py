@@ -2,7 +2,7 @@
 
 In every mode a node signs with its key. The modes differ in how the key is known to belong to the node's id:
 
-- `authority`: a certificate of the cluster's authority names id and key;
+- `authority`: a certificate of the mesh's authority names id and key;
 - `pinned`: the key is in this node's configuration;
 - `token`: a MAC shows that the node has the shared token, and the first key that was seen for an id belongs to it (`known`). So
   any holder of the token can take an id that no node has used before.
@@ -131,7 +131,7 @@ class Trust:
     def refusal(self, node_id: str, key: bytes) -> Rejected | None:
         """Why a node is refused even with a valid proof; None: it is not."""
         if key in self.removed:
-            return Rejected(KEY_REMOVED, f"{node_id} was removed from the cluster: it needs a new data_dir and a new invite")
+            return Rejected(KEY_REMOVED, f"{node_id} was removed from the mesh: it needs a new data_dir and a new invite")
         verdict = _same(key, self.pins.get(node_id, key), f"set its key in mesh.peers of {self.node_id} to {key.hex()}")
         return verdict if isinstance(verdict, Rejected) else None
 
@@ -243,11 +243,11 @@ class Trust:
 
 
 def _two_modes(own: Mode, other: str) -> str:
-    """The message for a node in another mode. Usually it was started before it had joined the cluster."""
+    """The message for a node in another mode. Usually it was started before it had joined the mesh."""
     if own == "authority":
-        return "this node wants a certificate of its cluster: `majula node join` gets one for the other"
+        return "this node wants a certificate of its mesh: `majula node join` gets one for the other"
     if other == "authority":
-        return "the other node wants a certificate of its cluster: `majula node join` gets one for this node"
+        return "the other node wants a certificate of its mesh: `majula node join` gets one for this node"
     return f"this node authenticates others by {own}: set the same mesh.auth on both"
 
 

@@ -88,7 +88,7 @@ class Withdraw(Message, frozen=True, array_like=True, tag="auth.Withdraw"):
     """End what callers have started with a right that they no longer have.
 
     tokens: the ids of all revoked tokens. remote_policy: nodes, allow and deny of each rule of `mesh.remote_policy`.
-    nodes: the ids of the nodes that were removed from the cluster.
+    nodes: the ids of the nodes that were removed from the mesh.
     """
 
     number: int

@@ -42,7 +42,7 @@ class Duplicates:
 
     def __init__(self, settings: RouterSettings) -> None:
         self.authority: str | None = None
-        """The id of the cluster's authority; empty: the certificate does not name it; None: this node has no certificate."""
+        """The id of the mesh's authority; empty: the certificate does not name it; None: this node has no certificate."""
         self._node_id = settings.node_id
         self._data_dir = settings.identity.data_dir if settings.identity is not None else ""
         self._is_mere_server = settings.identity is None

@@ -13,7 +13,7 @@
   - `node_log`: the log; `log_relay` and `log_writer`: a process that waits for its disk in place of the node.
 - `exits`: the exit codes.
 - `commands`: what else `python -m majula.runner` does. `tokens`: creates a token while the node is stopped; `joining`:
-  certificates of a cluster; `cluster` and `layout`: run all nodes of a folder on this machine.
+  certificates of a mesh; `cluster` and `layout`: run all nodes of a folder on this machine.
 - `machine`: `majula up`, `join`, `restart` and `down`. `own_node`: how they change the node; `machine_file`: what they write;
   `background` and `service`: how it runs; `login_service`: the service of macOS and Windows;
   `restart`: how a running one is replaced, in a process of `detached`;

@@ -49,7 +49,7 @@ usage: python -m majula.runner [CONFIG]
 Runs a node by the YAML file CONFIG; without it: node1 with one gateway on 127.0.0.1:18080. SIGHUP reads the file again.
 Or runs a signaling server, as run_signaling.py does; without FILE on 127.0.0.1:8080.
 Or checks FILE; prints a file with every setting; writes a first FILE and makes the first token;
-makes the node of CONFIG a cluster's authority, or gets its certificate from one; runs every node of a folder on this machine;
+makes the node of CONFIG a mesh's authority, or gets its certificate from one; runs every node of a folder on this machine;
 founds a Raft group anew from a backup.
 exit codes: 0 stopped, 64 usage, 69 no gateway, 70 a vital part crashed, 71 unfit system, 73 disk full,
 75 already running, 78 bad configuration
@@ -160,7 +160,7 @@ def _count_start(config: NodeConfig) -> int:
         raise NodeExit(
             BAD_CONFIG,
             f"mesh.auth is authority, but there is no {certificate}: `majula cluster init` makes this node the authority of a"
-            " new cluster, `majula node join` gets a certificate from one",
+            " new mesh, `majula node join` gets a certificate from one",
         )
     try:
         return count_boot(Path(config.data_dir), wall_s=time.time(), random_bits=secrets.randbits)

@@ -1,4 +1,4 @@
-"""`majula cluster init` makes a node the authority of a cluster; `majula node join` gets a certificate from an authority.
+"""`majula cluster init` makes a node the authority of a mesh; `majula node join` gets a certificate from an authority.
 
 Both need a stopped node, and lock its data directory. The node uses the certificate from its next start. The invite comes from a
 prompt, standard input, a file or an environment variable, but never from an argument, which every user could read.
@@ -63,7 +63,7 @@ class _Refusal(msgspec.Struct):
 
 
 def init_cluster(arguments: list[str]) -> int:
-    """`authority [CONFIG]`: make the node of CONFIG the authority of a new cluster.
+    """`authority [CONFIG]`: make the node of CONFIG the authority of a new mesh.
 
     Raises:
         NodeExit: the node is running, or is an authority already.
@@ -80,7 +80,7 @@ def init_cluster(arguments: list[str]) -> int:
         raise NodeExit(BAD_CONFIG, error.message) from error
     finally:
         lock.release()
-    print(f"{config.node_id} is the authority of a new cluster: {fingerprint(authority.keys.public)}")
+    print(f"{config.node_id} is the authority of a new mesh: {fingerprint(authority.keys.public)}")
     print(f"its key is in {files.quoted(data_dir / 'authority')}: keep a backup where nobody else can read it")
     print(f"start the node:  {terminal.command_line(['majula', 'node', 'run', *arguments])}")
     print("then invite others:  majula cluster invite")
@@ -112,7 +112,7 @@ def join_cluster(arguments: list[str]) -> int:
         raise NodeExit(BAD_CONFIG, f"the certificate cannot be stored in {data_dir}: {error.strerror}") from error
     finally:
         lock.release()
-    print(f"{config.node_id} has a certificate of the cluster until {rfc3339(read_certificate(certificate).expires_at)}")
+    print(f"{config.node_id} has a certificate of the mesh until {rfc3339(read_certificate(certificate).expires_at)}")
     print("it is used when the node is started")
     return OK
 
@@ -228,7 +228,7 @@ def fetch_certificates(address: str, invitation: Invitation, node_id: str, data_
             "not_a_node", f"{address} is not a gateway or joining port of a node: check what listens there"
         ) from error
     if invitation.authority and refusal.detail.get("authority", invitation.authority) != invitation.authority:
-        reason = f"this invite is for another cluster than the one at {address}: get a new one there (`majula invite`)"
+        reason = f"this invite is for another mesh than the one at {address}: get a new one there (`majula invite`)"
         raise JoinFailed("other_cluster", reason)
     raise JoinFailed(str(refusal.detail.get("reason")), f"the authority refuses: {refusal.error[:500]}")
 

@@ -61,7 +61,7 @@ def node_files(folder: Path) -> tuple[Path, ...]:
     elif folder.is_file():
         paths = [folder]
     if not 0 < len(paths) <= MAX_NODES:
-        raise NodeExit(USAGE, f"{folder} contains {len(paths)} node files (*.yaml); 1 to {MAX_NODES} make a cluster")
+        raise NodeExit(USAGE, f"{folder} contains {len(paths)} node files (*.yaml); 1 to {MAX_NODES} make a mesh")
     return tuple(path.absolute() for path in paths)
 
 
@@ -82,7 +82,7 @@ def prepare(files: tuple[Path, ...], state: Path) -> tuple[Member, ...]:
     for path, document in documents.items():
         _make_token(document, state)
         if not document.get("node_id"):
-            raise NodeExit(BAD_CONFIG, f"{shown(path)} has no 'node_id', which the nodes of a cluster need")
+            raise NodeExit(BAD_CONFIG, f"{shown(path)} has no 'node_id', which the nodes of a mesh need")
     _make_keys(list(documents.values()), state)
     loaded = {path: load_node_config(path, directory=state) for path in files}
     for node in loaded.values():

@@ -336,7 +336,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "dropped_not_returned_total": _count("Frames dropped for lack of room that could not be returned to their origin."),
         "dropped_hops_total": _count("Frames dropped after 16 links."),
         "dropped_no_way_total": _count("Frames dropped because their destination was unreachable."),
-        "dropped_removed_total": _count("Publications dropped because their origin was removed from the cluster."),
+        "dropped_removed_total": _count("Publications dropped because their origin was removed from the mesh."),
         "dropped_split_total": _count("Frames dropped because they would have returned to this node."),
         "dropped_no_role_total": _count("Frames dropped because their role does not run here or accepts none from other nodes."),
         "dropped_no_key_total": _count("Frames dropped because the key to encrypt or decrypt them was unknown."),

@@ -189,7 +189,7 @@ class Raft(Header, frozen=True, array_like=True, tag=RAFT_TYPE):
 
 
 class Snapshot(Header, frozen=True, array_like=True, tag=SNAPSHOT_TYPE):
-    """Likewise. The body is a message of `majula.raft.snapshots`."""
+    """In a FORWARD between two members of a Raft group. The body is a message of `majula.raft.snapshots`."""
 
 
 class HelloLink(Header, frozen=True, array_like=True, tag=33):

@@ -1,4 +1,4 @@
-"""The first view, at a cluster: `vps` is its authority, `home` is degraded, and `laptop` has joined and never started."""
+"""The first view, at a mesh: `vps` is its authority, `home` is degraded, and `laptop` has joined and never started."""
 
 from __future__ import annotations
 

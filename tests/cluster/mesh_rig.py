@@ -24,7 +24,7 @@ TRIANGLE: tuple[Dial, ...] = (("b", "a"), ("c", "a"), ("c", "b"))
 PATIENT = "mesh: {dead_after_s: 60}"
 """For meshes whose links end by what a test does alone: a busy machine may hold up a process for longer than the default."""
 APART = "mesh: {links_in: process, dead_after_s: 60}"
-"""Likewise, for tests in which a link or the tunnel actor dies while the others live."""
+"""As `PATIENT`, for tests in which a link or the tunnel actor dies while the others live."""
 BOTH_LAYOUTS = ("gateway", "process")
 """Values of `mesh.links_in` for tests of faults."""
 _VIEW_S = 5.0

@@ -75,7 +75,7 @@ def test_refused_join_can_be_repeated_with_the_same_invite(home: Home, vps: Home
     unknown = altered(invite, secret=make_invite(bytes(32)))
     assert "cut short" in home.refusal(invite[:-9]).reason
     assert "has no address" in home.refusal(read_invitation(invite).secret).reason
-    assert "another cluster than" in home.refusal(altered(unknown, authority="0000:0000")).reason
+    assert "another mesh than" in home.refusal(altered(unknown, authority="0000:0000")).reason
     assert "open its TCP port" in home.refusal(altered(invite, address=public_address())).reason
     assert "majula join --name" in home.refusal(invite, name="vps").reason
     assert "--name: expected" in home.refusal(invite, name="my laptop").reason

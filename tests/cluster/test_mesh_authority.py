@@ -1,4 +1,4 @@
-"""A node becomes the authority of a cluster, another one joins by an invite, and strangers' certificates are not good enough."""
+"""A node becomes the authority of a mesh, another one joins by an invite, and strangers' certificates are not good enough."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Cluster:
     async def greet(
         self, node_id: str = "mallory", *, has_own_key: bool = True, made_s_ago: float = 0.0, is_ours: bool = True
     ) -> Stranger:
-        """Somebody comes with a certificate, valid for a day. is_ours: of this cluster's authority."""
+        """Somebody comes with a certificate, valid for a day. is_ours: of this mesh's authority."""
         ours = load_authority(self.root.data_dir)
         assert ours is not None
         keys, authority, certificate = some_keys(), ours.keys, ours.certificate

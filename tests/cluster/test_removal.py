@@ -1,4 +1,4 @@
-"""A stolen laptop is removed from a cluster of real nodes, and a lost machine is replaced."""
+"""A stolen laptop is removed from a mesh of real nodes, and a lost machine is replaced."""
 
 import asyncio
 import json

@@ -171,7 +171,7 @@ TRANSFER = set(range(43, 48))  # in unit/transfer
 SIGNALING = set(range(48, 55))
 """These have their numbers, and stand beside the other tests of signaling."""
 PROXIES = {38, 39, 41}
-"""Likewise."""
+"""These have their numbers, and stand beside the other tests of proxies."""
 
 
 def by_number() -> dict[int, list[str]]:

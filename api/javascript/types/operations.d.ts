@@ -241,8 +241,8 @@ interface Operations {
     readonly answer: undefined;
   };
   /**
-   * Shut a node out of the cluster for good, at the authority. All nodes refuse its key from then on. Needs the
-   * scope `admin:cluster`.
+   * Shut a node out of the mesh for good, at the authority. All nodes refuse its key from then on. Needs the scope
+   * `admin:cluster`.
    */
   readonly "cluster.remove": {
     readonly request: {
@@ -252,7 +252,7 @@ interface Operations {
     readonly answer: RemoveNodeAnswer;
   };
   /**
-   * Make an invite, with which a node gets a certificate of this cluster. It is shown only once. Needs the scope
+   * Make an invite, with which a node gets a certificate of this mesh. It is shown only once. Needs the scope
    * `admin:cluster`.
    */
   readonly "cluster.invite": {
@@ -287,7 +287,7 @@ interface Operations {
     };
     readonly answer: InviteLine;
   };
-  /** Get a certificate of this cluster with an invite. It needs no token. */
+  /** Get a certificate of this mesh with an invite. It needs no token. */
   readonly "cluster.join": {
     readonly request: {
       /** Its name. */

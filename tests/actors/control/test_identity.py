@@ -41,7 +41,7 @@ ANN, EVE = (NodeKeys.from_bytes(bytes([seed]) * 32).public for seed in (1, 2))
 
 @pytest.fixture(scope="module")
 def data_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Of a node that is the authority of its cluster."""
+    """Of a node that is the authority of its mesh."""
     path = tmp_path_factory.mktemp("identity") / "data"
     init_authority(path, "bob", secrets.token_bytes, time.time())
     return path

@@ -72,7 +72,7 @@ def test_table_in_a_pipe_has_one_plain_line_for_each_row() -> None:
 
 @pytest.mark.parametrize("width", [40, 60, 90])
 def test_long_sentences_share_the_terminal(width: int) -> None:
-    sentences = ("set the same token on both nodes, or none", "the authority of the cluster has not signed this certificate yet")
+    sentences = ("set the same token on both nodes, or none", "the authority of the mesh has not signed this certificate yet")
     lines = shown(("reason", "advice"), [sentences], width)
     assert max(map(len, lines)) <= width
     assert sorted(" ".join(lines).split()) == sorted(" ".join(("reason", "advice", *sentences)).split())

@@ -103,7 +103,7 @@ def test_recorded_or_forged_answer_is_not_accepted(cluster: Cluster) -> None:
     recorded = cluster.decisions.renew(cluster.request(), LATER).answer
     request = cluster.request()
     for answer in (recorded, renew_answer(request, EVE, recorded.certificate, recorded.authority)):
-        with pytest.raises(CertificateError, match="not from this cluster"):
+        with pytest.raises(CertificateError, match="not from this mesh"):
             accept_renewal(request, answer, LATER)
 
 
