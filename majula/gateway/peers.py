@@ -116,7 +116,6 @@ class RemoteGateway(Peer):
         node, gateway: its node and its role there; an empty role stands for the node's ingress gateway.
         life: of the gateway, as its FORWARDs name it.
         rest: the constant part of the header of FORWARDs to it.
-
     """
 
     __slots__ = ("far_outbox", "gateway", "life", "rest")

@@ -52,7 +52,7 @@ class GatewayLimits(msgspec.Struct):
     loop_lag_ms: float = 1_000.0
     """If the event loop is later than this for a second, no new clients are accepted; 0: no limit."""
     memory_bytes: int = 2 << 30
-    """If its process uses more memory than this, no new clients are accepted."""
+    """If its process uses more memory than this, no new clients are accepted; 0: no limit."""
 
 
 class GatewaySettings(msgspec.Struct, frozen=True):
