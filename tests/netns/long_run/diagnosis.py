@@ -5,11 +5,12 @@ A sign explains a failure if both hold: an injected fault may have caused the si
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from majula import findings
 from tests.netns.long_run.features import BY_MAJORITY, FAR_ENDS
+from tests.netns.long_run.fleet import NAMES
 
 NO_ANSWER = "no_answer"
 """The code for a machine whose own node does not answer `majula status`. All other codes are the product's."""
@@ -101,8 +102,11 @@ def signs_of_status(machine: str, status: dict | None) -> list[Sign]:
     return [sign for sign in signs if sign.code != findings.NGINX_AS_ROOT.name]  # the long run needs root
 
 
-def signs_of_nodes(lines: Iterable[dict]) -> Iterator[Sign]:
-    """Of the other machines in `majula nodes --json`. Each has its health as the code."""
-    for line in lines:
-        if line["health"] != "healthy" and not line["is_self"]:
-            yield Sign(line["node"], line["health"], text=line["reason"])
+def signs_of_nodes(answer: dict | None) -> list[Sign]:
+    """answer: what `majula nodes --json` has printed; None: it has failed. Each other machine has its health as the code."""
+    if answer is None:
+        return []
+    healths = dict.fromkeys(NAMES, "not listed")
+    healths |= dict.fromkeys(answer["absent"], "unreachable")  # for more than a minute
+    healths |= {line["node"]: "healthy" if line["is_self"] else line["health"] for line in answer["nodes"]}
+    return [Sign(machine, health) for machine, health in healths.items() if health != "healthy"]

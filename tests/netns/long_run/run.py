@@ -168,11 +168,13 @@ class Run:
             return signs_of_status(machine, self._fleet.ask_json(machine, "majula status --timeout 3"))
 
         signs = signs_at(name)
-        lines = (self._fleet.ask_json(name, "majula nodes --timeout 3") or {"nodes": []})["nodes"]
-        for sign in signs_of_nodes(lines):
-            signs += [sign, *signs_at(sign.machine)] if sign.code == "degraded" else [sign]
-        listed = {line["node"] for line in lines}
-        signs += [Sign(machine, "not listed") for machine in NAMES if machine not in listed]
+        nodes = self._fleet.ask_json(name, "majula nodes --timeout 3")
+        if nodes is None:
+            signs.append(Sign(name, "no list of nodes"))  # that explains nothing, and is not clean either
+        for sign in signs_of_nodes(nodes):
+            signs.append(sign)
+            if sign.code == "degraded":
+                signs += signs_at(sign.machine)
         self._write(f"{name} shows: {'; '.join(map(str, signs))}")
         return Diagnosis(name, tuple(signs), tuple(self._fleet.voters))
 

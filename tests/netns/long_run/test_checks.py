@@ -159,9 +159,9 @@ def test_answers_of_the_commands_are_read():
     status = {"findings": [{"code": code, "role": "nats", "text": "away"} for code in ("bridge_failing", "nginx_as_root")]}
     assert signs_of_status("vps", status) == [Sign("vps", "bridge_failing", "nats", "away")]
     assert signs_of_status("vps", None) == [Sign("vps", NO_ANSWER)]
-    healths = {"vps": "degraded", "home": "unreachable", "spare": "healthy"}
-    lines = [{"node": name, "health": health, "reason": "", "is_self": name == "vps"} for name, health in healths.items()]
-    assert list(signs_of_nodes(lines)) == [gone("home")]
+    lines = [{"node": name, "health": "degraded", "is_self": name == "vps"} for name in ("vps", "laptop")]
+    signs = signs_of_nodes({"nodes": lines, "absent": ["home"]})
+    assert signs == [gone("home"), Sign("laptop", "degraded"), Sign("spare", "not listed")]
 
 
 @pytest.mark.parametrize(
