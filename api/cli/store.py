@@ -62,7 +62,7 @@ def _name(text: str) -> str:
 @click.option(
     "--ack", "ack_s", type=Duration(lasts=True), help="Deliver a message again if its worker is silent for so long. Default: 30s."
 )
-@click.option("--attempts", type=Integer(0), help="Deliveries before a message becomes a dead letter. 0: no limit. Default: 5.")
+@click.option("--attempts", type=Integer(0), help="Failed deliveries before a message is a dead letter. 0: no limit. Default: 5.")
 @click.option("--replicas", type=Integer(1), help="Copies in JetStream. Default: 3.")
 @click.option(
     "--capture", multiple=True, metavar="PATTERN", help="Also store what is published to these topics. May be repeated."

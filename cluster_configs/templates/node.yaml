@@ -414,8 +414,8 @@ majula_servers:
 #    max_age_s: 0
 ##     A message that is not settled within this time is delivered again. Duration, 0.1 to 86400.
 #    ack_s: 30s
-##     Deliveries to a consumer before a message is a dead letter; 0: no limit, as in `NAME-dead`. Whole number,
-##     0 to 1048576.
+##     Failed deliveries before a message is a dead letter; 0: no limit, as in `NAME-dead`. Whole number, 0 to
+##     1048576.
 #    attempts: 5
 ##     With `engine: nats`: servers that keep the stream. Whole number, 1 to 5.
 #    replicas: 3

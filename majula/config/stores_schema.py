@@ -31,7 +31,7 @@ class Store(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         float, meta("A message that is not settled within this time is delivered again.", "duration", ge=0.1, le=86_400)
     ] = 30.0
     attempts: Annotated[
-        int, meta("Deliveries to a consumer before a message is a dead letter; 0: no limit, as in `NAME-dead`.", ge=0, le=1 << 20)
+        int, meta("Failed deliveries before a message is a dead letter; 0: no limit, as in `NAME-dead`.", ge=0, le=1 << 20)
     ] = 5
     replicas: Annotated[int, meta("With `engine: nats`: servers that keep the stream.", ge=1, le=5)] = 3
     capture: Annotated[
