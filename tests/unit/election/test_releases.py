@@ -1,9 +1,11 @@
 """The key of a candidate that has ended: to whom it goes, and that the node does not keep it without end."""
 
+import pytest
+
 from majula.election import releases
 from majula.election.effects import Ask
 from majula.election.handover import line_now
-from majula.election.operations import ElectionJoinRequest, Line, PassRequest
+from majula.election.operations import ElectionEndRequest, ElectionJoinRequest, Line, PassRequest
 from majula.raft.operations import PUT, PutRequest
 from tests.simulation.election import CALLER, GROUP, World
 from tests.unit.election.test_rules import leave, lined_up, release
@@ -66,3 +68,18 @@ def test_write_that_a_hand_over_has_replaced_does_not_free_the_duty_that_came_of
             carry_out(asked, 0.5)
     assert [line.candidate for line in elections.lines() if line.token] == ["x"]
     assert world.key.value.holder == "a/x"
+
+
+@pytest.mark.parametrize(("code", "repeats"), [("conflict", 0), ("unavailable", 1)])
+def test_delete_is_repeated_unless_it_was_refused(code, repeats):
+    world = lined_up(["a/x"])
+    elections, now = world.nodes["a"].core, world.net.now
+
+    def requests(at):
+        return [effect for effect in elections.take_effects(at) if isinstance(effect, Ask)]
+
+    (token,) = world.duties
+    elections.leave(ElectionEndRequest(GROUP, "x", token=token), CALLER)
+    (delete,) = requests(now)
+    elections.answered(delete.number, None, now, code=code)
+    assert len(requests(now + 1)) == repeats

@@ -479,3 +479,20 @@ def test_waiting_read_of_another_node_ends_with_its_grant(node: str, operation: 
     cluster.settle()
     cluster.answer("a", request, MajulaError("the member's own answer"))
     assert error(client).detail.get("scope") == (f"-{denied}" if is_refused else None)
+
+
+def test_request_of_another_node_is_limited_by_the_node_of_the_leader() -> None:
+    cluster = Cluster(leader="a")
+    cluster["a"].switches[0].limits.message_bytes = 1_024
+    client = cluster["d"].client()
+    put(client, value=bytes(2_000))
+    assert (cluster.asked("a"), error(client).code) == ([], "too_large")
+
+
+def test_requests_of_a_node_that_is_gone_are_forgotten() -> None:
+    cluster = Cluster(leader="a")
+    put(cluster["d"].client())
+    incoming = cluster["a"].switches[0].group_requests.incoming
+    assert len(incoming) == 1
+    cluster.lose("d")
+    assert len(incoming) == 0

@@ -135,3 +135,10 @@ def test_group_that_has_stopped_for_another_is_forgotten_but_not_under_its_users
 def test_gateway_beside_a_stopped_member_does_not_use_the_rest_of_its_group(view):
     assert announce(view, "nde", 2, leader="d") == "d"
     assert stop(view, "n") == ""
+
+
+def test_lagging_member_does_not_bring_former_voters_back(view):
+    announce(view, "c", 1, peers="abc", term=1)
+    announce(view, "a", 1, peers="abd", leader="a", term=2)
+    lose(view, "a")
+    assert view.voters == tuple("abd")
