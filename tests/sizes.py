@@ -66,6 +66,10 @@ def _walk(roots: Iterable[tuple[str, object]]) -> Counter[str]:
         if is_container:
             sizes[name] += len(one)
             waiting += [(name, item) for item in list(one.values() if isinstance(one, dict) else one)]
+        elif kind is bytearray:
+            sizes[name] += len(one)
+        elif isinstance(one, type) and _is_our_class(one):
+            waiting += _class_attributes(one)
         elif kind is _CACHE and _is_ours(one.__module__):
             sizes[name] += one.cache_info().currsize
         elif isinstance(one, asyncio.Queue):
@@ -85,6 +89,10 @@ def _variables(frame: FrameType | None) -> list[tuple[str, object]]:
     if frame is None or not _is_ours(frame.f_globals["__name__"]):
         return []
     return [(f"{frame.f_code.co_qualname}().{key}", value) for key, value in frame.f_locals.items()]
+
+
+def _class_attributes(kind: type) -> list[tuple[str, object]]:
+    return [(f"{kind.__module__}.{kind.__name__}.{key}", value) for key, value in list(vars(kind).items()) if "__" not in key]
 
 
 def _attributes(one: object) -> Iterator[tuple[str, object]]:

@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 import threading
+import traceback
 from collections import Counter
 from contextlib import suppress
 from importlib import import_module
@@ -95,6 +96,8 @@ def _count_in_a_copy(number: int, frame: object) -> None:
             counts.update(sizes_of_tables())
             target.with_suffix(".new").write_text(json.dumps(counts))
             target.with_suffix(".new").replace(target)
+    except BaseException:
+        traceback.print_exc()  # to the log of the node, which fails the run
     finally:
         os._exit(0)
 

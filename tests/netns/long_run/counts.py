@@ -1,7 +1,7 @@
 """After equal rounds of work, no process holds more than after the round before.
 
 `census` counts the entries of each table, the objects of each class, descriptors, threads, and the memory in use. A count leaks
-if it rises in every round. So one that steps once, or that goes up and down, does not.
+if it never falls, and rises in three rounds of four. So one that steps once, or that goes up and down, does not.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class Leak:
     counts: tuple[int, ...]
 
     def __str__(self) -> str:
-        return f"{self.process} grows with each round: {' -> '.join(map(str, self.counts))} {self.name}"
+        return f"{self.process} grows from round to round: {' -> '.join(map(str, self.counts))} {self.name}"
 
 
 def leaks(censuses: list[Census]) -> list[Leak]:
@@ -46,7 +46,9 @@ def leaks(censuses: list[Census]) -> list[Leak]:
     for process, last in censuses[-1].items():
         for name in last:
             counts = tuple(census[process][name] for census in censuses)
-            if all(later - earlier > _NOISE.get(name, 0) for earlier, later in pairwise(counts)):
+            steps = [later - earlier for earlier, later in pairwise(counts)]
+            rises = [step for step in steps if step > _NOISE.get(name, 0)]
+            if rises and min(steps) >= 0 and len(rises) >= 0.75 * len(steps):
                 rising.append(Leak(process, name, counts))
     return [leak for leak in rising if not any(fnmatchcase(leak.name, pattern) for pattern in _BOUNDED)]
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from majula import findings
+from majula import findings, roles
 from tests.netns.long_run.features import BY_MAJORITY, FAR_ENDS
 from tests.netns.long_run.fleet import NAMES
 
@@ -18,6 +18,12 @@ ABSENT = ("unreachable", "silent")
 """The health of a machine in `majula nodes`, where it has no findings to show."""
 ROLE_TROUBLE = ("role_down", "role_silent", "role_quarantined")
 DISK_TROUBLE = ("disk_full", "disk_nearly_full")
+_CONSEQUENCES = (
+    *("degraded", "unknown", "not listed", "no list of nodes", "node_not_serving", "role_down", "role_silent"),
+    *("no_link", "signaling_unreachable", "certificate_not_renewed", "members_not_renewing"),
+    *("raft_members_missing", "raft_not_working", "raft_no_leader", "tunnel_failing", "proxy_down", "bridge_failing"),
+)
+"""Codes that follow from almost any fault, also at other machines. Every other code must be one of an injected fault."""
 _RELAY = "vps"
 
 _ON_DISK = ("store", "delayed", "files", *BY_MAJORITY)
@@ -26,12 +32,15 @@ _NEEDED_ONLY_BY = {
     "transfer": ("files",),
     "store": ("store", "delayed"),
     "stores": ("store", "delayed"),
+    "host:stores": ("store", "delayed"),
+    "host:groups": BY_MAJORITY,
     "raft_group": BY_MAJORITY,
     "election_group": ("election",),
     "nats": ("nats_topics", "nats_calls"),
     "tunnel": ("tcp", "udp", "proxy"),
     "proxy_manager": ("proxy",),
     "tunnel_failing": ("tcp", "udp"),
+    "audit_not_stored": (),
     **dict.fromkeys(DISK_TROUBLE, _ON_DISK),
 }
 """The features that need a kind of role, or that a code concerns. Every feature needs all other roles."""
@@ -52,7 +61,10 @@ class Sign:
     @property
     def features(self) -> Collection[str]:
         """Those that may fail because of it."""
-        return _NEEDED_ONLY_BY.get(self.code, _NEEDED_ONLY_BY.get(self.role.partition(":")[0], FAR_ENDS))
+        for key in (self.code, self.role, roles.kind_of(self.role)):
+            if key in _NEEDED_ONLY_BY:
+                return _NEEDED_ONLY_BY[key]
+        return FAR_ENDS
 
 
 @dataclass(frozen=True)
@@ -81,9 +93,17 @@ class Diagnosis:
     signs: tuple[Sign, ...]
     voters: tuple[str, ...]  # of the Raft group at that time
 
+    def false_signs(self, causes: Collection[Cause]) -> list[Sign]:
+        """The signs that no injected fault can have caused."""
+        unexpected = [sign for sign in self.signs if not causes or sign.code not in _CONSEQUENCES]
+        return [sign for sign in unexpected if not self._is_caused(sign, causes)]
+
+    def _is_caused(self, sign: Sign, causes: Collection[Cause]) -> bool:
+        return any(cause.may_cause(sign, self.machine) for cause in causes)
+
     def explanation(self, feature: str, causes: Collection[Cause]) -> list[Sign]:
         """The signs that explain why the feature fails at this machine; empty: there are none."""
-        caused = [sign for sign in self.signs if any(cause.may_cause(sign, self.machine) for cause in causes)]
+        caused = [sign for sign in self.signs if self._is_caused(sign, causes)]
         relevant = [sign for sign in caused if feature in sign.features]
         if feature not in BY_MAJORITY:
             return [sign for sign in relevant if sign.machine in (self.machine, *FAR_ENDS[feature])]

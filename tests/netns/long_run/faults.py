@@ -26,11 +26,12 @@ _AFTER_BACKUP_S = 5.0
 _PATIENCE_S = 120.0
 _REVISIONS_BEGIN = datetime(2025, 1, 1, tzinfo=UTC)
 _IN_USE = tuple(USES)
-_CLOCK_STEPS_S = (-3_600, -40, 40, 3_600)  # within the life of a certificate, and beyond it
+_CLOCK_STEPS_S = (40, 3_600)  # within the life of a certificate, and beyond it
 _STALLS = 6
 _SHORT_CUT_S = 8.0  # links notice it
 
 _NODE_DOWN = (*ABSENT, NO_ANSWER, "node_not_serving", *ROLE_TROUBLE)
+_FULL_DISK = (*DISK_TROUBLE, "store_unavailable", "audit_not_stored", "transfer_waiting")
 _BETWEEN_NODES = ("link:", "router", "identity", "signaling", "supervisor:")
 """Without one of these roles a node may lose its links."""
 
@@ -129,7 +130,7 @@ class Faults:
         for _ in range(_STALLS):
             name, seconds = random.choice(_IN_USE), 0.2 * 25 ** random.random()
             processes = self._fleet.node_processes(name)
-            if random.random() < 0.4:
+            if random.random() < 0.4 and name != SINGLE:
                 processes = Random(random.random()).sample(processes, 2)
             self._announce(Cause(f"stall {len(processes)} processes of {name} for {seconds:.1f} s", (name,), _NODE_DOWN))
             with _stopped(processes):
@@ -180,7 +181,7 @@ class Faults:
     @contextmanager
     def _full_disk(self, name: str, random: Random) -> Iterator[None]:
         # A database that cannot write gives back the room of its log, so the disk need not stay full to the last block.
-        self._announce(Cause(f"fill the disk of {name}", (name,), (*DISK_TROUBLE, "store_unavailable")))
+        self._announce(Cause(f"fill the disk of {name}", (name,), _FULL_DISK))
         ballast = self._fleet.machines[name].path(f"{DISK}/ballast")
         fill(ballast)
         yield
@@ -189,18 +190,19 @@ class Faults:
         ballast.unlink()
 
     def clock_step(self, random: Random) -> None:
-        for name in random.sample(_IN_USE, 2):
-            with self._wrong_clock(name, random):
+        for name, step_s in zip(random.sample(_IN_USE, 2), _CLOCK_STEPS_S, strict=True):
+            with self._wrong_clock(name, random, (step_s,)):
                 _hold(random)
             self._until_well()
 
     @contextmanager
-    def _wrong_clock(self, name: str, random: Random) -> Iterator[None]:
-        by_s = random.choice(_CLOCK_STEPS_S)
+    def _wrong_clock(self, name: str, random: Random, steps_s: Sequence[int] = _CLOCK_STEPS_S) -> Iterator[None]:
+        by_s = random.choice(steps_s) * random.choice((-1, 1))
         # Only certificates go by the wall clock, and they tolerate five minutes.
         codes = (*ABSENT, "certificate_not_renewed") if abs(by_s) > 300 else ()
         self._announce(Cause(f"step the clock of {name} by {by_s} s", (name,), codes))
         self._fleet.clocks[name].set(by_s)
+        assert abs(int(self._fleet.run(name, "date +%s")) - time.time() - by_s) < 10, "libfaketime does not work"
         yield
         self._fleet.clocks[name].set(0)
 

@@ -100,7 +100,7 @@ class Fleet:
     def ask(self, name: str, line: str) -> tuple[int, str]:
         """The exit code of a command line, and what it says."""
         process = self.machines[name].start(self._prepared(line))
-        said = process.communicate()[0]
+        said = process.communicate(timeout=2 * _COMMAND_S)[0]
         return process.returncode, said
 
     def ask_json(self, name: str, line: str) -> dict | None:

@@ -5,6 +5,7 @@ A feature may recover while the commands run. So their silence counts only if an
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass
 from math import inf
 
@@ -13,6 +14,8 @@ from tests.netns.long_run.records import Attempt
 
 TOLERATED_S = 10.0
 _ASK_AGAIN_S = 15.0
+_CALM_FAILURES = 0.02
+"""The share of attempts that may fail while nothing is injected. An attempt has 3 s, and shares a slow uplink with copies."""
 
 
 @dataclass
@@ -36,6 +39,7 @@ class Outages:
         self.long: list[Outage] = []  # all that were long enough to ask
         self.violations: list[str] = []
         self.worked_at: dict[tuple[str, str], float] = {}  # by machine and feature, the begin of the last success
+        self.calm: Counter[bool] = Counter()  # the attempts while nothing was injected, by success
         self._open: dict[tuple[str, str], Outage] = {}
 
     @property
@@ -44,6 +48,8 @@ class Outages:
 
     def attempted(self, attempt: Attempt, now: float) -> None:
         key = attempt.machine, attempt.feature
+        if not self.causes:
+            self.calm[not attempt.error] += 1
         if not attempt.error:
             self.worked_at[key] = attempt.began_at
             if key in self._open:
@@ -58,6 +64,12 @@ class Outages:
                 f" by {self.fault}, and the commands say only: {said}"
             )
 
+    def calm_violations(self) -> list[str]:
+        failed = self.calm[False]
+        if failed > _CALM_FAILURES * self.calm.total():
+            return [f"{failed} of {self.calm.total()} attempts have failed without any fault"]
+        return []
+
     def paused(self, machine: str, now: float) -> None:
         """The program of this machine makes no attempts for a while, so nothing fails there."""
         for key in [key for key in self._open if key[0] == machine]:
@@ -69,6 +81,7 @@ class Outages:
         return [outage for outage in here if now - outage.began_at > TOLERATED_S and now - outage.answered_at > _ASK_AGAIN_S]
 
     def diagnosed(self, due: list[Outage], diagnosis: Diagnosis, now: float) -> None:
+        self.violations += [f"{diagnosis.machine} shows {sign} by {self.fault}" for sign in diagnosis.false_signs(self.causes)]
         for outage in due:
             signs = diagnosis.explanation(outage.feature, self.causes)
             if outage.answered_at == -inf:

@@ -13,8 +13,9 @@ import time
 from collections import defaultdict
 
 import majula
+from majula.errors import InternalError, ProtocolError
 from tests.netns.long_run.features import ATTEMPT_S, USES, Failed, Features, answer_at_home, answer_at_vps
-from tests.netns.long_run.records import Attempt, Idle, report
+from tests.netns.long_run.records import Attempt, Broken, Idle, report
 
 USES_OF_A_ROUND = defaultdict(lambda: 210, election=30, files=3)
 """Multiples of the numbers after which `Features` does the same again."""
@@ -56,6 +57,8 @@ class Program:
             use.result()
         except (majula.MajulaError, OSError, Failed) as error:
             self._report(feature, f"{type(error).__name__}: {error}")
+            if isinstance(error, InternalError | ProtocolError):  # no fault excuses these
+                report(Broken(f"{feature} at {self._machine}: {error!r}"))
             return False
         self._report(feature)
         return True

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import threading
 import time
@@ -15,7 +16,6 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-import msgspec
 import psutil
 
 from tests.crashes import take_crashes
@@ -31,11 +31,18 @@ from tests.netns.long_run.plan import KINDS, draw
 from tests.netns.machines import open_machines
 
 _PATIENCE_S = 90.0
-_ROUND_S = 300.0
+_ROUND_S = 600.0
 _CALM_S = 3.0
 _SAMPLE_S = 5.0
 _AGED_S = 3 * (WARM_UP_S + JUDGED_S)
 """In a run of this length, some process of each node must get old enough to be judged."""
+_CRASH = re.compile(r'"traceback"|^Traceback|killed by SIG(?!KILL)|ended with status')
+"""Beside the roles that end by an exception. Only faults and supervisors send SIGKILL."""
+
+
+def is_crash(line: str) -> bool:
+    """Of a line in the log of a node."""
+    return bool(_CRASH.search(line))
 
 
 class Run:
@@ -98,10 +105,12 @@ class Run:
         self._fleet.set_up()
         self._programs = {name: self._fleet.start_module(name, f"program {name}") for name in USES}
         for name, program in self._programs.items():
-            self._threads.submit(self._read, name, program)
+            self._threads.submit(self._guarded, partial(self._read, name, program))
         jobs = [self._measure, *(partial(self._watch, name) for name in USES)]
         self._watchers = [self._threads.submit(self._guarded, job) for job in jobs]
         self._until_well()
+        self._take_census()  # so that a run whose processes cannot count ends now
+        self.outages.calm.clear()
         self.began_at = time.monotonic()
         faults = Faults(self._fleet, self.ledger, self._announce, self._until_well)
         for fault in draw(self.seed, self._kinds, iter(lambda: (time.monotonic() - self.began_at) / self._seconds, None)):
@@ -134,14 +143,26 @@ class Run:
             self.outages.causes.append(cause)
 
     def _check_crashes(self) -> None:
-        for crash in take_crashes():
-            self._violated(f"a role has ended by an exception: {crash}")
+        crashes = take_crashes()
+        for name, machine in self._fleet.machines.items():
+            logs = sorted(machine.path(LOG).parent.glob(f"{Path(LOG).name}*"))  # with the rotated ones
+            if not logs:
+                crashes.append(f"{name} has no log")
+            for log in logs:
+                crashes += [f"{name}: {line[:2_000]}" for line in log.read_text().splitlines() if is_crash(line)]
+        for crash in crashes:
+            if f"a crash: {crash}" not in self.violations:
+                self._violated(f"a crash: {crash}")
 
     def _read(self, name: str, program) -> None:
         for line in program.stdout:
             self._write(f"{name} {line.rstrip()}")
-            with suppress(msgspec.DecodeError), self._changed:  # the others are lines of its log
-                record = records.decode(line)
+            if line.startswith("Traceback"):
+                self._violated(f"the program of {name} has logged an exception: see the journal")
+            if not line.startswith('{"type"'):  # a line of its log
+                continue
+            record = records.decode(line)
+            with self._changed:
                 if isinstance(record, records.Attempt):
                     self.attempts[record.feature, not record.error] += 1
                     self.outages.attempted(record, time.monotonic())
@@ -276,6 +297,11 @@ class Run:
         ledger, trends = self.ledger, self.memory.trends()
         self.violations += ledger.violations()
         self.violations += [f"nothing was confirmed by {feature}" for feature in FEATURES if not ledger.confirmed[feature]]
+        self.violations += self.outages.calm_violations()
+        if not ledger.duties:
+            self.violations.append("nobody was ever on duty")
+        if self.faults["cut"] and not any(outage.named for outage in self.outages.long):
+            self.violations.append("no cut has caused an outage")
         self.violations += map(str, counts.leaks(self.censuses))
         self.violations += [leak for trend in trends for leak in trend.leaks()]
         for name in NAMES:

@@ -37,6 +37,7 @@ def _uses(run: Run) -> Iterator[str]:
 
 def _faults(run: Run) -> Iterator[str]:
     yield "faults: " + ", ".join(f"{count} {kind}" for kind, count in sorted(run.faults.items()))
+    yield f"without a fault, {run.outages.calm[False]} of {run.outages.calm.total()} attempts have failed"
     yield "certificates seen: " + ", ".join(f"{len(ends)} of {name}" for name, ends in sorted(run.certificates.items()))
 
 

@@ -28,6 +28,7 @@ from tests.netns.long_run.memory import Memory
 from tests.netns.long_run.outages import Outages
 from tests.netns.long_run.plan import ENDING_NODES, KINDS, draw
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found
+from tests.netns.long_run.run import is_crash
 
 
 def gone(machine):
@@ -91,7 +92,7 @@ def test_duties_must_follow_each_other_in_the_order_of_their_tokens(later, viola
     [
         ((gone("home"),), (13, "timeout"), 0),
         ((), (13, "timeout"), 1),
-        ((gone("vps"),), (13, "timeout"), 1),
+        ((gone("vps"),), (13, "timeout"), 2),
         ((), (13, ""), 0),
         ((), (11, "timeout"), 0),
     ],
@@ -139,6 +140,8 @@ CASES = {
     "another role was killed": ("tcp", [kill("router")], [DOWN], False),
     "the role was killed elsewhere": ("tcp", [kill("tunnel", "vps")], [DOWN], False),
     "the second of two faults": ("tcp", [cut("spare"), kill("tunnel")], [gone("spare"), DOWN], True),
+    "telemetry is down": ("calls", [kill("telemetry")], [Sign("home", "role_down", "telemetry")], False),
+    "the host of the stores is down": ("calls", [kill("host:stores")], [Sign("home", "role_down", "host:stores")], False),
     "a full disk, and a store": ("store", [full_disk("home")], [Sign("home", "disk_full", "runner")], True),
     "a full disk, and a call": ("calls", [full_disk("home")], [Sign("home", "disk_full", "runner")], False),
     "a full disk, and another code": ("store", [full_disk("home")], [Sign("home", "file_damaged", "runner")], False),
@@ -155,6 +158,46 @@ def test_sign_explains_only_if_a_fault_may_have_caused_it_and_the_feature_needs_
     assert bool(at_laptop(*signs).explanation(feature, causes)) == is_explained
 
 
+@pytest.mark.parametrize(
+    ("causes", "code", "is_false"),
+    [
+        ([cut("home")], "tunnel_failing", False),
+        ([cut("home")], "disk_full", True),
+        ([full_disk("vps")], "disk_full", False),
+        ([full_disk("vps")], "unreachable", True),
+        ([], "tunnel_failing", True),
+    ],
+)
+def test_sign_that_no_fault_can_have_caused_is_a_violation(causes, code, is_false):
+    outages = Outages()
+    outages.causes += causes
+    outages.diagnosed([], at_laptop(Sign("vps", code)), 0)
+    assert bool(outages.violations) == is_false
+
+
+@pytest.mark.parametrize(("causes", "violations"), [([], 1), ([cut("home")], 0)])
+def test_short_failures_are_violations_while_nothing_is_injected(causes, violations):
+    outages = Outages()
+    outages.causes += causes
+    for at in range(100):
+        outages.attempted(Attempt("laptop", "calls", at, "" if at % 10 else "timeout"), at)
+    assert len(outages.calm_violations()) == violations
+
+
+@pytest.mark.parametrize(
+    ("line", "crashed"),
+    [
+        ('{"event": "child.died", "reason": "killed by SIGKILL"}', False),
+        ('{"event": "child.died", "reason": "killed by SIGSEGV"}', True),
+        ('{"event": "child.died", "reason": "ended with status 1"}', True),
+        ('{"event": "link.connection_failed", "traceback": "..."}', True),
+        ("Traceback (most recent call last):", True),
+    ],
+)
+def test_other_ends_than_by_sigkill_and_all_tracebacks_are_crashes(line, crashed):
+    assert is_crash(line) == crashed
+
+
 def test_answers_of_the_commands_are_read():
     status = {"findings": [{"code": code, "role": "nats", "text": "away"} for code in ("bridge_failing", "nginx_as_root")]}
     assert signs_of_status("vps", status) == [Sign("vps", "bridge_failing", "nats", "away")]
@@ -169,15 +212,29 @@ def test_answers_of_the_commands_are_read():
     [
         ("table", range(5), True, False),
         ("table", range(13), True, True),
+        ("table", [1, 1, 2, 3, 4], True, False),
+        ("log.ChangeLog._entries", range(5), True, False),
+        (census.BLOCKS, range(0, 1_000, 210), True, False),
         ("table", [0, 900, 900, 900, 900], False, True),
         ("table", [0, 300, 600, 900, 1_200, 100], False, True),
         ("table", [7, 7, 7], False, False),
         (census.HEAP_BYTES, range(0, 13_000, 1_000), False, True),
         (census.HEAP_BYTES, range(0, 260_000, 20_000), True, True),
     ],
-    ids=["suspect", "one a round", "a step", "compacted", "too few rounds", "noise of bytes", "bytes"],
+    ids=[
+        "suspect",
+        "one a round",
+        "in most rounds",
+        "not bounded",
+        "blocks",
+        "a step",
+        "compacted",
+        "too few rounds",
+        "noise of bytes",
+        "bytes",
+    ],
 )
-def test_count_that_rises_in_every_round_is_a_leak(name, sizes, is_leak, is_decided):
+def test_count_that_keeps_rising_is_a_leak(name, sizes, is_leak, is_decided):
     censuses = [{"gateway": Counter({name: size})} for size in sizes]
     assert (bool(counts.leaks(censuses)), counts.is_decided(censuses)) == (is_leak, is_decided)
 
