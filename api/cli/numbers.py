@@ -7,6 +7,9 @@ from typing import Any
 
 import click
 
+_UNITS = ("SECONDS", "MILLISECONDS", "BYTES")
+"""An error names such a `metavar`: a user who typed `500ms` would otherwise try `500`, and wait 500 seconds."""
+
 
 class Bounded(click.ParamType[float, Any]):
     """A number from `least` to `most`, both included. None: there is no such bound."""
@@ -25,7 +28,8 @@ class Bounded(click.ParamType[float, Any]):
         return f"from {self.least} up" if self.most is None else f"from {self.least} to {self.most}"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        expected = f"{self._noun} {self.describe_range()}".rstrip()
+        unit = f" of {param.metavar.lower()}" if param and param.metavar in _UNITS else ""
+        expected = f"{self._noun}{unit} {self.describe_range()}".rstrip()
         try:
             number = self._read(value)
         except ValueError:

@@ -95,9 +95,12 @@ def test_help_gives_the_range_and_the_default_that_the_command_has() -> None:
         ("up --port 70000", "expected a whole number from 1 to 65535, got 70000"),
         ("up --port http", "expected a whole number from 1 to 65535, got 'http'"),
         ("sub news --count 0", "expected a whole number from 1 up, got 0"),
-        ("nodes --timeout 0", "expected a number from 0.01 to 3600, got 0"),
-        ("nodes --timeout nan", "expected a number from 0.01 to 3600, got nan"),
-        ("raft configure orders --heartbeat fast", "expected a number, got 'fast'"),
+        ("nodes --timeout 0", "expected a number of seconds from 0.01 to 3600, got 0"),
+        ("nodes --timeout nan", "expected a number of seconds from 0.01 to 3600, got nan"),
+        ("nodes --timeout 500ms", "expected a number of seconds from 0.01 to 3600, got '500ms'"),
+        ("elect join reports --base-overtime-ms 3s", "expected a whole number of milliseconds, got '3s'"),
+        ("raft configure orders --limit-bytes 500MB", "expected a whole number of bytes, got '500MB'"),
+        ("raft configure orders --heartbeat fast", "expected a number of seconds, got 'fast'"),
     ],
 )
 def test_invalid_number_is_refused_with_its_range_in_words(words: str, error: str) -> None:
