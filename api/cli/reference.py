@@ -19,7 +19,7 @@ _MANY = 4
 """An option that so many commands have with one meaning is explained once."""
 
 _HEAD = """\
-# The command line
+# The command line, command by command
 
 Generated from the commands by `python -m majula.api.cli.reference`. [The guide](../guides/cli.md) shows their use.
 
