@@ -1,0 +1,1 @@
+"""Holds only `sitecustomize`, so that nothing else of this folder lands on PYTHONPATH."""
