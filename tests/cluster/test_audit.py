@@ -165,7 +165,7 @@ async def test_each_declared_change_gets_one_entry_that_names_it(nodes: dict[str
 
 async def test_changes_of_the_members_of_a_cluster_name_the_member(tmp_path: Path) -> None:
     authority, member = Node(node_id="vps", extra="mesh: {auth: authority}"), tmp_path / "home.yaml"
-    member.write_text("node_id: home")
+    member.write_text(f"node_id: home\ndata_dir: {tmp_path / 'home'}")
     assert (await run_majula("cluster", "init", str(authority.config)))[0] == 0
     async with authority:
         client = await authority.connect()
