@@ -1,6 +1,7 @@
 """Whenever a feature fails for more than 10 s, `majula status` or `majula nodes` names the cause, at the machine where it fails.
 
 A feature may recover while the commands run. So their silence counts only if an attempt fails that began after their answer.
+Once they have named a cause, the feature has 5 s more to recover when that has gone.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from tests.netns.long_run.records import Attempt
 
 TOLERATED_S = 10.0
 _ASK_AGAIN_S = 15.0
+_RECOVERY_S = 5.0  # a node that wakes up elects its bridge anew, which takes 3 s
 _CALM_FAILURES = 0.02
 """The share of attempts that may fail while nothing is injected. An attempt has 3 s, and shares a slow uplink with copies."""
 
@@ -28,6 +30,7 @@ class Outage:
     began_at: float
     ended_at: float = inf
     answered_at: float = -inf  # when the commands last answered
+    silent_from: float = inf  # an attempt that begins later and fails needs an explanation
     named: str = ""  # the first explanation
     unexplained: Diagnosis | None = None  # the last answer, if it had no explanation
     is_violation: bool = False
@@ -56,7 +59,7 @@ class Outages:
                 self._open.pop(key).ended_at = now
             return
         outage = self._open.setdefault(key, Outage(*key, self.fault, attempt.began_at))
-        if outage.unexplained and attempt.began_at > outage.answered_at and not outage.is_violation:
+        if outage.unexplained and attempt.began_at > outage.silent_from and not outage.is_violation:
             outage.is_violation = True
             said = "; ".join(map(str, outage.unexplained.signs)) or "all is well"
             self.violations.append(
@@ -86,6 +89,8 @@ class Outages:
             signs = diagnosis.explanation(outage.feature, self.causes)
             if outage.answered_at == -inf:
                 self.long.append(outage)
+            was_explained = bool(outage.named) and outage.unexplained is None
             outage.answered_at = now
+            outage.silent_from = now + _RECOVERY_S if was_explained else now
             outage.named = outage.named or "; ".join(map(str, signs))
             outage.unexplained = None if signs else diagnosis

@@ -115,6 +115,8 @@ def test_cause_must_stay_named_while_the_feature_fails():
     outages.diagnosed(outages.due("laptop", 11), at_laptop(gone("home")), 12)
     outages.diagnosed(outages.due("laptop", 70), at_laptop(), 71)
     outages.attempted(Attempt("laptop", "calls", 72, "timeout"), 75)
+    assert outages.violations == []  # it may still recover
+    outages.attempted(Attempt("laptop", "calls", 77, "timeout"), 80)
     assert len(outages.violations) == 1
 
 
