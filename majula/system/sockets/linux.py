@@ -28,6 +28,7 @@ PORT_DENIED: Final[str] = ""
 _UCRED = struct.Struct("iII")
 _TCP_INFO = struct.Struct("=68xI28xI40xII4xI")  # of `struct tcp_info`: rtt, total_retrans, notsent_bytes, min_rtt, data_segs_out
 _IP_PKTINFO, _UDP_GRO = 8, 104  # Python's `socket` does not name them
+_TCP_NOTSENT_LOWAT = 25  # a Python that was built for old systems, as conda's is, does not name it
 _INFO4, _INFO6 = struct.Struct("=I4s4s"), struct.Struct("=16sI")
 
 # sock_diag(7)
@@ -168,7 +169,7 @@ def tcp_progress(connection: Any) -> TcpProgress:
 
 def limit_unsent(connection: Any, limit_bytes: int) -> None:
     """Count as writable only while less than half of this is unsent. Only where `tcp_progress` works."""
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, limit_bytes)
+    connection.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, limit_bytes)
 
 
 def leave_bbr(connection: Any) -> None:
