@@ -14,7 +14,7 @@ javascript-types: ; PATH="$$PWD/build/node/bin:$$PATH" .venv/bin/python -m tests
 test-long: ; .venv/bin/python -m pytest tests -m long --hypothesis-profile=long
 # With the lowest versions that pyproject.toml allows, and with a newer Python. `uv` finds both.
 test-oldest: ; PYTHON=3.11 RESOLUTION=lowest-direct tests/versions.sh
-test-newest: ; PYTHON=3.13 RESOLUTION=highest tests/versions.sh
+test-newest: ; PYTHON=3.15 RESOLUTION=highest tests/versions.sh
 lint: ; .venv/bin/ruff check .
 types: ; .venv/bin/python -m tests.systems.check_types
 layers: ; .venv/bin/lint-imports
