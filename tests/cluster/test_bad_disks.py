@@ -255,7 +255,9 @@ async def test_node_whose_log_and_directories_stall_serves_revokes_and_stops(sta
             assert await home.ended() == 0
 
     async def has_last_line():
-        assert json.loads(log.read_bytes().splitlines()[-1])["event"] == "node.stopped"
+        written = log.read_bytes()
+        assert written.endswith(b"\n")  # a reader can see a part of a write that crosses a page
+        assert json.loads(written.splitlines()[-1])["event"] == "node.stopped"
 
     assert await home.ended() == 0
     await eventually(has_last_line)
