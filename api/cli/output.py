@@ -216,7 +216,7 @@ def _character_width(char: str) -> int:
 
 def print_fields(fields: Iterable[tuple[str, object]]) -> None:
     """Print one line for each name and value."""
-    listed = [(name, printable(_cell(value))) for name, value in fields]
+    listed = [(name, "no" if value is False else printable(_cell(value))) for name, value in fields]
     width = max((len(name) for name, _ in listed), default=0)
     for name, value in listed:
         click.echo(f"{name.ljust(width)}  {value}")
