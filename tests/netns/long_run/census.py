@@ -30,6 +30,7 @@ _HISTORIES = {
     "actorsystem.endpoint": {"_ROUTES_LIMIT": 3},
     "api.sdk.calls": {"_MAX_TAILS": 3},
     "gateway.calls": {"PLANS_LIMIT": 3, "_PEER_PLANS": 3},
+    "raft.comparison": {"_CHECKPOINTS_KEPT": 2},
     "raft.forgotten": {"BATCHES": 1, "BATCH_BYTES": 2_000, "RANGES": 2},
     "raft.log": {"KEEP_ENTRIES": 100},
     "raft.state": {"IDS_KEPT": 500, "CHANGES_KEPT": 100},
