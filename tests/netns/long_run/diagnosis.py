@@ -75,6 +75,7 @@ class Cause:
     machines: tuple[str, ...]  # that it has hit
     codes: tuple[str, ...]  # of the signs at those machines
     roles: tuple[str, ...] = ()  # that it has hit; none: any
+    expires_certificates: bool = False  # those of all other machines, because the authority is away for so long
 
     def may_cause(self, sign: Sign, seen_at: str) -> bool:
         if sign.code not in self.codes:
@@ -110,6 +111,9 @@ class Diagnosis:
         # The trouble of one voter with its copy of the group explains nothing: the other two have to go on.
         here = [sign for sign in relevant if sign.machine == self.machine and sign.code not in DISK_TROUBLE]
         at_voters = [sign for sign in relevant if sign.machine in self.voters]
+        if any(cause.expires_certificates and self.machine in cause.machines for cause in causes):
+            # A leader whose certificate has expired keeps its old links and its office, and is refused only here.
+            here += [sign for sign in at_voters if sign.code in ABSENT]
         is_majority = len({sign.machine for sign in at_voters}) > len(self.voters) / 2
         return here or (at_voters if is_majority else [])
 

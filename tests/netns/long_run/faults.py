@@ -213,7 +213,9 @@ class Faults:
             _hold(random)
 
     def long_cut(self, random: Random) -> None:
-        with self._cut_off(random.choice(_IN_USE), random):
+        name = random.choice(_IN_USE)
+        self._announce(Cause(f"cut off {name}", (name,), ABSENT, expires_certificates=name == "vps"))
+        with self._dropping(name, NAMES):
             time.sleep(_LONG_S)
 
     def short_cut(self) -> None:

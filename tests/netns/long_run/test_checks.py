@@ -39,6 +39,10 @@ def cut(machine):
     return Cause(f"cut off {machine}", (machine,), ABSENT)
 
 
+def long_cut_of_authority(machine):
+    return Cause(f"cut off {machine}", (machine,), ABSENT, expires_certificates=True)
+
+
 def kill(role, machine="home"):
     return Cause(f"kill {role}", (machine,), ROLE_TROUBLE, (role,))
 
@@ -148,6 +152,10 @@ CASES = {
     "a full disk, and a call": ("calls", [full_disk("home")], [Sign("home", "disk_full", "runner")], False),
     "a full disk, and another code": ("store", [full_disk("home")], [Sign("home", "file_damaged", "runner")], False),
     "one voter of three is absent": ("raft", [cut("home")], [gone("home")], False),
+    "one voter is absent after its own cut": ("raft", [cut("laptop")], [gone("home")], False),
+    "the authority refuses an expired voter": ("raft", [long_cut_of_authority("laptop")], [gone("home")], True),
+    "the authority refuses the expired spare": ("raft", [long_cut_of_authority("laptop")], [gone("spare")], False),
+    "the authority is the one absent voter": ("raft", [long_cut_of_authority("vps")], [gone("vps")], False),
     "its own voter has no room": ("raft", [full_disk("laptop")], [Sign("laptop", "disk_full")], False),
     "two voters are hit": ("raft", [cut("home"), full_disk("laptop")], [gone("home"), Sign("laptop", "disk_full")], True),
     "a voter and the spare are absent": ("raft", [cut("laptop")], [gone("home"), gone("spare")], False),
