@@ -78,6 +78,8 @@ class Cause:
     expires_certificates: bool = False  # those of all other machines, because the authority is away for so long
 
     def may_cause(self, sign: Sign, seen_at: str) -> bool:
+        if self.expires_certificates and sign.code == "certificate_not_renewed":
+            return sign.machine not in self.machines
         if sign.code not in self.codes:
             return False
         if sign.code in ABSENT:

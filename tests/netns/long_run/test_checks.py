@@ -131,6 +131,7 @@ def test_outage_ends_when_its_program_pauses():
     assert outages.due("laptop", 60) == []
 
 
+EXPIRED = Sign("laptop", "certificate_not_renewed", "identity")
 DOWN = Sign("home", "role_down", "tunnel")
 CASES = {
     "its far end is cut off": ("calls", [cut("home")], [gone("home")], True),
@@ -156,6 +157,9 @@ CASES = {
     "the authority refuses an expired voter": ("raft", [long_cut_of_authority("laptop")], [gone("home")], True),
     "the authority refuses the expired spare": ("raft", [long_cut_of_authority("laptop")], [gone("spare")], False),
     "the authority is the one absent voter": ("raft", [long_cut_of_authority("vps")], [gone("vps")], False),
+    "its certificate has expired without the authority": ("calls", [long_cut_of_authority("vps")], [EXPIRED], True),
+    "a short cut lets no certificate expire": ("calls", [cut("vps")], [EXPIRED], False),
+    "the authority needs nobody to renew": ("calls", [long_cut_of_authority("laptop")], [EXPIRED], False),
     "its own voter has no room": ("raft", [full_disk("laptop")], [Sign("laptop", "disk_full")], False),
     "two voters are hit": ("raft", [cut("home"), full_disk("laptop")], [gone("home"), Sign("laptop", "disk_full")], True),
     "a voter and the spare are absent": ("raft", [cut("laptop")], [gone("home"), gone("spare")], False),
