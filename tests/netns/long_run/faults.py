@@ -293,6 +293,7 @@ class Faults:
         fleet = self._fleet
         dead, (new,) = fleet.voters[-1], set(NAMES) - set(fleet.voters)
         self._announce(Cause(f"replace the member {dead} by {new}", (dead,), _NODE_DOWN))
+        self._announce(Cause("change the voters", tuple(NAMES), ("raft_peers_behind",)))
         self._kill(dead)
         fleet.run("vps", f"majula raft members remove {GROUP} {dead}")
         fleet.run("vps", f"majula raft members add {GROUP} {new}")
