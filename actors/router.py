@@ -52,6 +52,7 @@ from majula.messages.routing import Busy, Claim, Release
 from majula.routing import effects as mesh
 from majula.routing import listing
 from majula.routing.announcements import SIGNATURE_BYTES
+from majula.routing.backlog import Backlog
 from majula.routing.clients import ClientDirectory
 from majula.routing.forwarding import FORWARDING, FORWARDING_LINKS
 from majula.routing.health import worth_a_ping
@@ -150,6 +151,7 @@ class RouterActor(MajulaActor):
         self._gateways: dict[Address, Role] = {}
         self._links: dict[Address, Role] = {}
         self._early: dict[Address, list[Message]] = {}
+        self._backlog = Backlog()
         self._is_open = False
         self._presence = Presence()
         self._told = self._tables.recover(PRESENCE, of=roles.GATEWAYS)
@@ -214,6 +216,8 @@ class RouterActor(MajulaActor):
                 if address is not None:
                     names[address] = role
         now = self.loop.time()
+        if role.startswith(roles.LINKS):
+            self._backlog.link_ended(role)
         self._core.role_changed(role, incarnation, now, is_here=address is not None)
         if address in self._links:
             for message in self._early.pop(address, []):
@@ -228,10 +232,7 @@ class RouterActor(MajulaActor):
             return
         link = self._links.get(sender)
         if link is not None:
-            self._core.link_message(link, message, now)
-            if isinstance(message, DialFailed) and (result := self._connecting.pop(message.peer, None)):
-                result.set_result(message.reason)
-            self._step([])
+            self._handle_link_messages(self._backlog.add(link, message))
             return
         match message:
             case Busy():
@@ -276,6 +277,15 @@ class RouterActor(MajulaActor):
             case Release(client_id=client_id, session=session, reason=reason):
                 self._change(self._directory.release(gateway, client_id, session, reason))
 
+    def _handle_link_messages(self, due: list[tuple[Role, Message]]) -> None:
+        for link, message in due:
+            self._core.link_message(link, message, self.loop.time())
+            if isinstance(message, DialFailed) and (result := self._connecting.pop(message.peer, None)):
+                result.set_result(message.reason)
+            self._step([])
+        if self._backlog:
+            self._arm()
+
     def on_frames(self, frames: bytes, sender: Address) -> None:
         """Frames from a link: messages of other nodes' routers, and traces that have returned."""
         if sender not in self._links:
@@ -295,6 +305,7 @@ class RouterActor(MajulaActor):
         self._step(self._tables.writable(target, self.loop.time()))
 
     def on_deadline(self, deadline: float) -> None:
+        self._handle_link_messages(self._backlog.next_turn())
         now = max(deadline, self.loop.time())
         self._change(self._directory.timer(now))
         self._core.timer(now)
@@ -542,5 +553,8 @@ class RouterActor(MajulaActor):
         return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
     def _arm(self) -> None:
+        if self._backlog:
+            self.arm(self.loop.time())
+            return
         deadline = min(self._tables.next_deadline(), self._directory.next_deadline(), self._core.next_deadline())
         self.arm(deadline if deadline < inf else None)

@@ -26,6 +26,6 @@ announcement is an LSA, and `anti_entropy` is the database exchange between neig
 - `announcer`: what this node announces, and when.
 - `router_messages`: messages between any two routers. `probes`: `ping` and `trace`.
 - `claimants`: tells a restarted node from a second machine with its key. `duplicates`: the findings about such machines.
-- `node`: the core that connects all these, one event at a time.
+- `node`: the core that connects all these, one event at a time. `backlog`: spreads a burst of events over turns of the loop.
 - `listing`, `health`, `last_seen`, `why`: what operators see. `operations`: what clients can ask.
 """

@@ -33,7 +33,7 @@ _MESH = f"mesh: {{max_nodes: {_MOST_NODES}, dead_after_s: 60}}"
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def mesh(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
     folder = tmp_path_factory.mktemp("floods")
-    # A router that checks thousands of signatures on a busy machine is late for its pings, so these nodes judge by CPU time.
+    # A starved machine can keep a flooded process from its pings, so these nodes judge by CPU time.
     async with MeshRig(folder, HUB, relays=[BA], more={"*": _MESH}, module="tests.cluster.patient_node") as started:
         yield started
 

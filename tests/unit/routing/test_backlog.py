@@ -1,0 +1,102 @@
+"""A burst from the links: in the backlog alone, and in a router on the test's own event loop."""
+
+import asyncio
+
+import msgspec
+import pytest
+
+from majula.actors.router import RouterActor
+from majula.actorsystem.local_endpoint import LocalEndpoint
+from majula.actorsystem.mailbox import ActorMailbox
+from majula.messages.link import Received, Up
+from majula.messages.supervision import RoleEntry, Roles, Start
+from majula.routing.backlog import LIMIT_BYTES, TURN_BYTES, Backlog
+
+LINK, OTHER = "link:one", "link:other"
+UP = Up("b", 1, is_dialed=True, boot_epoch=1, key=bytes(32), sealing_key=bytes(32), address="127.0.0.1:1")
+
+
+def burst(count):
+    """Each message fills a turn. A router counts them as unreadable."""
+    return [Received("b", number, bytes(TURN_BYTES)) for number in range(count)]
+
+
+def rest_of(backlog):
+    rest = []
+    while backlog:
+        rest += backlog.next_turn()
+    return rest
+
+
+def test_outside_a_burst_no_message_waits():
+    backlog = Backlog()
+    assert [backlog.add(LINK, UP) for _ in range(10)] == [[(LINK, UP)]] * 10
+
+
+def test_beyond_the_limit_the_oldest_messages_are_due_and_none_is_lost_or_overtaken():
+    backlog, fitting = Backlog(), LIMIT_BYTES // TURN_BYTES
+    sent = [(LINK, message) for message in (*burst(2 * fitting), UP)]
+    due = []
+    for link, message in sent:
+        due += backlog.add(link, message)
+    assert 0.9 * fitting < len(backlog) <= fitting
+    assert due + rest_of(backlog) == sent
+
+
+def test_ended_link_frees_its_room_and_other_links_keep_their_messages():
+    backlog = Backlog()
+    for message in burst(2 * LIMIT_BYTES // TURN_BYTES):
+        backlog.add(LINK, message)
+    backlog.add(OTHER, UP)
+    backlog.link_ended(LINK)
+    assert [backlog.add(OTHER, message) for message in burst(2)] == [[], []]
+    assert rest_of(backlog) == [(OTHER, message) for message in (UP, *burst(2))]
+
+
+class Process:
+    """Has only a router."""
+
+    def __init__(self):
+        self.router = RouterActor()
+        self.errors = []
+        endpoint = LocalEndpoint(asyncio.get_running_loop(), "", "a1")
+        self.mailbox = self.router._mailbox = ActorMailbox(self.router, endpoint, 1, self)
+
+    def ended(self, mailbox, error):
+        self.errors.append(error)
+
+    def read(self, *messages):
+        """As from one read of the link's socket."""
+        for message in messages:
+            self.mailbox.receive(message, "link")
+
+    async def by_turn(self, figure, turns):
+        figures = []
+        for _ in range(turns):
+            figures.append(self.router.statistics()[figure])
+            await asyncio.sleep(0)
+        return figures
+
+
+@pytest.fixture
+async def process():
+    process = Process()
+    process.mailbox.receive(Roles(1, {LINK: RoleEntry("link", 1, 0)}), "supervisor")
+    process.mailbox.receive(Start("router", "a", 1, msgspec.msgpack.encode({})), "supervisor")
+    await asyncio.sleep(0)
+    assert process.mailbox.has_started
+    yield process
+    process.router.arm(None)
+    assert process.errors == []
+
+
+async def test_router_lets_its_loop_turn_between_the_messages_of_a_burst(process):
+    process.read(*burst(20))
+    assert set(await process.by_turn("routing_unreadable", 60)) == set(range(1, 21))
+
+
+@pytest.mark.parametrize(("incarnation", "neighbours"), [(1, 1), (2, 0)])
+async def test_waiting_connection_counts_unless_its_link_has_restarted(process, incarnation, neighbours):
+    process.read(*burst(3), UP)
+    process.mailbox.receive(Roles(2, {LINK: RoleEntry("link", incarnation, 0)}), "supervisor")
+    assert (await process.by_turn("neighbours", 20))[-1] == neighbours
