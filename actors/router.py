@@ -278,6 +278,7 @@ class RouterActor(MajulaActor):
                 self._change(self._directory.release(gateway, client_id, session, reason))
 
     def _handle_link_messages(self, due: list[tuple[Role, Message]]) -> None:
+        self._core.has_backlog = bool(self._backlog)
         for link, message in due:
             self._core.link_message(link, message, self.loop.time())
             if isinstance(message, DialFailed) and (result := self._connecting.pop(message.peer, None)):

@@ -57,6 +57,8 @@ CHECK_S, CHECK_YOUNG_S = 1.0, 0.1
 OPEN_SOON_S, OPEN_AT_LAST_S = 0.3, 3.0
 # A restarted router is silent until its links have reported their peers, which takes some milliseconds.
 SILENT_S, SILENT_AT_LAST_S = 0.05, 2.0
+# Both wait up to this age while a restarted router has a backlog: its predecessor's tables are better than half of its own.
+CATCH_UP_S: Final = 15.0
 COMPLETE_AT_LAST_S: Final = 5.0
 # A restored node overtakes the announcements of its former start within a few round trips.
 OTHER_START_S: Final = 3.0
@@ -142,6 +144,8 @@ class RouterCore:
         self.began_at = self._links_changed_at = now
         self._check_at = now + CHECK_YOUNG_S
         self.frames_refused = 0
+        self.has_backlog = False
+        """Messages of the links have arrived that this core has not got yet."""
 
     # --- what happens
 
@@ -396,6 +400,7 @@ class RouterCore:
             "nodes_reached": len(self.reach.rows),
             "nodes_away": len(self.reach.away),
             "frames_refused": self.frames_refused,
+            "has_backlog": int(self.has_backlog),
             **self.origins.statistics(),
             **self.flooding.statistics(),
             **self.announcer.statistics(),
@@ -577,6 +582,14 @@ class RouterCore:
             self.disconnect(peer, "duplicate")
         self.announcer.check_load(now, nodes=len(self.reach.rows))
         age_s = now - self.began_at
+        is_catching_up = self._is_restarted and self.has_backlog and age_s < CATCH_UP_S
+        if not is_catching_up:
+            self._open_when_ready(age_s, now)
+        self.announcer.complete_state(now, is_late=age_s >= COMPLETE_AT_LAST_S)
+        self._dial(now)
+
+    def _open_when_ready(self, age_s: float, now: float) -> None:
+        """First begin to announce, then open the tables."""
         is_heard = age_s >= SILENT_S and self.neighbours.has_heard()
         if self.announcer.is_silent and (is_heard or age_s >= SILENT_AT_LAST_S):
             self.announcer.start_announcing(now)
@@ -588,8 +601,6 @@ class RouterCore:
             self._update_paths(now)  # including nodes that were announced just now
             self._is_open = True
             self._effects.append(OpenTables())
-        self.announcer.complete_state(now, is_late=age_s >= COMPLETE_AT_LAST_S)
-        self._dial(now)
 
     def _dial(self, now: float) -> None:
         if self.settings.auto_connect == "none" and not self.settings.has_signaling:

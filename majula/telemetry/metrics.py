@@ -103,6 +103,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "routing_unreadable": _count("Malformed messages of neighbours."),
         "wanted": Metric("Announcements that were requested and have not arrived."),
         "frames_refused": _count("Refused frames of other nodes' routers."),
+        "has_backlog": Metric("1 while messages of the links wait in the router."),
         "stray_frames": _count("Frames of an actor that is unknown or has ended."),
         "refused_malformed": _count("Malformed announcements."),
         "refused_unsound": _count("Announcements with contradictory content."),

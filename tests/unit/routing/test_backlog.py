@@ -1,6 +1,7 @@
 """A burst from the links: in the backlog alone, and in a router on the test's own event loop."""
 
 import asyncio
+from random import Random
 
 import msgspec
 import pytest
@@ -11,6 +12,9 @@ from majula.actorsystem.mailbox import ActorMailbox
 from majula.messages.link import Received, Up
 from majula.messages.supervision import RoleEntry, Roles, Start
 from majula.routing.backlog import LIMIT_BYTES, TURN_BYTES, Backlog
+from majula.routing.effects import OpenTables
+from majula.routing.node import CATCH_UP_S, OPEN_AT_LAST_S, RouterCore
+from majula.routing.settings import RouterSettings
 
 LINK, OTHER = "link:one", "link:other"
 UP = Up("b", 1, is_dialed=True, boot_epoch=1, key=bytes(32), sealing_key=bytes(32), address="127.0.0.1:1")
@@ -33,6 +37,13 @@ def test_outside_a_burst_no_message_waits():
     assert [backlog.add(LINK, UP) for _ in range(10)] == [[(LINK, UP)]] * 10
 
 
+def test_small_messages_share_a_turn():
+    backlog = Backlog()
+    for message in (*burst(1), UP, UP):
+        backlog.add(LINK, message)
+    assert backlog.next_turn() == [(LINK, UP)] * 2
+
+
 def test_beyond_the_limit_the_oldest_messages_are_due_and_none_is_lost_or_overtaken():
     backlog, fitting = Backlog(), LIMIT_BYTES // TURN_BYTES
     sent = [(LINK, message) for message in (*burst(2 * fitting), UP)]
@@ -51,6 +62,23 @@ def test_ended_link_frees_its_room_and_other_links_keep_their_messages():
     backlog.link_ended(LINK)
     assert [backlog.add(OTHER, message) for message in burst(2)] == [[], []]
     assert rest_of(backlog) == [(OTHER, message) for message in (UP, *burst(2))]
+
+
+@pytest.mark.parametrize(
+    ("is_restarted", "has_backlog", "age_s", "opens"),
+    [
+        (True, True, OPEN_AT_LAST_S, False),
+        (True, False, OPEN_AT_LAST_S, True),
+        (True, True, CATCH_UP_S, True),
+        (False, True, OPEN_AT_LAST_S, True),
+    ],
+)
+def test_tables_of_a_predecessor_stay_for_a_while_if_messages_wait(is_restarted, has_backlog, age_s, opens):
+    identity = {"introduction": b"", "key": b"", "sign": lambda _: bytes(64), "verify": None, "recognise": None}
+    core = RouterCore(RouterSettings(node_id="a"), epoch=1, random=Random(1), now=0.0, is_restarted=is_restarted, **identity)
+    core.has_backlog = has_backlog
+    core.timer(age_s)
+    assert (OpenTables() in core.take_effects(age_s)) == opens
 
 
 class Process:
@@ -93,6 +121,12 @@ async def process():
 async def test_router_lets_its_loop_turn_between_the_messages_of_a_burst(process):
     process.read(*burst(20))
     assert set(await process.by_turn("routing_unreadable", 60)) == set(range(1, 21))
+
+
+async def test_router_shows_its_backlog_while_it_lasts(process):
+    process.read(*burst(3))
+    first, *_, last = await process.by_turn("has_backlog", 20)
+    assert (first, last) == (1, 0)
 
 
 @pytest.mark.parametrize(("incarnation", "neighbours"), [(1, 1), (2, 0)])
