@@ -161,6 +161,7 @@ class Consumer:
         self._error: MajulaError | None = None
         self._is_fetch_open = False
         self._is_draining = False
+        self._ending_fetch: asyncio.Task[None] | None = None  # it outlasts a cancelled drain
         self._fetching: asyncio.Task[None]
         self._running: asyncio.Task[None]
 
@@ -201,7 +202,9 @@ class Consumer:
         elif not self._is_draining:
             self._is_draining = True
             ending = self._end_fetch(min(_LAST_FETCH_S, timeout_s / 2))
-            self._client.spawn(ending, name=f"majula last fetch {self._store.name}")  # it outlasts a cancelled drain
+            self._ending_fetch = self._client.spawn(ending, name=f"majula last fetch {self._store.name}")
+        if self._ending_fetch is not None:
+            await asyncio.wait([self._ending_fetch])
         await self._until(self._fetching.done)
         if not await self._until(partial(self._has_ended, callers()), timeout_s=deadline - loop.time()):
             raise DeadlineExceeded(f"handlers of the store {self._store.name} still run after {timeout_s:g} s")
@@ -261,6 +264,7 @@ class Consumer:
         await asyncio.wait([self._fetching], timeout=timeout_s)
         asking.cancel()
         self._fetching.cancel()
+        await asyncio.wait([asking])  # or a client that closes next would report that call as cut off
 
     async def _ask_for_answer(self) -> None:
         with suppress(MajulaError):  # the fetch is cancelled instead

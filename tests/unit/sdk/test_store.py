@@ -402,6 +402,21 @@ async def test_a_drain_without_a_store_cancels_its_fetch_and_does_not_fail(clien
     assert fetch.answer.cancelled() and (await client.asked["settle"].get()).answer.cancelled()
 
 
+async def test_a_drain_leaves_no_call_open_if_the_store_answers_the_fetch_first(client):
+    consumer = await client.consume(print, fetched())
+    await idle()
+
+    async def answer_only_the_fetch():
+        ending = await client.asked["settle"].get()
+        await client.answer("fetch", fetched())
+        return ending
+
+    answering = asyncio.create_task(answer_only_the_fetch())
+    await consumer.drain()
+    assert answering.result().answer.cancelled()
+    assert "majula settle jobs" not in {task.get_name() for task in asyncio.all_tasks()}
+
+
 async def test_a_worker_ends_although_its_drain_was_cancelled(client):
     consumer = await client.consume(print, fetched())
     await client.asked["fetch"].get()
