@@ -14,12 +14,19 @@ from majula.api.cli.reference import render
 from majula.config import load_node_config, rules
 from majula.errors import ConfigError, InvalidRequest
 from majula.identity.operations import invite_command
-from majula.runner import machine
+from majula.runner import background, machine
 from majula.runner.exits import WRONG_SYSTEM, NodeExit
-from majula.system import HAS_ALL_PARTS, files, terminal
+from majula.system import HAS_ALL_PARTS, NAME, files, terminal
 from majula.testing import Mesh, Node, SyncNode
 from majula.testing.processes import descendants, is_alive
 from tests.unit.system.access import open_to_all
+
+
+@pytest.fixture(autouse=True)
+def patience_of_majula_up(monkeypatch) -> None:
+    """Under Wine, a node's imports take over ten times as long as on Linux."""
+    if NAME == "Windows":
+        monkeypatch.setattr("majula.testing.node.PATIENCE_S", background.READY_S)
 
 
 def test_every_command_can_be_loaded() -> None:
@@ -78,8 +85,7 @@ async def test_fault_of_a_role_hits_the_whole_process_or_is_refused() -> None:
 
 
 @pytest.mark.long
-async def test_mesh_of_single_nodes_carries_a_call(monkeypatch) -> None:
-    monkeypatch.setattr("majula.testing.node.PATIENCE_S", 120)  # two starts at once, under Wine
+async def test_mesh_of_single_nodes_carries_a_call() -> None:
     async with Mesh(2, extra="processes: single") as mesh:
         near, far = await mesh.connect("n1"), await mesh.connect("n2")
         await far.register("double", lambda number: 2 * number, sync=True)
