@@ -208,6 +208,7 @@ class Consumer:
         await self._until(self._fetching.done)
         if not await self._until(partial(self._has_ended, callers()), timeout_s=deadline - loop.time()):
             raise DeadlineExceeded(f"handlers of the store {self._store.name} still run after {timeout_s:g} s")
+        await self._end_heartbeats()
 
     async def stop(self) -> None:
         """Fetch no more, and cancel the running handlers. Their messages are delivered again after `ack_s`.
@@ -221,6 +222,7 @@ class Consumer:
         if suspects:  # this silence is not theirs
             await self._settle(suspects, "beside", timeout_s=_LAST_FETCH_S)
         await self._until(partial(self._has_ended, own))
+        await self._end_heartbeats()
 
     # --- fetching
 
@@ -396,6 +398,12 @@ class Consumer:
         while not await self._until(self._has_ended, timeout_s=self._ack_s / 3):
             if working := [message for task, message in self._held.items() if task not in self._failed]:
                 await self._settle(working, "working", timeout_s=self._ack_s / 3)
+
+    async def _end_heartbeats(self) -> None:
+        """Leave none unanswered, which a client that closes next would report as cut off."""
+        if self._has_ended():  # a handler that has ended its own worker still needs them
+            self._running.cancel()
+            await asyncio.wait([self._running])
 
     async def _retry(self, message: StoredMessage, error: str) -> None:
         # A quarter more at random, so that messages that failed together do not return together.

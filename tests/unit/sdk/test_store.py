@@ -417,6 +417,18 @@ async def test_a_drain_leaves_no_call_open_if_the_store_answers_the_fetch_first(
     assert "majula settle jobs" not in {task.get_name() for task in asyncio.all_tasks()}
 
 
+@pytest.mark.parametrize("ending", ["drain", "stop"])
+async def test_a_worker_that_has_ended_leaves_no_heartbeat_open(client, ending):
+    consumer = await client.consume(print, fetched(1, ack_s=0.03), concurrency=1)
+    calls = [await client.asked["settle"].get() for _ in range(2)]
+    answers = {call.request.how: call.answer for call in calls}
+    answers["done"].set_result(None)
+    await getattr(consumer, ending)()
+    assert answers["working"].cancelled()
+    assert "majula consumer jobs" not in {task.get_name() for task in asyncio.all_tasks()}
+    await consumer.wait()
+
+
 async def test_a_worker_ends_although_its_drain_was_cancelled(client):
     consumer = await client.consume(print, fetched())
     await client.asked["fetch"].get()
