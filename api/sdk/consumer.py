@@ -203,8 +203,7 @@ class Consumer:
             self._is_draining = True
             ending = self._end_fetch(min(_LAST_FETCH_S, timeout_s / 2))
             self._ending_fetch = self._client.spawn(ending, name=f"majula last fetch {self._store.name}")
-        if self._ending_fetch is not None:
-            await asyncio.wait([self._ending_fetch])
+        await _wait_for(self._ending_fetch)
         await self._until(self._fetching.done)
         if not await self._until(partial(self._has_ended, callers()), timeout_s=deadline - loop.time()):
             raise DeadlineExceeded(f"handlers of the store {self._store.name} still run after {timeout_s:g} s")
@@ -222,6 +221,7 @@ class Consumer:
         if suspects:  # this silence is not theirs
             await self._settle(suspects, "beside", timeout_s=_LAST_FETCH_S)
         await self._until(partial(self._has_ended, own))
+        await _wait_for(self._ending_fetch)
         await self._end_heartbeats()
 
     # --- fetching
@@ -403,7 +403,7 @@ class Consumer:
         """Leave none unanswered, which a client that closes next would report as cut off."""
         if self._has_ended():  # a handler that has ended its own worker still needs them
             self._running.cancel()
-            await asyncio.wait([self._running])
+            await _wait_for(self._running)
 
     async def _retry(self, message: StoredMessage, error: str) -> None:
         # A quarter more at random, so that messages that failed together do not return together.
@@ -424,3 +424,9 @@ class Consumer:
             await self._store.settle(self._name, messages, how, delay_s=delay_s, error=error, timeout_s=min(timeout_s, _SETTLE_S))
         except MajulaError as failure:  # the store delivers them again
             _log.warning("settle.failed store=%s how=%s messages=%d error=%s", self._store.name, how, len(messages), failure)
+
+
+async def _wait_for(task: asyncio.Task[None] | None) -> None:
+    """Even for a finished task, `asyncio.wait` needs that task's event loop, which may have ended."""
+    if task is not None and not task.done():
+        await asyncio.wait([task])

@@ -429,6 +429,28 @@ async def test_a_worker_that_has_ended_leaves_no_heartbeat_open(client, ending):
     await consumer.wait()
 
 
+@pytest.mark.parametrize("ending", ["drain", "stop"])
+def test_a_worker_that_has_ended_can_be_ended_again_from_another_loop(ending):
+    async def drained():
+        consumer = await Scripted().consume(print, fetched())
+        await idle()
+        await consumer.drain(timeout_s=0.01)
+        return consumer
+
+    consumer = asyncio.run(drained())
+    assert asyncio.run(getattr(consumer, ending)()) is None
+
+
+async def test_a_stop_ends_the_call_of_a_cancelled_drain(client):
+    consumer = await client.consume(print, fetched())
+    await idle()
+    draining = asyncio.create_task(consumer.drain())
+    ending = await client.asked["settle"].get()
+    draining.cancel()
+    await consumer.stop()
+    assert ending.answer.cancelled()
+
+
 async def test_a_worker_ends_although_its_drain_was_cancelled(client):
     consumer = await client.consume(print, fetched())
     await client.asked["fetch"].get()
@@ -546,3 +568,38 @@ async def test_ids_of_one_moment_differ_and_sort_before_those_of_the_next(client
     assert len(earlier) == len(later) == 50
     assert max(earlier) < min(later)
     assert sum(len(set(letters)) > 10 for letters in zip(*earlier, strict=True)) == 12  # six random bits each
+
+
+@pytest.mark.parametrize("ending", ["drain", "stop"])
+async def test_a_handler_that_has_ended_its_worker_still_has_heartbeats(client, ending):
+    ended = asyncio.Event()
+
+    async def handler(message):
+        await getattr(consumer, ending)()
+        ended.set()
+        await asyncio.Event().wait()
+
+    consumer = await client.consume(handler, fetched(ack_s=0.03), concurrency=1)
+    await client.answer("fetch", fetched(1, ack_s=0.03))
+    async with asyncio.timeout(5):
+        await ended.wait()
+        for _ in range(2):
+            assert (await client.answer("settle")).how == "working"
+
+
+async def test_a_drain_waits_until_its_cancelled_call_has_ended(client, monkeypatch):
+    ended = []
+
+    async def settle(*arguments, **more):
+        try:
+            await client.answer("fetch", fetched())
+            await asyncio.Event().wait()
+        finally:
+            await idle()
+            ended.append(True)
+
+    consumer = await client.consume(print, fetched())
+    await idle()
+    monkeypatch.setattr(client.store, "settle", settle)
+    await consumer.drain()
+    assert ended
