@@ -50,11 +50,11 @@ class Machine:
             streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": errors, "errors": "replace"} | streams
             return subprocess.Popen(command, cwd=folder or self.folder, env=self._environment, **streams)
 
-    def python(self, code: str, *arguments: str, given: str = "", folder: Path | None = None) -> str:
+    def python(self, code: str, *arguments: str, given: str = "", folder: Path | None = None, timeout_s: int = PATIENCE_S) -> str:
         """What the code prints. It must succeed."""
         process = self.start(code, *arguments, folder=folder)
         try:
-            output, _ = process.communicate(given, timeout=PATIENCE_S)
+            output, _ = process.communicate(given, timeout=timeout_s)
         finally:
             process.kill()
         assert process.returncode == 0, f"{arguments}\n{output}{self.last_words()}"

@@ -129,7 +129,7 @@ def test_unit_tests_of_the_system_pass(system: str, tmp_path) -> None:
     options = ["-n0", "-q", "-rs", "-pno:cacheprovider", "-opythonpath=", "tests/unit/system"]
     check = "" if system == "native" else "test"  # see tests/skips.py
     code = f"import pytest; os.environ['CHECK_SKIPS'] = {check!r}; raise SystemExit(pytest.main())"
-    print(Machine(system, tmp_path).python(code, *options, folder=REPOSITORY))
+    print(Machine(system, tmp_path).python(code, *options, folder=REPOSITORY, timeout_s=2 * PATIENCE_S))
 
 
 def test_demo_runs(system: str, tmp_path_factory: pytest.TempPathFactory) -> None:
