@@ -171,8 +171,13 @@ class Lease:
         self._is_current = self._has_tried = True
 
     def note_replaced(self) -> None:
-        """Its candidate has a new lease, whose first write looks like this one's. A duty may have come of that write."""
+        """Its candidate has a new lease, whose first write looks like this one's. A duty may have come of that write.
+
+        From now on it has only a key that it wrote itself. To pass on a given one after a failed write would replace the new
+        lease too, and that one the next, without end.
+        """
         self._is_replaced = True
+        self._given = 0
 
     def end(self) -> int:
         """Give up the key, when it is not in doubt. Returns its revision; 0: it was not held, nor given to this candidate."""

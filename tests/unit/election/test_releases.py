@@ -1,14 +1,17 @@
 """The key of a candidate that has ended: to whom it goes, and that the node does not keep it without end."""
 
+from itertools import product
+
 import pytest
 
 from majula.election import releases
 from majula.election.effects import Ask
 from majula.election.handover import line_now
 from majula.election.operations import ElectionEndRequest, ElectionJoinRequest, Line, PassRequest
+from majula.election.rows import decode_row
 from majula.raft.operations import PUT, PutRequest
 from tests.simulation.election import CALLER, GROUP, World
-from tests.unit.election.test_rules import leave, lined_up, release
+from tests.unit.election.test_rules import holders, leave, lined_up, release
 
 
 def test_late_row_of_a_candidate_that_has_had_its_turn_is_not_in_the_line():
@@ -68,6 +71,27 @@ def test_write_that_a_hand_over_has_replaced_does_not_free_the_duty_that_came_of
             carry_out(asked, 0.5)
     assert [line.candidate for line in elections.lines() if line.token] == ["x"]
     assert world.key.value.holder == "a/x"
+
+
+@pytest.mark.parametrize("has_ttls", [True, False])
+@pytest.mark.parametrize("is_deleted", [True, False])
+@pytest.mark.parametrize("revisions", [(1,), (2,), *product((1, 2), repeat=2), (1, 2, 2)], ids=str)
+def test_late_and_repeated_hand_overs_to_a_writing_candidate_end_in_one_duty(revisions, is_deleted, has_ttls):
+    world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
+    world.soon = lambda action, within_s=0: world.net.at(world.net.now + 0.005, action)  # in order, as on a link
+    world.key.has_ttls = has_ttls
+    for _ in range(2):
+        world.key.answer(PUT, PutRequest("orders", "elect/jobs", "of a former holder"))
+    if is_deleted:
+        world.key.expire(2)
+    node = world.nodes["a"]
+    node.join("x")
+    line = Line({"a": decode_row(node.table[f"{GROUP}\nx"]).place})
+    for revision in revisions:
+        node.core.take_over(PassRequest(GROUP, "orders", revision, line))
+        node.step()
+    assert holders(world, 4) == "a"
+    assert len(world.duties) == 1 and world.key.asked.count(PUT) < 20
 
 
 @pytest.mark.parametrize(("code", "repeats"), [("conflict", 0), ("unavailable", 1)])
