@@ -27,14 +27,18 @@ BA = ("b", "a")
 HUB = (BA, ("c", "a"))
 _MOST_NODES = 64
 # A false router sends no heartbeats, and a link that is full brings none: on a busy machine both are silent for seconds.
-_MESH = f"mesh: {{max_nodes: {_MOST_NODES}, dead_after_s: 60}}"
+# A peer that announces the loss of its link, as the flapping one does, may get only a quarter of this time.
+_DEAD_AFTER_S = 300
+_MESH = f"mesh: {{max_nodes: {_MOST_NODES}, dead_after_s: {_DEAD_AFTER_S}}}"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def mesh(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
     folder = tmp_path_factory.mktemp("floods")
     # A starved machine can keep a flooded process from its pings, so these nodes judge by CPU time.
-    async with MeshRig(folder, HUB, relays=[BA], more={"*": _MESH}, module="tests.cluster.patient_node") as started:
+    async with MeshRig(
+        folder, HUB, relays=[BA], more={"*": _MESH}, inactive_s=_DEAD_AFTER_S, module="tests.cluster.patient_node"
+    ) as started:
         yield started
 
 
