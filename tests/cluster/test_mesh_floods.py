@@ -45,15 +45,17 @@ async def mesh(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRi
 @pytest_asyncio.fixture(loop_scope="module")
 async def rig(mesh: MeshRig) -> AsyncIterator[MeshRig]:
     """The mesh of all tests here. A test fails if a process has died during it, as one does that a flood keeps from its pings."""
+    for name in mesh.nodes:  # `sync=True` would wait in vain for the liar of an earlier test
+        await mesh.until_reached(name, lambda routes: routes.keys() <= mesh.nodes.keys())
     lines_before = {node: len(node.events) for node in mesh.nodes.values()}
     yield mesh
     for node, lines in lines_before.items():
         assert node.said("child.died", after=lines) == [], "\n".join(node.errors)
 
 
-async def _until_router(node: NodeRig, figure: str, at_least: int) -> dict[str, Any]:
+async def _until_router(node: NodeRig, figure: str, at_least: int, *, within_s: float = PATIENCE_S) -> dict[str, Any]:
     """The figures come with the answers to pings."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(within_s):
         while (found := (await node.roles())["router"]["statistics"]).get(figure, 0) < at_least:
             await asyncio.sleep(0.05)
     return found
@@ -126,6 +128,8 @@ async def test_a_node_whose_links_flap_is_heard_of_now_and_then_only(rig: MeshRi
         began = time.monotonic()
         for number in range(changes):
             await liar.announce(liar.voice.links({"a": Adjacency(1, number)} if number % 2 else {}))
+        await liar.announce(b"the end")  # its refusal shows that the router has worked through the flood
+        await _until_router(rig.nodes["a"], "refused_malformed", 1, within_s=_DEAD_AFTER_S / 4)
         await rig.until_reached("b", lambda routes: "mallory" in routes)  # the newest word counts, and it was the last one
         await node.until(lambda: any(event["id"] == "mallory" for event in node.said("node.joined")))
         told = [event for name in ("node.joined", "node.unreachable") for event in node.said(name) if event["id"] == "mallory"]
