@@ -8,6 +8,7 @@ from importlib import import_module
 
 from msgspec.structs import force_setattr
 
+from majula.actors import telemetry
 from majula.actorsystem import inspector
 from majula.config import signaling_server
 from majula.runner import plan
@@ -19,6 +20,7 @@ from majula.tables import publisher
 from majula.telemetry.flight import EventRing, StatisticsHistory
 from majula.telemetry.lines import LineLimit
 from majula.telemetry.operations import StacksAnswer
+from majula.testing.node import PATIENCE_S
 from majula.topics.matcher import Matcher
 from tests.cluster.findings_node import replace
 from tests.sizes import sizes_of_process
@@ -97,6 +99,7 @@ if __name__ == "__main__":
     patient = partial(PingSettings, misses=120)
     replace(plan, PingSettings=patient, _COMPACT_PINGS=patient())
     replace(inspector, stacks=sizes_as_stacks)
+    replace(telemetry, INSPECTION_S=PATIENCE_S)  # a walk through a heap takes far longer than a look at the stacks
     replace(ControlSocket, _answer=sizes_or_answer)
     gc.freeze()
     replace(gc, freeze=lambda: None)  # it would hide the objects of the roles from the measure

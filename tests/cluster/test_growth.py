@@ -114,7 +114,7 @@ class Machine(Node):
         answer = await asyncio.to_thread(ask, self.run_dir / "control.sock", {"command": "sizes"}, timeout_s=PATIENCE_S)
         sizes = Counter(answer["sizes"])
         for role in roles.values():
-            sizes.update(json.loads((await self.client.debug_stacks(role)).threads[0]))
+            sizes.update(json.loads((await self.client.debug_stacks(role, timeout_s=PATIENCE_S)).threads[0]))
         return sizes
 
 
