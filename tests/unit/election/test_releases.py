@@ -9,6 +9,7 @@ from majula.election.effects import Ask
 from majula.election.handover import line_now
 from majula.election.operations import ElectionEndRequest, ElectionJoinRequest, Line, PassRequest
 from majula.election.rows import decode_row
+from majula.errors import NotFound
 from majula.raft.operations import PUT, PutRequest
 from tests.simulation.election import CALLER, GROUP, World
 from tests.unit.election.test_rules import holders, leave, lined_up, release
@@ -92,6 +93,16 @@ def test_late_and_repeated_hand_overs_to_a_writing_candidate_end_in_one_duty(rev
         node.step()
     assert holders(world, 4) == "a"
     assert len(world.duties) == 1 and world.key.asked.count(PUT) < 20
+
+
+def test_holder_refuses_a_repeated_hand_over_and_keeps_its_duty():
+    world = lined_up(["a/x"])
+    node = world.nodes["a"]
+    line = Line({"a": decode_row(node.table[f"{GROUP}\nx"]).place})
+    with pytest.raises(NotFound, match="no longer waits"):
+        node.core.take_over(PassRequest(GROUP, "orders", 1, line))
+    node.step()
+    assert holders(world, 4) == "a" and len(world.duties) == 1
 
 
 @pytest.mark.parametrize(("code", "repeats"), [("conflict", 0), ("unavailable", 1)])
