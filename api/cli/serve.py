@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from majula.api.cli.config import print_warnings
+from majula.api.cli.config import print_warnings, read_and_change
 from majula.api.cli.exits import FAILED, TOO_LATE, unfinished
 from majula.api.cli.help_page import Command
 from majula.api.cli.output import printable
@@ -76,9 +76,8 @@ def enable(options: NodeOptions, http: str | None, https: str | None, acme_ca: s
 
 
 async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[str, Any]) -> None:
-    async with connect(options) as client:
-        shown: config.ConfigDocument = await client.ask(config.SHOW, config.ConfigShowRequest(), node=options.node)
-        present = shown.document.get("proxy")
+    def change_of(document: dict[str, Any]) -> dict[str, Any]:
+        present = document.get("proxy")
         if present is None:
             raise InvalidRequest("a signaling server has no proxy: run this at a node")
         if acme and "email" not in acme and not present.get("acme"):
@@ -87,11 +86,12 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
         change: dict[str, Any] = defaults | addresses
         if acme:
             change["acme"] = acme | {"agree_tos": True}
-        request = config.ConfigChangeRequest({"proxy": change}, revision=shown.revision)
-        answer: config.ConfigChangeAnswer = await client.ask(
-            config.CHANGE, request, node=options.node, timeout_s=options.timeout_s
-        )
+        return {"proxy": change}
+
+    async with connect(options) as client:
+        answer = await read_and_change(client, options, change_of, defaults=True)
         print_warnings(answer.warnings)
+        shown: config.ConfigDocument = await client.ask(config.SHOW, config.ConfigShowRequest(), node=options.node)
         not_served = await _why_not_served(client, options)
         no_orders = (await client.ask(proxy.CERTIFICATES, proxy.ProxiesRequest(), node=options.node)).problem
     if not_served or no_orders:
@@ -100,7 +100,7 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
             if problem:
                 click.echo(printable(f"  {problem}"), err=True)
         sys.exit(FAILED)
-    print_answer(options, answer, lambda _: _print_enabled(present | change, is_public=bool(shown.document.get("public"))))
+    print_answer(options, answer, lambda _: _print_enabled(shown.document))
 
 
 async def _why_not_served(client: majula.Client, options: NodeOptions) -> str:
@@ -118,10 +118,11 @@ async def _why_not_served(client: majula.Client, options: NodeOptions) -> str:
         await asyncio.sleep(_POLL_S)
 
 
-def _print_enabled(settings: Mapping[str, Any], *, is_public: bool) -> None:
+def _print_enabled(document: Mapping[str, Any]) -> None:
+    settings = document["proxy"]
     click.echo(f"the proxy listens on {settings['http']} for HTTP and on {settings['https']} for HTTPS")
     click.echo("certificates are automatic" if settings.get("acme") else "HTTPS needs --acme EMAIL, or proxy.certificates")
-    if is_public and (settings.get("public_https_port") == 443 or settings["https"].endswith(":443")):
+    if document.get("public") and (settings.get("public_https_port") == 443 or settings["https"].endswith(":443")):
         click.echo("machines also join and link by port 443")
     click.echo("let a node publish a host:  majula allow NODE serve:HOST")
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from majula.api.cli.config import DRY_RUN, show_changes
+from majula.api.cli.config import DRY_RUN, read_and_change, show_changes
 from majula.api.cli.exits import unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.numbers import Integer
@@ -74,13 +74,19 @@ def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> N
     """Add the store NAME to a node. The node's file is changed, too."""
     settings["capture"] = list(settings["capture"]) or None  # a list, to compare equal with the entry in the node's document
     entry = {"name": name} | {key: value for key, value in settings.items() if value is not None}
-    now: config.ConfigDocument = ask(options, config.SHOW, config.ConfigShowRequest(defaults=False))
-    entries = now.document.get("stores") or []
-    if any(other["name"] == name and other != entry for other in entries):
-        raise Conflict(f"the store {name!r} exists with other settings; `majula config apply` changes them")
-    change = {"stores": entries if entry in entries else [*entries, entry]}
-    request = config.ConfigChangeRequest(change=change, revision=now.revision, dry_run=dry_run)
-    show(options, config.CHANGE, request, partial(show_changes, about=f"store {name} "))
+    answer = asyncio.run(_create(options, entry, dry_run=dry_run))
+    print_answer(options, answer, partial(show_changes, about=f"store {name} "))
+
+
+async def _create(options: NodeOptions, entry: dict[str, Any], *, dry_run: bool) -> config.ConfigChangeAnswer:
+    def change_of(document: dict[str, Any]) -> dict[str, Any]:
+        entries = document.get("stores") or []
+        if any(other["name"] == entry["name"] and other != entry for other in entries):
+            raise Conflict(f"the store {entry['name']!r} exists with other settings; `majula config apply` changes them")
+        return {"stores": entries if entry in entries else [*entries, entry]}
+
+    async with connect(options) as client:
+        return await read_and_change(client, options, change_of, defaults=False, dry_run=dry_run)
 
 
 @store.command("list")
