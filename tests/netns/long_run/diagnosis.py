@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass
+from math import inf
 
 from majula import findings, roles
 from tests.netns.long_run.features import BY_MAJORITY, FAR_ENDS
@@ -76,6 +77,7 @@ class Cause:
     codes: tuple[str, ...]  # of the signs at those machines
     roles: tuple[str, ...] = ()  # that it has hit; none: any
     expires_certificates: bool = False  # those of all other machines, because the authority is away for so long
+    stalls_until: float = -inf  # the end of a stall, which may be over before a command can see it
 
     def may_cause(self, sign: Sign, seen_at: str) -> bool:
         if self.expires_certificates and sign.code == "certificate_not_renewed":

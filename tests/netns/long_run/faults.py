@@ -132,7 +132,8 @@ class Faults:
             processes = self._fleet.node_processes(name)
             if random.random() < 0.4 and name != SINGLE:
                 processes = Random(random.random()).sample(processes, 2)
-            self._announce(Cause(f"stall {len(processes)} processes of {name} for {seconds:.1f} s", (name,), _NODE_DOWN))
+            words = f"stall {len(processes)} processes of {name} for {seconds:.1f} s"
+            self._announce(Cause(words, (name,), _NODE_DOWN, stalls_until=time.monotonic() + seconds))
             with _stopped(processes):
                 time.sleep(seconds)
             time.sleep(random.uniform(0, 3))

@@ -1,7 +1,8 @@
 """Whenever a feature fails for more than 10 s, `majula status` or `majula nodes` names the cause, at the machine where it fails.
 
 A feature may recover while the commands run. So their silence counts only if an attempt fails that began after their answer.
-Once they have named a cause, the feature has 5 s more to recover when that has gone.
+Once they have named a cause, the feature has 5 s more to recover when that has gone. So it has after a stall: each is too short
+to be named, but several in a row add up to more than 10 s.
 """
 
 from __future__ import annotations
@@ -59,6 +60,8 @@ class Outages:
                 self._open.pop(key).ended_at = now
             return
         outage = self._open.setdefault(key, Outage(*key, self.fault, attempt.began_at))
+        if any(attempt.began_at < cause.stalls_until + _RECOVERY_S for cause in self.causes):
+            return
         if outage.unexplained and attempt.began_at > outage.silent_from and not outage.is_violation:
             outage.is_violation = True
             said = "; ".join(map(str, outage.unexplained.signs)) or "all is well"

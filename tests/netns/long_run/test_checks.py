@@ -124,6 +124,17 @@ def test_cause_must_stay_named_while_the_feature_fails():
     assert len(outages.violations) == 1
 
 
+def test_feature_has_five_seconds_to_recover_from_the_last_of_several_stalls():
+    outages = Outages()
+    outages.causes += [Cause("stall", ("vps",), ABSENT, stalls_until=end) for end in (5, 10)]
+    outages.attempted(Attempt("laptop", "nats_topics", 0, "timeout"), 3)
+    outages.diagnosed(outages.due("laptop", 11), at_laptop(), 12)
+    outages.attempted(Attempt("laptop", "nats_topics", 12.1, "timeout"), 15.1)
+    assert outages.violations == []
+    outages.attempted(Attempt("laptop", "nats_topics", 15.1, "timeout"), 18.1)
+    assert len(outages.violations) == 1
+
+
 def test_outage_ends_when_its_program_pauses():
     outages = Outages()
     outages.attempted(Attempt("laptop", "calls", 0, "timeout"), 3)
