@@ -1,8 +1,8 @@
 """Whenever a feature fails for more than 10 s, `majula status` or `majula nodes` names the cause, at the machine where it fails.
 
 A feature may recover while the commands run. So their silence counts only if an attempt fails that began after their answer.
-Once they have named a cause, the feature has 5 s more to recover when that has gone. So it has after a stall: each is too short
-to be named, but several in a row add up to more than 10 s.
+Once they have named a cause, the feature has 5 s more to recover when that has gone. So it has after a stall of a machine that
+it needs: each stall is too short to be named, but several in a row add up to more than 10 s.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from math import inf
 
 from tests.netns.long_run.diagnosis import Cause, Diagnosis
+from tests.netns.long_run.features import FAR_ENDS
 from tests.netns.long_run.records import Attempt
 
 TOLERATED_S = 10.0
@@ -60,7 +61,7 @@ class Outages:
                 self._open.pop(key).ended_at = now
             return
         outage = self._open.setdefault(key, Outage(*key, self.fault, attempt.began_at))
-        if any(attempt.began_at < cause.stalls_until + _RECOVERY_S for cause in self.causes):
+        if self._follows_stall(attempt):
             return
         if outage.unexplained and attempt.began_at > outage.silent_from and not outage.is_violation:
             outage.is_violation = True
@@ -69,6 +70,11 @@ class Outages:
                 f"{outage.feature} fails at {outage.machine} for {now - outage.began_at:.0f} s ({attempt.error})"
                 f" by {self.fault}, and the commands say only: {said}"
             )
+
+    def _follows_stall(self, attempt: Attempt) -> bool:
+        needed = {attempt.machine, *FAR_ENDS[attempt.feature]}
+        recent = [cause for cause in self.causes if attempt.began_at < cause.stalls_until + _RECOVERY_S]
+        return any(needed.intersection(cause.machines) for cause in recent)
 
     def calm_violations(self) -> list[str]:
         failed = self.calm[False]

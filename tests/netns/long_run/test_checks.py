@@ -135,6 +135,16 @@ def test_feature_has_five_seconds_to_recover_from_the_last_of_several_stalls():
     assert len(outages.violations) == 1
 
 
+@pytest.mark.parametrize("feature", ["calls", "raft"])
+def test_stall_excuses_no_feature_that_can_do_without_that_machine(feature):
+    outages = Outages()
+    outages.causes.append(Cause("stall", ("vps",), ABSENT, stalls_until=10))
+    outages.attempted(Attempt("laptop", feature, 0, "timeout"), 3)
+    outages.diagnosed(outages.due("laptop", 11), at_laptop(), 12)
+    outages.attempted(Attempt("laptop", feature, 12.1, "timeout"), 15.1)
+    assert len(outages.violations) == 1
+
+
 def test_outage_ends_when_its_program_pauses():
     outages = Outages()
     outages.attempted(Attempt("laptop", "calls", 0, "timeout"), 3)
