@@ -91,7 +91,9 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
     async with connect(options) as client:
         answer = await read_and_change(client, options, change_of, defaults=True)
         print_warnings(answer.warnings)
-        shown: config.ConfigDocument = await client.ask(config.SHOW, config.ConfigShowRequest(), node=options.node)
+        shown: config.ConfigDocument = await client.ask(
+            config.SHOW, config.ConfigShowRequest(), node=options.node, timeout_s=options.timeout_s
+        )
         not_served = await _why_not_served(client, options)
         no_orders = (await client.ask(proxy.CERTIFICATES, proxy.ProxiesRequest(), node=options.node)).problem
     if not_served or no_orders:

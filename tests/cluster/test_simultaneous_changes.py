@@ -37,7 +37,8 @@ def overtaken(node, monkeypatch):
             return await ask(client, operation, request, **options)
 
         monkeypatch.setattr(majula.Client, "ask", ask_later)
-        done = await asyncio.to_thread(CliRunner().invoke, main, [*line.split(), "--address", node.address()])
+        words = [*line.split(), "--address", node.address()]
+        done = await asyncio.to_thread(CliRunner().invoke, main, words, catch_exceptions=False)
         return done.exit_code, done.output
 
     return run
@@ -63,7 +64,8 @@ async def test_first_of_two_stores_with_one_name_stays(node, overtaken):
 
 async def test_proxy_keeps_the_address_that_was_set_meanwhile(node, overtaken):
     http, https = (f"127.0.0.1:{port}" for port in free_ports(2))
-    await overtaken(f"proxies enable --http {http} --timeout 60", [{"proxy": {"https": https}}])
+    code, said = await overtaken(f"proxies enable --http {http} --timeout 60", [{"proxy": {"https": https}}])
+    assert (f"{https} for HTTPS" if code == OK else "The settings are stored") in said  # the latter without nginx
     assert (await section(node, "proxy")).items() >= {"http": http, "https": https}.items()
 
 
