@@ -9,7 +9,8 @@ from typing import TypeVar
 from majula.messages.base import Address, Message, Role, decode, encode
 from majula.messages.supervision import ChildSpec, Roles
 from tests.actors.probe import Confirmation, Heard, Holds, Listen, Pass, Put, Show
-from tests.actors.supervision.rig import PATIENCE_S, SupervisorRig
+from tests.actors.supervision.rig import SupervisorRig
+from tests.patience import PATIENCE_S
 
 M = TypeVar("M", bound=Message)
 

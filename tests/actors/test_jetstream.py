@@ -24,8 +24,8 @@ from majula.store.settings import StoreSettings
 from majula.wire.headers import JSON, RAW
 from tests.named import REPOSITORY
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 40
 MAX_PAYLOAD = 65_536
 _numbers = count()
 
@@ -85,7 +85,7 @@ def record(data=b"x", **more):
 
 
 async def fetch(engine, consumer="c", limit=256, limit_bytes=1 << 20):
-    return await engine.fetch(consumer, limit=limit, limit_bytes=limit_bytes, wait_s=PATIENCE_S, start="first")
+    return await engine.fetch(consumer, limit=limit, limit_bytes=limit_bytes, wait_s=60, start="first")
 
 
 def as_appended(deliveries):

@@ -24,8 +24,9 @@ from majula.store.nats_attempts import MOST_UNEXPLAINED
 from majula.store.settings import StoreSettings
 from majula.testing import Node
 from majula.wire.headers import RAW
-from tests.actors.test_jetstream import PATIENCE_S, connection_to, until
+from tests.actors.test_jetstream import connection_to, until
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
 _numbers = count()
 
@@ -83,7 +84,7 @@ def jobs(number, data=b"x"):
     return [Record("t", RAW, data)] * number
 
 
-async def fetch(engine, limit=256, limit_bytes=1 << 20, wait_s=PATIENCE_S, **options):
+async def fetch(engine, limit=256, limit_bytes=1 << 20, wait_s=60, **options):
     return await engine.fetch("c", limit=limit, limit_bytes=limit_bytes, wait_s=wait_s, start="first", **options)
 
 

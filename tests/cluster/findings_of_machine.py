@@ -20,7 +20,6 @@ from tests.cluster.findings_rig import (
     ADDRESS,
     ENDED,
     METRICS,
-    PATIENCE_S,
     RESTARTED,
     SOCKET,
     STARTED,
@@ -30,6 +29,7 @@ from tests.cluster.findings_rig import (
     start_again,
 )
 from tests.crashes import provokes
+from tests.patience import PATIENCE_S
 
 
 class Installation:

@@ -16,10 +16,11 @@ from majula.identity.files import init_authority
 from majula.testing import free_ports
 from majula.transfer.operations import START, TransferStartRequest
 from tests import small_disk
-from tests.cluster.findings_rig import PATIENCE_S, Expected, cancel, eventually, run_named_command, scene, start_again
+from tests.cluster.findings_rig import Expected, cancel, eventually, run_named_command, scene, start_again
 from tests.cluster.homes import public_address
 from tests.cluster.test_removal import join
 from tests.cluster.test_wall_clock import Clock, library
+from tests.patience import PATIENCE_S
 
 DAY_S = 86_400
 GROUP = "raft_group:orders"

@@ -12,8 +12,9 @@ import trustme
 from majula import findings
 from majula.proxy.nginx import PID_FILE
 from majula.testing import free_ports
-from tests.cluster.findings_rig import PATIENCE_S, Expected, scene
+from tests.cluster.findings_rig import Expected, scene
 from tests.cluster.proxy_rig import Service
+from tests.patience import PATIENCE_S
 
 ROLE = "proxy_manager"
 

@@ -9,8 +9,9 @@ import nats
 
 from majula import NewMessage, findings
 from majula.store.operations import MOST_UNSETTLED
-from tests.cluster.findings_rig import PATIENCE_S, Expected, cancel, eventually, run_named_command, scene
+from tests.cluster.findings_rig import Expected, cancel, eventually, run_named_command, scene
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
 STREAM = {"name": "events", "engine": "nats", "replicas": 1, "max_bytes": "1 MiB", "attempts": 0}
 

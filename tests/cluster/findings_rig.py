@@ -32,8 +32,8 @@ from majula.telemetry.operations import EventsAnswer, StatusAnswer
 from majula.testing import Node, free_ports
 from tests import small_disk
 from tests.cluster.terminal import run_majula
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 60
 SOCKET, ADDRESS, METRICS, STARTED, ENDED = "control socket", "status.show", "/metrics", "finding.started", "finding.ended"
 RESTARTED = {ENDED: "a node that has restarted does not know its former findings"}
 

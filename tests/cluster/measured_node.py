@@ -20,9 +20,9 @@ from majula.tables import publisher
 from majula.telemetry.flight import EventRing, StatisticsHistory
 from majula.telemetry.lines import LineLimit
 from majula.telemetry.operations import StacksAnswer
-from majula.testing.node import PATIENCE_S
 from majula.topics.matcher import Matcher
 from tests.cluster.findings_node import replace
+from tests.patience import PATIENCE_S
 from tests.sizes import sizes_of_process
 
 SOON_S = 0.5

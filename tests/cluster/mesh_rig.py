@@ -12,8 +12,9 @@ from typing import Any, Self
 
 import majula
 from majula.errors import MajulaError
-from tests.cluster.node_rig import PATIENCE_S, NodeRig, free_ports
+from tests.cluster.node_rig import NodeRig, free_ports
 from tests.cluster.relay import Relay
+from tests.patience import PATIENCE_S
 
 Dial = tuple[str, str]
 """(who dials, whom)."""

@@ -11,11 +11,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from majula.testing.node import PATIENCE_S, Node
+from majula.testing.node import Node
 from majula.testing.processes import children, descendants, free_ports, is_alive
 
 __all__ = [
-    "PATIENCE_S",
     "PROBES",
     "REPOSITORY",
     "RESULTS",

@@ -13,7 +13,8 @@ from yarl import URL
 from majula.proxy import operations
 from majula.proxy.operations import ProxiesRequest, ProxySetRequest
 from tests.cluster.mesh_rig import PATIENT, MeshRig
-from tests.cluster.node_rig import PATIENCE_S, free_ports
+from tests.cluster.node_rig import free_ports
+from tests.patience import PATIENCE_S
 
 
 async def until(look):

@@ -16,9 +16,9 @@ from majula.api.sdk.raft_group import RaftGroup
 from majula.errors import Conflict, DeadlineExceeded, MajulaError, Unavailable
 from majula.raft.operations import ChangeLine
 from tests.cluster.mesh_rig import MeshRig
-from tests.cluster.node_rig import PATIENCE_S
 from tests.linearizability.checker import check
 from tests.linearizability.history import ANY, History, Operation, Value
+from tests.patience import PATIENCE_S
 
 GROUP = "orders"
 CLEAR = {"connection_lost", "deadline_exceeded", "unavailable"}

@@ -6,7 +6,7 @@ import asyncio
 
 import majula
 from majula.testing import SyncNode
-from tests.cluster.node_rig import PATIENCE_S
+from tests.patience import PATIENCE_S
 
 _LOOKS = "zz-looks"
 

@@ -8,7 +8,8 @@ from majula.actors.signaling.websocket import SignalingSocket
 from majula.identity.keys import NodeKeys
 from majula.identity.trust import Trust
 from majula.signaling.protocol import Refusal, decode
-from tests.cluster.node_rig import PATIENCE_S, NodeRig, free_ports
+from tests.cluster.node_rig import NodeRig, free_ports
+from tests.patience import PATIENCE_S
 
 
 class SignalingRig(NodeRig):

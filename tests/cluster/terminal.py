@@ -14,8 +14,9 @@ from click.testing import CliRunner
 
 from majula.api.cli.main import main
 from majula.testing import SyncNode
+from tests.patience import PATIENCE_S
 
-from .node_rig import PATIENCE_S, REPOSITORY
+from .node_rig import REPOSITORY
 
 MAJULA = (sys.executable, "-m", "majula.api.cli.start")
 """What `majula` is, installed or not."""

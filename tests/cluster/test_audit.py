@@ -18,10 +18,10 @@ import majula
 from majula.auth.operations import AuditEntry
 from majula.operations import all_operations
 from majula.testing import Node
-from majula.testing.node import PATIENCE_S
 from majula.testing.processes import free_ports
 from tests.cluster.pair import linked
 from tests.cluster.terminal import run_majula
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -15,10 +15,10 @@ from majula.errors import DiskFull, MajulaError, Unauthorized, Unavailable
 from majula.proxy.operations import ProxyTarget
 from majula.runner.exits import CANNOT_WRITE
 from majula.testing import Node, free_ports
-from majula.testing.node import PATIENCE_S
 from tests import small_disk
 from tests.cluster.findings_of_mesh import Cluster, fake_clock
 from tests.cluster.findings_rig import Stage, eventually
+from tests.patience import PATIENCE_S
 
 DAY_S = 86_400
 

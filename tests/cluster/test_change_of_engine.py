@@ -8,8 +8,9 @@ import pytest_asyncio
 from majula import NewMessage
 from majula.errors import ConfigError
 from majula.testing import Node
-from tests.cluster.findings_rig import PATIENCE_S, eventually
+from tests.cluster.findings_rig import eventually
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -16,8 +16,8 @@ import pytest_asyncio
 import majula
 from majula.errors import ConfigError
 from majula.testing import Node, free_ports
-from majula.testing.node import PATIENCE_S
 from tests.cluster.mesh_rig import PATIENT
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -13,8 +13,8 @@ import pytest
 
 import majula
 from majula.testing import SyncNode
+from tests.patience import PATIENCE_S
 
-from .node_rig import PATIENCE_S
 from .terminal import MAJULA, Terminal
 
 

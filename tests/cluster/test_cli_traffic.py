@@ -13,8 +13,9 @@ import pytest
 
 import majula
 from majula.testing import SyncNode
+from tests.patience import PATIENCE_S
 
-from .node_rig import PATIENCE_S, REPOSITORY
+from .node_rig import REPOSITORY
 from .shared_node import until_deserted
 from .terminal import MAJULA, Terminal
 

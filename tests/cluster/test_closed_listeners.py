@@ -22,9 +22,10 @@ from majula.runner import machine_file
 from majula.testing import free_ports
 from majula.tunnel import operations as tunnel
 from tests.cluster.findings_of_proxies import nginx
-from tests.cluster.findings_rig import PATIENCE_S, Stage, eventually
+from tests.cluster.findings_rig import Stage, eventually
 from tests.cluster.proxy_rig import Service, until
 from tests.cluster.terminal import run_majula
+from tests.patience import PATIENCE_S
 
 EXPOSE = [{"address": "127.0.0.1", "ports": ["1024-65535"]}]
 

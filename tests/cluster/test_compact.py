@@ -12,7 +12,7 @@ from majula.errors import Unavailable
 from tests.cluster.mesh_load import CLEAR, Stream, ends
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.node_clients import Load
-from tests.cluster.node_rig import PATIENCE_S
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -16,8 +16,9 @@ import psutil
 import pytest
 import pytest_asyncio
 
-from tests.cluster.node_rig import PATIENCE_S, REPOSITORY, NodeRig, descendants
+from tests.cluster.node_rig import REPOSITORY, NodeRig, descendants
 from tests.local_gateway import RawWebSocket
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

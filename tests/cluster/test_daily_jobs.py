@@ -15,8 +15,8 @@ import pytest
 import pytest_asyncio
 
 from majula.testing import Mesh
-from majula.testing.node import PATIENCE_S
 from tests.cluster.mesh_rig import PATIENT
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -9,8 +9,9 @@ import pytest_asyncio
 
 from majula.testing.processes import send
 from tests.cluster.mesh_rig import PATIENT, TRIANGLE, MeshRig
-from tests.cluster.node_rig import PATIENCE_S, record_recovery
+from tests.cluster.node_rig import record_recovery
 from tests.cluster.test_raft import NAMES, group
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

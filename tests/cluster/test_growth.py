@@ -21,7 +21,6 @@ from majula.identity.files import init_authority, store_certificates
 from majula.identity.invites import read_invitation
 from majula.runner.joining import fetch_certificates
 from majula.testing import Node, free_ports
-from majula.testing.node import PATIENCE_S
 from tests.cluster.passing_names import (
     GROUPS,
     STORES,
@@ -39,6 +38,7 @@ from tests.cluster.passing_names import (
 from tests.cluster.proxy_rig import Service, until
 from tests.cluster.test_removal import until_event
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 from tests.sizes import grown
 
 HOST = "127.0.38.1"  # of this test alone, so that the port after the joining port is free too

@@ -10,8 +10,8 @@ import pytest
 import majula
 from majula.testing import Node
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 100
 STEP = 50
 
 

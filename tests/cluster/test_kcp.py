@@ -14,7 +14,8 @@ from majula.actors.io.udp import UdpSocket
 from majula.kcp.segments import HEADER, PUSH, UNKNOWN, control
 from tests.cluster.mesh_load import Stream
 from tests.cluster.mesh_rig import PATIENT, MeshRig
-from tests.cluster.node_rig import PATIENCE_S, free_ports, record_recovery
+from tests.cluster.node_rig import free_ports, record_recovery
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -20,13 +20,13 @@ from majula.errors import RemoteError, TooLarge
 from majula.testing import Node
 from majula.wire.sizes import SHARED_BYTES, STORE_ENVELOPE_BYTES
 from tests.cluster.mesh_rig import PATIENT, MeshRig
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 MIB = 1 << 20
 SMALL = 4_096
 LARGE = 17 * MIB  # more than the queues between gateways and nodes hold
-PATIENCE_S = 60.0
 TRANSPORTS = ("native", "msgpack", "json", "http")
 COMPACT = "processes: compact\n"
 STORE = "stores: [{name: jobs, kind: queue}]\n"
@@ -128,7 +128,7 @@ class Ends:
     async def stored(self, value: object) -> None:
         await self.sender.store("jobs").append("job", value, timeout_s=PATIENCE_S)
         store = self.receiver.store("jobs")
-        fetched = await store.fetch("worker", wait_s=PATIENCE_S, timeout_s=PATIENCE_S)
+        fetched = await store.fetch("worker", wait_s=60, timeout_s=PATIENCE_S)
         await store.settle("worker", fetched)
         is_whole = [message.payload for message in fetched] == [value]
         assert is_whole

@@ -11,8 +11,9 @@ import majula
 from majula.errors import MajulaError
 from tests.cluster.faulty_node import MODULE, REASON, order_fault
 from tests.cluster.mesh_rig import MeshRig
-from tests.cluster.node_rig import PATIENCE_S, free_ports
+from tests.cluster.node_rig import free_ports
 from tests.crashes import provokes
+from tests.patience import PATIENCE_S
 
 ROLES = (
     *("supervisor:root", "supervisor:control", "supervisor:data", "config", "telemetry"),

@@ -21,8 +21,8 @@ from majula.errors import MajulaError
 from majula.runner.layout import node_files, prepare
 from majula.system.programs import child_command
 from majula.testing import free_ports
-from tests.cluster.node_rig import PATIENCE_S
 from tests.crashes import read_line
+from tests.patience import PATIENCE_S
 
 LAYOUTS = Path(__file__).parents[2] / "cluster_configs"
 FOLDERS = sorted(path.name for path in LAYOUTS.iterdir() if path.is_dir() and path.name != "templates")

@@ -10,8 +10,7 @@ import pytest_asyncio
 
 from majula.errors import NotNow
 from majula.testing import Mesh
-
-PATIENCE_S = 60
+from tests.patience import PATIENCE_S
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),

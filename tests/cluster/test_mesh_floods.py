@@ -19,7 +19,8 @@ from tests.cluster.false_router import FalseRouter, Voice
 from tests.cluster.mesh_load import ends
 from tests.cluster.mesh_rig import MeshRig
 from tests.cluster.node_clients import Load
-from tests.cluster.node_rig import PATIENCE_S, NodeRig
+from tests.cluster.node_rig import NodeRig
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -13,7 +13,8 @@ import majula
 from tests.cluster.mesh_load import CLEAR, Stream, ends
 from tests.cluster.mesh_rig import BOTH_LAYOUTS, LINE, MeshRig
 from tests.cluster.node_clients import CALLERS, Load
-from tests.cluster.node_rig import PATIENCE_S, NodeRig, record_recovery
+from tests.cluster.node_rig import NodeRig, record_recovery
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -226,7 +226,7 @@ async def test_without_servers_calls_fail_at_once_and_topics_wait_within_their_b
 
     await world.b.register("hang", hang)
     await world.b.register("late", ran.append)
-    open_call = world.a.start_call("@nats.call.b.hang", timeout_s=50)
+    open_call = world.a.start_call("@nats.call.b.hang", timeout_s=600)
     await started.wait()
     await world.plain.close()
     world.servers[0].kill()

@@ -14,9 +14,9 @@ from aiohttp import web
 from majula import NewMessage
 from majula.proxy.operations import ProxyTarget
 from majula.testing import Mesh
-from majula.testing.node import PATIENCE_S
 from majula.testing.processes import free_ports
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
 MINUTES = float(os.environ.get("MAJULA_MINUTES", "10"))
 BATCH = 50

@@ -35,8 +35,9 @@ from majula.telemetry.prometheus import undeclared
 from majula.testing import Node
 from majula.testing.processes import children, is_alive
 from tests import small_disk
-from tests.cluster.node_rig import PATIENCE_S, free_ports, record_recovery
+from tests.cluster.node_rig import free_ports, record_recovery
 from tests.cluster.proxy_rig import ProxyRig, Service, until
+from tests.patience import PATIENCE_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
 

@@ -19,7 +19,8 @@ import trustme
 
 from majula.proxy.operations import MAP, MappedPath
 from majula.testing import Node
-from tests.cluster.node_rig import PATIENCE_S, free_ports
+from tests.cluster.node_rig import free_ports
+from tests.patience import PATIENCE_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
 

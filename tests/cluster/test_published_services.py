@@ -11,9 +11,9 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from majula.testing.node import PATIENCE_S
 from majula.testing.processes import free_ports
 from tests.cluster.mesh_rig import PAIR, MeshRig
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

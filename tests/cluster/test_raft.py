@@ -15,10 +15,10 @@ import pytest_asyncio
 import majula
 from majula.errors import NotFound, NotNow, Unavailable
 from majula.raft import operations as raft
-from majula.testing.node import PATIENCE_S
 from majula.testing.processes import send
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.node_rig import record_recovery
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

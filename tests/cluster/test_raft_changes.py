@@ -24,10 +24,11 @@ from majula.raft.rows import Row, row_crc
 from majula.raft.store import Store, read_state
 from majula.wire.headers import RAW
 from tests.cluster.mesh_rig import PATIENT, MeshRig
-from tests.cluster.node_rig import PATIENCE_S, NodeRig
+from tests.cluster.node_rig import NodeRig
 from tests.cluster.raft_load import GROUP, RaftLoad
 from tests.cluster.test_raft import leader, listed
 from tests.cluster.test_raft_faults import ROLE, Group, votes
+from tests.patience import PATIENCE_S
 
 TRUSTING = "mesh: {remote_policy: [{nodes: ['*'], allow: ['admin:raft', 'raft:*']}]}"
 REPOSITORY = Path(__file__).parents[2]

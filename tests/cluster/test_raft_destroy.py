@@ -21,9 +21,10 @@ from majula.raft.member_operations import CONFIGURE, ConfigureRequest
 from majula.raft.operations import MemberLine
 from majula.raft.restore import read_member
 from tests.cluster.mesh_rig import PATIENT
-from tests.cluster.node_rig import PATIENCE_S, NodeRig
+from tests.cluster.node_rig import NodeRig
 from tests.cluster.test_raft import listed
 from tests.cluster.test_raft_changes import TRUSTING, LastingMesh, linked
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -25,8 +25,9 @@ from majula.raft.operations import StatusAnswer
 from majula.testing.processes import send
 from tests import small_disk
 from tests.cluster.mesh_rig import PATIENT, MeshRig
-from tests.cluster.node_rig import PATIENCE_S, descendants
+from tests.cluster.node_rig import descendants
 from tests.cluster.raft_load import GROUP, RaftLoad
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -16,9 +16,9 @@ import majula
 from majula.errors import MajulaError
 from majula.raft import operations as raft
 from majula.raft.store import FILE
-from majula.testing.node import PATIENCE_S
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.test_raft import NAMES, TRIANGLE, get, group, leader, put
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -14,10 +14,10 @@ import pytest
 from majula.errors import ConfigError, Unavailable
 from majula.raft.restore import read_member, restore
 from majula.raft.store import FILE, Store
-from majula.testing.node import PATIENCE_S
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.terminal import run_majula
 from tests.cluster.test_raft import NAMES, TRIANGLE, get, group, leader, put
+from tests.patience import PATIENCE_S
 
 
 async def run(*words: object) -> None:

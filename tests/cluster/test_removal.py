@@ -20,9 +20,9 @@ from majula.identity.files import REGISTER, REMOVED, init_authority, load_keys, 
 from majula.identity.invites import accept, join_request
 from majula.identity.operations import JOIN
 from majula.testing import Node, free_ports
-from majula.testing.node import PATIENCE_S
 from majula.transfer.operations import START, TransferStartRequest
 from tests.cluster.test_raft import listed
+from tests.patience import PATIENCE_S
 
 
 class Machines:

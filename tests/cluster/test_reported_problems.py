@@ -15,8 +15,9 @@ from majula.errors import NotFound
 from majula.testing import Node
 from majula.testing.processes import free_ports
 from tests.cluster.terminal import run_majula
-from tests.cluster.test_store_faults import PATIENCE_S, problem_when
+from tests.cluster.test_store_faults import problem_when
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
 
 async def printed(node, *words):

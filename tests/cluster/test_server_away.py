@@ -14,9 +14,9 @@ from majula.kcp.cookies import COOKIE_BYTES
 from majula.kcp.segments import COOKIE, HELLO, PUSH, UNKNOWN, control
 from majula.nat.remembered import with_ways
 from majula.testing import free_ports
-from majula.testing.node import PATIENCE_S
 from tests.cluster.findings_rig import eventually, start_again
 from tests.cluster.signaling_rig import SignalingRig, until_way
+from tests.patience import PATIENCE_S
 
 PEERS = with_ways({}, {"b": (bytes(32), ("192.0.2.1", 1))}, 0)
 COMPACT = "processes: compact\nmesh: {dead_after_s: 60, auto_connect: traffic}"

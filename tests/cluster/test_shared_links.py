@@ -11,12 +11,12 @@ import psutil
 import pytest
 import pytest_asyncio
 
-from majula.testing.node import PATIENCE_S
 from majula.testing.processes import free_ports, send
 from tests.cluster import faulty_node
 from tests.cluster.mesh_load import Stream
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.crashes import provokes
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -19,11 +19,11 @@ from majula.errors import NoRoute
 from majula.identity.operations import JOIN
 from majula.link.admission import HALF_OPEN_ADDRESS
 from majula.signaling.protocol import Packets, begin_handshake, continue_handshake, decode, encode
-from majula.testing.node import PATIENCE_S
 from tests.cluster.mesh_rig import PATIENT
 from tests.cluster.node_rig import NodeRig, record_recovery
 from tests.cluster.signaling_rig import SignalingRig, until_way
 from tests.conformance.seed_client import SeedClient
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -7,8 +7,8 @@ import pytest
 import pytest_asyncio
 
 from majula.errors import DeadlineExceeded, NoSuchNode
-from tests.cluster.node_rig import PATIENCE_S
 from tests.cluster.signaling_rig import SignalingRig
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -20,9 +20,10 @@ from majula.runner.exits import ALREADY_RUNNING, CANNOT_BIND, CRASHED
 from majula.supervision.budget import BudgetLimits
 from majula.testing import Node
 from tests.cluster.faulty_node import MODULE, REASON, order_fault
-from tests.cluster.node_rig import PATIENCE_S, descendants, is_alive
+from tests.cluster.node_rig import descendants, is_alive
 from tests.cluster.test_compact import when_led
 from tests.crashes import provokes
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -12,8 +12,9 @@ import majula
 from majula.election import operations as election
 from majula.election.operations import ElectionJoinRequest, ElectionStatusRequest
 from tests.cluster.findings_rig import eventually
-from tests.cluster.node_rig import PATIENCE_S, NodeRig, free_ports
+from tests.cluster.node_rig import NodeRig, free_ports
 from tests.cluster.sleep_rig import SYSTEMS, Clocks, Nat, asleep
+from tests.patience import PATIENCE_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.parametrize("system", SYSTEMS)]
 
@@ -88,7 +89,7 @@ async def test_lease_of_a_stored_message_ends(scene, system):
     sequence = await store.append("work", 1)
     await store.fetch("worker")
     await sleep(scene, system)
-    again = await store.fetch("worker", wait_s=PATIENCE_S)
+    again = await store.fetch("worker", wait_s=60)
     await store.settle("worker", again)
     assert [message.sequence for message in again] == [sequence]
 

@@ -19,10 +19,10 @@ import pytest_asyncio
 
 import majula.sync
 from majula.testing import Mesh
-from majula.testing.node import PATIENCE_S
 from majula.testing.processes import free_ports
 from tests import openssh
 from tests.cluster.mesh_rig import PATIENT
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.skipif(not openssh.SSHD, reason="needs OpenSSH")
 

@@ -15,8 +15,8 @@ from majula.errors import Conflict, InvalidRequest, LimitReached, TooLarge
 from majula.testing import SyncNode
 from majula.wire.sizes import STORE_ENVELOPE_BYTES
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 40
 ENGINES = ("sqlite", "nats")
 STORES = {
     "order": {},

@@ -11,8 +11,8 @@ import pytest
 from majula.errors import Conflict, Draining, NoProvider, Unavailable
 from majula.testing import Mesh, Node
 from tests.cluster.mesh_rig import PATIENT
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 60
 JOBS = "stores: [{name: jobs}]\n"
 
 

@@ -14,8 +14,8 @@ from majula.testing import Node
 from tests.cluster.findings_rig import eventually
 from tests.cluster.test_wall_clock import Clock, library
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 60
 DAY_S = 86_400
 JOBS = "processes: compact\nstores: [{name: jobs, attempts: 1, ack_s: 1, max_age_s: 1d}]"
 

@@ -23,10 +23,10 @@ from majula.errors import InvalidRequest, LimitReached, MajulaError, NotFound, P
 from majula.testing import Node
 from tests.cluster.pair import linked
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-PATIENCE_S = 60
 MESSAGE_BYTES = 16_384
 ENGINES = ("sqlite", "nats")
 ON_BOTH = {"jobs": {}, "full": {"max_bytes": 20_000}, "log": {"kind": "log"}}

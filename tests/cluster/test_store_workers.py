@@ -18,8 +18,8 @@ from majula import NewMessage
 from majula.errors import InvalidRequest
 from majula.testing import Node, SyncNode
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 60
 ENGINES = ("sqlite", "nats")
 OF_EACH_ENGINE = {
     "crash-1": {"attempts": 1, "ack_s": 1},
@@ -169,7 +169,7 @@ def test_a_thread_that_is_past_its_timeout_fails_its_attempt_and_keeps_its_slot(
         store = client.store("slot")
         store.append("job", "hangs")
         store.consume("workers", handle, handler_timeout_s=0.05)
-        (dead,) = client.store("slot-dead").fetch("operator", wait_s=PATIENCE_S)
+        (dead,) = client.store("slot-dead").fetch("operator", wait_s=60)
         store.append("job", "next")
         store.append("job", "for another worker")
         assert [one.payload for one in store.fetch("workers")] == ["next"]

@@ -13,9 +13,9 @@ import majula
 from majula.testing import SyncNode
 from tests.cluster.test_sdk_node import WAYS, address_of
 from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S
 from tests.traces import Traces
 
-PATIENCE_S = 40
 user = ContextVar("user", default="nobody")
 
 

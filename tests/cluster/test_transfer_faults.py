@@ -21,7 +21,8 @@ from majula.transfer.partial import hidden_names
 from majula.transfer.protocol import BLOCK_BYTES
 from tests import small_disk
 from tests.cluster.mesh_rig import PAIR, PATIENT, MeshRig
-from tests.cluster.node_rig import PATIENCE_S, record_recovery
+from tests.cluster.node_rig import record_recovery
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

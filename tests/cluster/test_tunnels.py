@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from majula.testing.node import PATIENCE_S
 from majula.testing.processes import free_ports, send
 from tests.cluster.mesh_rig import APART, PAIR, PATIENT, MeshRig
 from tests.cluster.node_rig import record_recovery
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

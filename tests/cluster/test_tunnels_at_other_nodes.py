@@ -10,7 +10,7 @@ import pytest_asyncio
 
 from majula.errors import PermissionDenied
 from majula.testing import Mesh
-from majula.testing.node import PATIENCE_S
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

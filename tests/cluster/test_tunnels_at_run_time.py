@@ -14,10 +14,10 @@ import pytest_asyncio
 import majula
 from majula.errors import ConfigError, Conflict, InvalidRequest, NotFound
 from majula.testing import Node, free_ports
-from majula.testing.node import PATIENCE_S
 from majula.tunnel.operations import OPEN, TunnelOpenRequest
 from majula.tunnel.proxy_protocol import proxy_header
 from tests.cluster.terminal import MAJULA
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -13,9 +13,9 @@ from collections.abc import AsyncIterator, Callable, Iterator
 import pytest
 import pytest_asyncio
 
-from majula.testing.node import PATIENCE_S
 from tests.cluster.mesh_rig import APART, LINE, PATIENT, MeshRig
 from tests.cluster.node_rig import free_ports
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

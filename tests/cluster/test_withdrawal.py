@@ -19,11 +19,11 @@ from majula.election import operations as election
 from majula.errors import PermissionDenied
 from majula.proxy import operations as proxy
 from majula.testing import Node
-from majula.testing.node import PATIENCE_S
 from majula.testing.processes import free_ports, send
 from majula.transfer import operations as transfer
 from majula.tunnel import operations as tunnel
 from tests.cluster.pair import linked
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -11,8 +11,8 @@ from majula.api.cli.main import main
 from majula.election import operations as election
 from majula.errors import InvalidRequest, PermissionDenied
 from majula.testing import Mesh
-from majula.testing.node import PATIENCE_S
 from tests.cluster.test_udp_tunnels import Program, serving
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

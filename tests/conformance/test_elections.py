@@ -159,7 +159,7 @@ async def test_command_gets_the_token_and_gives_the_exit_code(join):
 @pytest.mark.parametrize(("cause", "code"), [("giveup", 1), ("SIGINT", -2), ("SIGTERM", -15), ("SIGKILL", -9)])
 async def test_command_and_its_children_end_with_the_duty(node, join, cause, code):
     process = await join(
-        cause, "--candidate=me", "--", "sh", "-c", "trap '' TERM; sleep 600 & (setsid sh -c 'echo runs; exec sleep 600' &); wait"
+        cause, "--candidate=me", "--", "sh", "-c", "trap '' TERM; sleep 600 & (setsid sh -c 'echo runs; exec sleep 6000' &); wait"
     )
     assert await process.stdout.readline() == b"runs\n"
     if cause == "giveup":
@@ -184,7 +184,7 @@ async def test_command_ends_with_a_duty_that_is_lost_while_it_starts(tmp_path, m
             running.cancel()
 
     monkeypatch.setattr(subprocess, "Popen", SlowPopen)
-    running = asyncio.create_task(_Job(["sh", "-c", 'echo $$ > "$0"; exec sleep 60', str(fifo)]).run("token"))
+    running = asyncio.create_task(_Job(["sh", "-c", 'echo $$ > "$0"; exec sleep 600', str(fifo)]).run("token"))
     await asyncio.wait([running])
     assert running.cancelled()
     with pytest.raises(ProcessLookupError):

@@ -10,9 +10,9 @@ import pytest
 import pytest_asyncio
 
 from majula.testing import Mesh, free_ports
-from majula.testing.node import PATIENCE_S
 from tests.cluster.mesh_rig import PATIENT
 from tests.conformance.seed_client import SeedClient
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -22,10 +22,10 @@ import majula.sync
 from majula.api.cli.main import main
 from majula.election.operations import LEAVE, ElectionEndRequest
 from majula.errors import Conflict, DeadlineExceeded, NotFound, PermissionDenied, Unavailable
-from majula.testing.node import PATIENCE_S
 from majula.wire.backup import START
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.conformance.seed_client import SeedClient
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

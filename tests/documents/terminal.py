@@ -10,9 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from tests.documents.blocks import agrees, replaced
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 30.0
-"""A guard against a hang, no promise."""
 _CHANGES_SHELL = ("$ cd ", "$ export ", "$ umask ", "$ . ")
 
 

@@ -18,10 +18,11 @@ import pytest
 
 import majula
 from majula.testing import SyncNode
-from tests.cluster.node_rig import PATIENCE_S, free_ports
+from tests.cluster.node_rig import free_ports
 from tests.documents.blocks import Block, replaced
 from tests.documents.walking import document, environment_of
 from tests.named import REPOSITORY
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the guides is curl")
 
@@ -89,7 +90,7 @@ async def follow(blocks: Sequence[Block], folder: Path, node: SyncNode, function
     text = replaced(text, {port: f"<{port}>" for port in written})
     ports = {f"<{port}>": str(free) for port, free in zip(written, free_ports(len(written)), strict=True)}
     steps = [step.partition("\n")[::2] for step in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]]
-    async with asyncio.timeout(3 * PATIENCE_S), AsyncExitStack() as stack:
+    async with asyncio.timeout(PATIENCE_S), AsyncExitStack() as stack:
         started = {
             command: await stack.enter_async_context(in_background(replaced(command[:-1], ports), folder, node))
             for command, _ in steps

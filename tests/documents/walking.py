@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.documents.blocks import Block, blocks_of, replaced
-from tests.documents.terminal import PATIENCE_S, Terminal
+from tests.documents.terminal import Terminal
 from tests.named import REPOSITORY
+from tests.patience import PATIENCE_S
 
 _END = Block("", "", "")
 _PROMPTS = ("", "shell")

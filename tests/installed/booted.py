@@ -19,9 +19,9 @@ import pytest
 import majula
 from tests import small_disk
 from tests.crashes import STATE_LOG, read_line, unwatch_log, watch_log
+from tests.patience import PATIENCE_S
 
 USER, UID = "owner", 1000
-_PATIENCE_S = 90
 _PATH = f"{Path(sys.executable).parent}:/usr/sbin:/usr/bin"
 _BORROWED = sorted(
     {"/usr", sys.base_prefix, sys.prefix, str(Path(majula.__file__).parents[1]), *filter(os.path.isdir, sys.path[1:])}
@@ -47,7 +47,7 @@ T = TypeVar("T")
 
 def until(look: Callable[[], T]) -> T:
     """What `look` returns, once that is true."""
-    deadline = time.monotonic() + _PATIENCE_S
+    deadline = time.monotonic() + PATIENCE_S
     while not (found := look()):
         assert time.monotonic() < deadline
         time.sleep(0.2)
@@ -115,7 +115,7 @@ class Machine:
                     for line in self._run("journalctl --output=cat --all", "root", "").stdout.splitlines():
                         read_line(line)
                     os.kill(self._init, signal.SIGRTMIN + 4)  # power off
-                    self._holder.wait(_PATIENCE_S)
+                    self._holder.wait(PATIENCE_S)
             finally:
                 self._holder.kill()
                 self._holder.wait()

@@ -22,7 +22,8 @@ import yaml
 import majula
 from majula.api.http.javascript_client import join_modules
 from majula.runner.commands import check
-from tests.cluster.node_rig import PATIENCE_S, REPOSITORY, free_ports
+from tests.cluster.node_rig import REPOSITORY, free_ports
+from tests.patience import PATIENCE_S
 
 PACKAGING = REPOSITORY / "packaging"
 DOCKERFILE = (PACKAGING / "Dockerfile").read_text()

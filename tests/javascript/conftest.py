@@ -20,9 +20,9 @@ from aiohttp.test_utils import TestServer
 import majula
 from majula.errors import NotFound, NotNow, ProviderLost
 from majula.testing import Node, free_ports
-from majula.testing.node import PATIENCE_S
 from tests.browser.conftest import browser  # noqa: F401  # a fixture
 from tests.javascript.runtimes import HERE, Scripts, new_node_js, old_node_js, open_tab, start_node_js
+from tests.patience import PATIENCE_S
 
 shared = pytest_asyncio.fixture(scope="package", loop_scope="package")
 per_test = pytest_asyncio.fixture(loop_scope="package")

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from majula import Subscription
-from majula.testing.node import PATIENCE_S
+from tests.patience import PATIENCE_S
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]

@@ -8,9 +8,9 @@ import pytest
 
 from majula import errors
 from majula.testing import free_ports
-from majula.testing.node import PATIENCE_S
 from tests.cluster.relay import Relay
 from tests.javascript.runtimes import PACKAGE, everywhere, new_node_js, payloads
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 

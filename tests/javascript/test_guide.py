@@ -21,7 +21,6 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 LAMP, INSTALL_AND_RUN, PAGE, SERVING = (block.text for block in document("docs/guides/javascript.md"))
 INSTALL, _, RUN_LAMP = INSTALL_AND_RUN.partition("$ MAJULA_TOKEN")
 RUN_LAMP = f"$ MAJULA_TOKEN{RUN_LAMP}"
-PATIENCE_S = 60
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="package")
@@ -46,7 +45,7 @@ async def guide(tmp_path_factory):
 
 @asynccontextmanager
 async def terminal_of(guide):
-    terminal = Terminal(guide.folder, guide.environment, guide.replace, patience_s=PATIENCE_S)
+    terminal = Terminal(guide.folder, guide.environment, guide.replace)
     try:
         yield terminal
     finally:

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from majula.raft.member_operations import CONFIGURE, ConfigureRequest
-from majula.testing.node import PATIENCE_S
 from tests.javascript.conftest import per_test
 from tests.javascript.test_stores import CONNECT_BY_LINE, COUNT_TIMERS
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 

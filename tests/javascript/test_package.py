@@ -14,9 +14,9 @@ import pytest
 
 from majula import errors
 from majula.api.http.javascript_client import join_modules
-from majula.testing.node import PATIENCE_S
 from tests.javascript import operation_types
 from tests.javascript.runtimes import PACKAGE, new_node_js, runs_in
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 

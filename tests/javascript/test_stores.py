@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from majula.config import operations as config
-from majula.testing.node import PATIENCE_S
 from tests.javascript.conftest import per_test, shared, until_linked
 from tests.javascript.runtimes import runs_in
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 

@@ -25,11 +25,11 @@ import psutil
 from tests.crashes import STATE_LOG, unwatch_log, watch_log
 from tests.named import REPOSITORY
 from tests.netns.space import Space
+from tests.patience import PATIENCE_S
 
 HOME = "/home/ada"
 SYSCTL_FOLDER = Path("/etc/sysctl.d")
 _UID = 4242
-_PATIENCE_S = 300
 _RUNTIME = f"/run/user/{_UID}"
 _SERVER_NET = "198.51.100"
 NETS = {"vps": _SERVER_NET, "vps2": "198.19.0", "home": "203.0.113", "laptop": "192.0.2", "spare": "198.18.0"}
@@ -115,7 +115,7 @@ class Machine:
         try:
             os.write(keyboard, typed.encode())
             process = self.start(line, stdin=terminal)
-            said = process.communicate(timeout=_PATIENCE_S)[0]
+            said = process.communicate(timeout=PATIENCE_S)[0]
         finally:
             os.close(keyboard)
             os.close(terminal)

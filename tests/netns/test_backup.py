@@ -18,7 +18,8 @@ from majula.identity.renewal import renew_request
 from majula.proxy.installation import find_nginx
 from tests.netns.machines import Machine, open_machines
 from tests.netns.needs import missing
-from tests.netns.test_machines import PATIENCE_S, Reader, until_listed
+from tests.netns.test_machines import Reader, until_listed
+from tests.patience import PATIENCE_S
 
 HOST = "photos.example.org"
 

@@ -16,9 +16,10 @@ import pytest_asyncio
 
 from majula.testing.processes import send
 from tests.cluster.mesh_rig import TRIANGLE, MeshRig
-from tests.cluster.node_rig import PATIENCE_S, REPOSITORY, descendants
+from tests.cluster.node_rig import REPOSITORY, descendants
 from tests.cluster.test_elections import until_states
 from tests.cluster.test_raft import NAMES, group
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -9,7 +9,8 @@ from pathlib import Path
 from majula.kcp.cookies import COOKIE_BYTES
 from majula.kcp.segments import COOKIE, HELLO, control
 from tests.cluster.mesh_rig import PATIENT, MeshRig
-from tests.cluster.node_rig import PATIENCE_S, record_recovery
+from tests.cluster.node_rig import record_recovery
+from tests.patience import PATIENCE_S
 
 PACKETS = 50_000
 UNDER_WAY = 200  # fit the smallest socket buffer, so that every packet reaches the channel

@@ -6,10 +6,11 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
-from tests.cluster.node_rig import PATIENCE_S, NodeRig
+from tests.cluster.node_rig import NodeRig
 from tests.cluster.signaling_rig import SignalingRig, until_way
 from tests.netns.needs import missing
 from tests.netns.space import Space
+from tests.patience import PATIENCE_S
 
 PUBLIC = """
 public: {address: 10.28.0.2}

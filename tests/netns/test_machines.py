@@ -15,10 +15,10 @@ from tests.documents.blocks import Block, blocks_of
 from tests.named import REPOSITORY
 from tests.netns.machines import HOME, Machine, open_machines
 from tests.netns.needs import missing
+from tests.patience import PATIENCE_S
 
 SSHD = Path("/usr/sbin/sshd")
 SITE = "Publish a web site"
-PATIENCE_S = 60
 TOLD_S = 15  # less than `tunnel.no_path_s`, after which a connection ends anyway
 
 

@@ -12,10 +12,11 @@ import pytest_asyncio
 from tests.cluster.mesh_load import Stream, ends
 from tests.cluster.mesh_rig import TRIANGLE, MeshRig
 from tests.cluster.node_clients import Load
-from tests.cluster.node_rig import PATIENCE_S, record_recovery
+from tests.cluster.node_rig import record_recovery
 from tests.netns.network import Network
 from tests.netns.path import Impairment
 from tests.netns.wire import Wire
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -16,7 +16,7 @@ import pytest
 
 from tests.netns.machines import HOME, NETS, Machine, open_machines
 from tests.netns.needs import missing
-from tests.netns.test_machines import PATIENCE_S, SSHD, drop_incoming, serve_ssh, until_listed
+from tests.netns.test_machines import SSHD, drop_incoming, serve_ssh, until_listed
 
 ADDRESSES = f"{HOME}/.local/share/majula/peer_addresses.json"
 
@@ -125,7 +125,7 @@ def test_members_behind_linux_routers_without_an_input_filter_find_each_other_in
         forget_mappings(machine)
     home.run("majula up")  # its datagrams come too early at the other router
     laptop.run("majula up")
-    deadline = time.monotonic() + 15 * PATIENCE_S
+    deadline = time.monotonic() + 900
     while not json.loads(laptop.run("sleep 3; majula routes --json"))["routes"]:
         assert time.monotonic() < deadline
     assert laptop.run("majula ssh home hostname") == "home\n"

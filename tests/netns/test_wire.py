@@ -11,8 +11,7 @@ from tests.netns.datagrams import NOTHING_S, carry, passes
 from tests.netns.network import Network
 from tests.netns.path import Impairment
 from tests.netns.wire import Wire
-
-_PATIENCE_S = 30.0
+from tests.patience import PATIENCE_S
 
 
 @pytest.fixture(scope="module")
@@ -30,7 +29,7 @@ def _carry(network: Network, wire: Wire, impairment: Impairment, packets: int = 
     def expected() -> int:
         """By the device's counts, once it has read all packets."""
         while (there := wire.counts()[0]).offered - before.offered < packets:
-            assert time.monotonic() < began + _PATIENCE_S, there
+            assert time.monotonic() < began + PATIENCE_S, there
         lost = there.lost + there.overflowed - before.lost - before.overflowed
         return packets - lost + there.duplicated - before.duplicated
 

@@ -10,9 +10,9 @@ from datetime import UTC, datetime
 from itertools import combinations_with_replacement, pairwise
 
 from majula.errors import DeadlineExceeded, NoSuchNode
-from tests.cluster.node_rig import PATIENCE_S
 from tests.cluster.signaling_rig import SignalingRig
 from tests.netns.nat import ADDRESSES, BLOCKED, KINDS
+from tests.patience import PATIENCE_S
 
 PAIRS = {f"{a} / {b}": ([a], [b]) for a, b in combinations_with_replacement(KINDS, 2)}
 OTHERS = {

@@ -12,9 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPException, HTTPSConnection
 
+from tests.patience import PATIENCE_S
+
 VISITORS = 4
 AFTER_RENEWAL = 50  # requests of each visitor
-PATIENCE_S = 120
 
 
 def visit(host: str, trust: ssl.SSLContext) -> tuple[Counter[str], list[str]]:

@@ -14,11 +14,11 @@ import aiohttp
 import majula
 from majula.errors import ConnectionLost, DeadlineExceeded, Draining, MajulaError, Overloaded, Unavailable
 from tests.cluster.node_rig import NodeRig
+from tests.patience import PATIENCE_S
 
 from .verdict import Part, Verdict
 
 T = TypeVar("T")
-_PATIENCE_S = 40.0
 _AGAIN_S = 0.1
 _PACE_S = 0.5
 _LATE_S = 8.0
@@ -37,7 +37,7 @@ class Asking(Part):
 
     async def answer(self, ask: Callable[[], Awaitable[T]]) -> T:
         """The answer, after as many attempts as it takes while roles are away."""
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(PATIENCE_S):
             while True:
                 try:
                     return await ask()
@@ -47,8 +47,8 @@ class Asking(Part):
 
     async def get(self, port: int, path: str, headers: dict[str, str], source: str) -> int:
         """Status of a GET from that address; asked again while the gateway is away or not ready."""
-        timeout = aiohttp.ClientTimeout(_PATIENCE_S)
-        async with asyncio.timeout(_PATIENCE_S):
+        timeout = aiohttp.ClientTimeout(PATIENCE_S)
+        async with asyncio.timeout(PATIENCE_S):
             while True:
                 connector = aiohttp.TCPConnector(local_addr=(source, 0))
                 try:

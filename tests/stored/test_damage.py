@@ -10,7 +10,7 @@ from pathlib import Path
 from majula.datadir import FILES, copy_of
 from majula.runner.exits import BAD_CONFIG
 from majula.testing import Node
-from majula.testing.node import PATIENCE_S
+from tests.patience import PATIENCE_S
 
 
 async def test_damaged_file_does_not_stop_traffic_but_the_next_start(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from majula.messages.operations import Caller, OperationRequest, OperationRespon
 from majula.messages.supervision import ChildSpec
 from majula.operations import Operation
 from tests.actors.probe_rig import ProbeRig
-from tests.actors.supervision.rig import PATIENCE_S
+from tests.patience import PATIENCE_S
 
 ONE, TWO = GATEWAYS = ("gateway:1", "gateway:2")
 GATEWAY_PROBE = f"{__package__}.gateway_probe.GatewayProbe"

@@ -28,7 +28,8 @@ from majula.messages.config import Attach, Condition, Prepare, Prepared, Reload,
 from majula.messages.supervision import ChildSpec, Roles, Stop
 from majula.messages.telemetry import Event
 from majula.tunnel import operations as tunnel
-from tests.actors.supervision.rig import PATIENCE_S, record_recovery
+from tests.actors.supervision.rig import record_recovery
+from tests.patience import PATIENCE_S
 from tests.small_disk import fill, mounted
 
 from .rig import GATEWAYS, ONE, PROBE, TWO, ControlRig

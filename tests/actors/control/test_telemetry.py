@@ -40,7 +40,7 @@ from majula.telemetry.operations import (
     TapRequest,
 )
 from majula.telemetry.settings import TelemetrySettings
-from tests.actors.supervision.rig import PATIENCE_S
+from tests.patience import PATIENCE_S
 
 from .rig import GATEWAYS, ONE, PROBE, TWO, ControlRig
 

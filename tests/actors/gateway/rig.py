@@ -13,8 +13,9 @@ from majula.gateway.settings import GatewaySettings
 from majula.messages.base import Role
 from majula.messages.supervision import ChildSpec
 from majula.runner.socket_passing import SocketPassing
-from tests.actors.supervision.rig import PATIENCE_S, SupervisorRig
+from tests.actors.supervision.rig import SupervisorRig
 from tests.native_peer import Peer
+from tests.patience import PATIENCE_S
 
 GATEWAYS = ("gateway:1", "gateway:2")
 CONTROL = {

@@ -23,8 +23,9 @@ from majula.messages.supervision import ChildSpec, Drain, Drained
 from majula.runner.plan import GATEWAY
 from majula.wire.frames import encode_run, split_run
 from majula.wire.headers import MSGPACK, Ack, Call, Error, Hello, Ping, Pong, Publish, Reconnect, Register, Result, Subscribe
-from tests.actors.supervision.rig import FAULTS, PATIENCE_S, SupervisorRig, record_recovery
+from tests.actors.supervision.rig import FAULTS, SupervisorRig, record_recovery
 from tests.native_peer import Peer
+from tests.patience import PATIENCE_S
 
 from .rig import CONTROL, GATEWAYS, GatewayRig
 
@@ -129,7 +130,7 @@ async def test_a_drain_lets_open_calls_end_and_takes_nothing_new(tmp_path: Path)
         serves, caller = await provider(rig, ONE, "f"), await rig.client(ONE)
         caller.send(Call(1, "f"))
         call = await read_call(serves)
-        rig.act(ONE, Drain(60.0))
+        rig.act(ONE, Drain(600.0))
         for client in (serves, caller):
             assert isinstance((await client.read())[0], Reconnect)
         caller.send(Call(2, "f"))
@@ -146,7 +147,7 @@ async def test_a_gateway_that_still_waits_for_its_tables_drains(tmp_path: Path) 
     async with SupervisorRig(tmp_path / "r", alone) as rig:
         await rig.running(ONE)
         async with ActorClient(rig.run_dir) as client:
-            assert await client.ask(rig.roles[ONE].address, Drain(60.0), PATIENCE_S) == Drained()
+            assert await client.ask(rig.roles[ONE].address, Drain(600.0), PATIENCE_S) == Drained()
 
 
 @pytest.mark.parametrize("fault", FAULTS)

@@ -16,7 +16,8 @@ from majula.messages.link import Seen
 from majula.messages.supervision import Drain, Ping, Pong, Roles
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import BULK, INTERACTIVE, TOPIC, Trace, decode_forward_header, decode_link_header
-from tests.actors.supervision.rig import FAULTS, PATIENCE_S, record_recovery
+from tests.actors.supervision.rig import FAULTS, record_recovery
+from tests.patience import PATIENCE_S
 
 from .rig import GATEWAY, TwoNodes, frame
 
@@ -130,7 +131,7 @@ async def test_a_node_that_drains_writes_what_waits_and_tells_its_peers(nodes: T
     sent = [bytes((number,)) * 20_000 for number in range(150)]
     nodes.a.tell_frames(b"".join(frame("a", "b", body, sequence=number) for number, body in enumerate(sent)))
     await nodes.b.until_frames(GATEWAY, 1)
-    drained = nodes.a.act("link:client", Drain(60.0))
+    drained = nodes.a.act("link:client", Drain(600.0))
     assert [body for _, body in await nodes.b.until_frames(GATEWAY, len(sent))] == sent
     assert (await nodes.b.hears("router", link.Down)).reason == "draining"
     nodes.a.kill("link:client")

@@ -38,13 +38,12 @@ from majula.supervision import SupervisorSettings
 from majula.supervision.budget import BudgetLimits
 from tests.actors.fragile import Fail
 from tests.actors.processes import ended
+from tests.patience import PATIENCE_S
 
 from .probe import Obeys, ProbeConfig, Saw
 
 PROBE = f"{__package__}.probe.ProbeActor"
 SUPERVISOR = f"{__package__}.fragile.FragileSupervisor"
-PATIENCE_S = 300.0
-"""A guard against a hang, no promise."""
 MANY_DEATHS = BudgetLimits(deaths=1_000, immediate=1_000)
 """For a system that many tests share."""
 FAULTS = {

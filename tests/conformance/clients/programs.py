@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-PATIENCE_S = 60
+from tests.patience import PATIENCE_S
 
 
 def program(name: str) -> str:

@@ -13,8 +13,7 @@ import pytest
 
 from majula import sync
 from majula.testing import SyncNode
-
-PATIENCE_S = 300
+from tests.patience import PATIENCE_S
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,8 @@ import pytest_asyncio
 from majula.testing import free_ports
 from tests import openssh
 from tests.cluster.mesh_rig import LINE, PATIENT, MeshRig
-from tests.conformance.clients.programs import PATIENCE_S, program, running, until_open
+from tests.conformance.clients.programs import program, running, until_open
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

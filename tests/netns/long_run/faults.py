@@ -18,12 +18,12 @@ from tests.netns.long_run.fleet import DATA, DISK, FILE, NAMES, SINGLE, Fleet, e
 from tests.netns.long_run.ledger import Ledger
 from tests.netns.long_run.services import ECHO_PORT, WEB_PORT
 from tests.netns.machines import NETS
+from tests.patience import PATIENCE_S
 from tests.small_disk import fill
 
 _HOLD_S = (19.0, 24.0)  # the tolerated failure, the two commands, and one more attempt
 _LONG_S = 85.0  # routers forget a node after a minute, and certificates expire
 _AFTER_BACKUP_S = 5.0
-_PATIENCE_S = 120.0
 _REVISIONS_BEGIN = datetime(2025, 1, 1, tzinfo=UTC)
 _IN_USE = tuple(USES)
 _CLOCK_STEPS_S = (40, 3_600)  # within the life of a certificate, and beyond it
@@ -322,7 +322,7 @@ def _send(processes: Iterable[psutil.Process], number: int) -> None:
 
 
 def _wait(what: str, is_reached: Callable[[], bool], pause_s: float = 1.0) -> None:
-    deadline = time.monotonic() + _PATIENCE_S
+    deadline = time.monotonic() + PATIENCE_S
     while not is_reached():
         assert time.monotonic() < deadline, f"waited in vain for {what}"
         time.sleep(pause_s)

@@ -11,8 +11,7 @@ import pytest
 
 from majula.runner.log_writer import LOG_BYTES, LineWriter, copy_lines
 from tests import small_disk
-
-PATIENCE_S = 30
+from tests.patience import PATIENCE_S
 
 BEGIN = """
 import asyncio, logging, os, signal, sys
