@@ -11,7 +11,7 @@ from majula.auth.registry import TOKENS_MOST
 from majula.auth.scopes import SCOPES_MOST, VERBS
 from majula.operations import all_operations
 
-TEXT = (Path(__file__).parents[3] / "docs" / "concepts" / "security.md").read_text()
+TEXT = (Path(__file__).parents[3] / "docs" / "concepts" / "security.md").read_text("utf-8")
 ROWS = {row.split("|")[1].strip(): row for row in TEXT.splitlines() if row.startswith("| `")}
 
 

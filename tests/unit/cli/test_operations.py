@@ -143,4 +143,4 @@ def test_help_says_what_the_docstring_says(say: Say) -> None:
 
 def test_words_of_commands_are_what_the_declarations_say() -> None:
     pytest.importorskip("ruff", reason="ruff belongs to the extra `test`")
-    assert generate.commands() == generate.COMMANDS.read_text(), "run: make docs"
+    assert generate.commands() == generate.COMMANDS.read_text("utf-8"), "run: make docs"

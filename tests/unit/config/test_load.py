@@ -189,13 +189,13 @@ def test_without_a_file_the_built_in_configuration_runs(tmp_path: Path) -> None:
 
 
 def test_built_in_configuration_is_the_file_that_the_documents_name() -> None:
-    assert (LAYOUTS / "single.yaml").read_text() == DEFAULT_NODE_FILE
+    assert (LAYOUTS / "single.yaml").read_text("utf-8") == DEFAULT_NODE_FILE
 
 
 @pytest.mark.parametrize("path", sorted(LAYOUTS.glob("*.yaml")), ids=lambda path: path.name)
 def test_every_layout_loads_and_has_its_line_in_the_readme(path: Path, tmp_path: Path) -> None:
     load_node_config(path, environment={}, uid=1000, directory=tmp_path)
-    assert f"| `{path.name}` |" in (LAYOUTS / "README.md").read_text()
+    assert f"| `{path.name}` |" in (LAYOUTS / "README.md").read_text("utf-8")
 
 
 def test_data_directory_is_named_by_the_node_in_the_working_directory(files: Files) -> None:

@@ -32,7 +32,7 @@ def metadata(kind: inspect.Type) -> list[tuple[str, inspect.Metadata]]:
 
 
 def test_reference_document_is_what_the_schema_says() -> None:
-    assert DOCUMENT.read_text() == render(), "run: python -m majula.config.reference > docs/reference/configuration.md"
+    assert DOCUMENT.read_text("utf-8") == render(), "run: python -m majula.config.reference > docs/reference/configuration.md"
 
 
 def test_example_of_the_reference_loads(files: Files) -> None:

@@ -25,7 +25,7 @@ def files_of(name: str) -> set[Path]:
 
 @pytest.mark.parametrize("name", PAGE_FOLDERS.values())
 def test_every_file_is_in_the_package(name: str) -> None:
-    listed = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["package-data"]
+    listed = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["setuptools"]["package-data"]
     assert {path for pattern in listed[f"majula.api.http.{name}"] for path in (HTTP / name).glob(pattern)} == files_of(name)
 
 
@@ -39,15 +39,15 @@ def test_vendored_charts_are_uplot_1_6_32_with_its_licence() -> None:
         "19c8d4c6ad88929a79f4ae49d6f7161566dfd0ba3d15cc495e974f787eb78f1f",
         "df630c6a8d6f8eeaff264b50f73ce5b114f646ffd9a0bb74f049b0a00135fa04",
     ]
-    assert "MIT License" in (vendor / "LICENSE.uplot").read_text()
+    assert "MIT License" in (vendor / "LICENSE.uplot").read_text("utf-8")
 
 
 def test_vendored_library_is_the_standalone_module_of_htm_3_1_1_with_both_licences() -> None:
     vendor = HTTP / "console" / "vendor"
     digest = hashlib.sha256((vendor / "htm-preact.js").read_bytes()).hexdigest()
     assert digest == "72284e8e9079c87817145df1110f74e8a2aa040b2fc384922e18dfcb46fc1fd7"
-    assert "Apache License" in (vendor / "LICENSE.htm").read_text()
-    assert "MIT License" in (vendor / "LICENSE.preact").read_text()
+    assert "Apache License" in (vendor / "LICENSE.htm").read_text("utf-8")
+    assert "MIT License" in (vendor / "LICENSE.preact").read_text("utf-8")
 
 
 def test_pages_load_what_is_served_and_nothing_else() -> None:

@@ -12,16 +12,16 @@ BRANCHES = {MajulaError, CallerError, PeerError, OwnError, NotNow}
 
 
 def test_the_document_is_what_the_tree_says() -> None:
-    assert DOCUMENT.read_text() == reference.errors(), "run: make docs"
+    assert DOCUMENT.read_text("utf-8") == reference.errors(), "run: make docs"
 
 
 def test_the_reference_of_paths_is_what_is_declared() -> None:
-    there = (DOCUMENT.parent / "http.md").read_text()
+    there = (DOCUMENT.parent / "http.md").read_text("utf-8")
     assert there == reference.paths(), "run: make docs"
 
 
 def test_every_code_stands_in_the_document_once() -> None:
-    text = DOCUMENT.read_text()
+    text = DOCUMENT.read_text("utf-8")
     codes = [code for code, cls in BY_CODE.items() if cls not in BRANCHES]
     assert [code for code in codes if text.count(f"| `{code}` |") != 1] == []
 

@@ -29,7 +29,7 @@ from majula.wire.mesh import (
 
 from .pair import WALL_S, hello, keys, trust
 
-SECTION = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text().partition("### Test vectors of links")[2]
+SECTION = (Path(__file__).parents[3] / "docs/protocol.md").read_text("utf-8").partition("### Test vectors of links")[2]
 ROWS = [
     [cell.strip().strip("`") for cell in line.strip("|").split(" | ")] for line in SECTION.splitlines() if line.startswith("| ")
 ]

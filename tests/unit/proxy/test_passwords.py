@@ -30,7 +30,7 @@ def test_only_a_salted_hash_is_stored():
 
 
 def test_installation_keeps_the_passlib_that_most_users_have():
-    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
+    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text("utf-8"))["project"]
     (passlib,) = (one for one in map(Requirement, project["dependencies"]) if one.name == "passlib")
     assert "1.7.4" in passlib.specifier
 
@@ -74,6 +74,6 @@ def test_older_node_gets_only_a_dry_run_of_a_proxy_with_a_password(monkeypatch):
 
 def test_file_stays_until_nginx_no_longer_serves_its_proxy(tmp_path):
     write_password_files(tmp_path, ENTRIES, Entries())
-    assert (tmp_path / "shop.htpasswd").read_text() == f"guest:{HASHED}\n"
+    assert (tmp_path / "shop.htpasswd").read_text("utf-8") == f"guest:{HASHED}\n"
     write_password_files(tmp_path, Entries())
     assert list(tmp_path.iterdir()) == []

@@ -13,7 +13,9 @@ from majula.raft.messages import AnyMessage, SnapshotHeader, decode_message
 from majula.raft.snapshots import decode_transfer
 from majula.wire.mesh import Raft, Snapshot
 
-SECTION = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text().partition("### Raft groups")[2].partition("\n### ")[0]
+SECTION = (
+    (Path(__file__).parents[3] / "docs/protocol.md").read_text("utf-8").partition("### Raft groups")[2].partition("\n### ")[0]
+)
 
 
 def test_frames_and_messages_have_the_documented_numbers() -> None:

@@ -53,7 +53,7 @@ def test_every_declared_operation_is_a_documented_method() -> None:
 
 def test_methods_without_a_form_of_their_own_are_what_the_declarations_say() -> None:
     pytest.importorskip("ruff", reason="ruff belongs to the extra `test`")
-    assert generate.methods() == generate.METHODS.read_text(), "run: make docs"
+    assert generate.methods() == generate.METHODS.read_text("utf-8"), "run: make docs"
 
 
 def test_a_method_takes_by_position_what_must_be_given_and_one_more() -> None:

@@ -11,7 +11,7 @@ DOCUMENT = Path(__file__).parents[3] / "docs" / "reference" / "sdk.md"
 
 
 def test_document_is_what_the_docstrings_say() -> None:
-    assert DOCUMENT.read_text() == reference(), "run: python -m majula.api.sdk.reference > docs/reference/sdk.md"
+    assert DOCUMENT.read_text("utf-8") == reference(), "run: python -m majula.api.sdk.reference > docs/reference/sdk.md"
 
 
 def test_every_declared_method_is_in_it() -> None:

@@ -14,7 +14,9 @@ from majula.errors import ProtocolError
 from majula.wire.frames import FrameReader, encode_frame
 from majula.wire.streams import AnyStreamHeader, Data, data_head, decode_stream_header
 
-SECTION = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text().partition("### Byte streams")[2].partition("\n### ")[0]
+SECTION = (
+    (Path(__file__).parents[3] / "docs/protocol.md").read_text("utf-8").partition("### Byte streams")[2].partition("\n### ")[0]
+)
 VECTORS = [
     [cell.strip().strip("`") for cell in line.strip("|").split(" | ")]
     for line in SECTION.partition("| frame | header |")[2].splitlines()

@@ -19,7 +19,7 @@ DECLARED = [operation for operation in all_operations() if operation.sdk]
 @pytest.mark.parametrize("module", generate.MODULES)
 def test_what_is_generated_is_what_stands_in_the_tree(module: str) -> None:
     pytest.importorskip("ruff", reason="ruff belongs to the extra `dev`")
-    written = (Path(generate.__file__).parent / f"{module}.py").read_text()
+    written = (Path(generate.__file__).parent / f"{module}.py").read_text("utf-8")
     assert generate.generate(module) == written, "run python api/sync/generate.py"
 
 

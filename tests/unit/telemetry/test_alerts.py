@@ -135,12 +135,12 @@ def test_every_rule_has_a_severity_a_summary_a_description_and_a_test() -> None:
 
 
 def test_every_metric_of_a_rule_is_declared() -> None:
-    used = set(re.findall(r"majula_\w+", RULES.read_text()))
+    used = set(re.findall(r"majula_\w+", RULES.read_text("utf-8")))
     assert used - set(re.findall(r"^\| `(majula_\w+)`", reference.metrics(), re.MULTILINE)) == set()
 
 
 def test_every_code_of_a_rule_is_counted_from_the_start() -> None:
-    codes = {code for named in re.findall(r'code[=!]~"(.*?)"', RULES.read_text()) for code in named.split("|")}
+    codes = {code for named in re.findall(r'code[=!]~"(.*?)"', RULES.read_text("utf-8")) for code in named.split("|")}
     assert codes
     assert {f"calls_failed_total|{code}" for code in codes} <= Node().switches[0].statistics().keys()
 

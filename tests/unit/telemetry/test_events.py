@@ -33,7 +33,7 @@ def test_every_event_that_the_code_tells_is_declared() -> None:
     said = set()
     for folder in ("actors", "majula/runner"):
         for path in (ROOT / folder).rglob("*.py"):
-            said |= set(re.findall(r'(?:\.event|\._say)\(\s*"([^"]+)"', path.read_text()))
+            said |= set(re.findall(r'(?:\.event|\._say)\(\s*"([^"]+)"', path.read_text("utf-8")))
     assert said and said <= EVENTS.keys()
 
 
@@ -42,7 +42,7 @@ def test_events_stand_in_the_order_of_their_names() -> None:
 
 
 def test_document_of_events_is_the_declared_one() -> None:
-    assert (ROOT / "docs/reference/events.md").read_text() == reference.events()
+    assert (ROOT / "docs/reference/events.md").read_text("utf-8") == reference.events()
 
 
 @pytest.mark.parametrize(

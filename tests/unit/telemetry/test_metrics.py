@@ -96,7 +96,7 @@ def test_every_room_that_has_figures_is_one_of_a_role() -> None:
 
 
 def test_document_of_metrics_is_the_declared_one() -> None:
-    assert (ROOT / "docs/reference/metrics.md").read_text() == reference.metrics()
+    assert (ROOT / "docs/reference/metrics.md").read_text("utf-8") == reference.metrics()
 
 
 def test_no_counter_of_an_event_has_the_name_of_another_metric() -> None:

@@ -15,7 +15,7 @@ from majula.wire.datagrams import AnyDatagramHeader, read_datagrams
 from majula.wire.frames import encode_frame, pack_frame
 from majula.wire.streams import Epochs, begins_with_epochs
 
-SECTION = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text().partition("### Datagrams")[2].partition("\n### ")[0]
+SECTION = (Path(__file__).parents[3] / "docs/protocol.md").read_text("utf-8").partition("### Datagrams")[2].partition("\n### ")[0]
 VECTORS = [
     [cell.strip().strip("`") for cell in line.strip("|").split(" | ")]
     for line in SECTION.partition("| frame | header |")[2].splitlines()

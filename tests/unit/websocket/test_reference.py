@@ -10,8 +10,8 @@ import msgspec
 from majula.api.packages.packages import Packages
 
 PACKAGES = Path(__file__).parents[3] / "api" / "packages"
-SOURCE = "".join((PACKAGES / name).read_text() for name in ("package.py", "packages.py", "private.py"))
-DOCUMENT = (Path(__file__).parents[3] / "docs" / "reference" / "websocket.md").read_text()
+SOURCE = "".join((PACKAGES / name).read_text("utf-8") for name in ("package.py", "packages.py", "private.py"))
+DOCUMENT = (Path(__file__).parents[3] / "docs" / "reference" / "websocket.md").read_text("utf-8")
 FROM_CLIENT, _, FROM_GATEWAY = DOCUMENT.partition("## From the gateway")
 
 

@@ -18,7 +18,7 @@ from majula.wire.frames import PREFIX_BYTES, FrameReader, count_run, decode_head
 from majula.wire.headers import AnyHeader, Header, Publish
 from tests.unit.native.test_native import serve
 
-DOCUMENT = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text()
+DOCUMENT = (Path(__file__).parents[3] / "docs/protocol.md").read_text("utf-8")
 VECTORS, _, _REST = DOCUMENT.partition("## Test vectors")[2].partition("\nFrames with fewer fields")
 SHORT, _, BROKEN = _REST.partition("\nThese break the protocol")
 BROKEN = BROKEN.partition("\n## ")[0]
