@@ -14,8 +14,7 @@ import majula
 from majula.errors import Overloaded
 from tests.cluster.mesh_rig import MeshRig
 from tests.cluster.node_clients import Clients
-
-_GUARD_S = 60.0
+from tests.patience import PATIENCE_S
 
 CLEAR = {"answer", "provider_lost", "no_provider", "no_such_node", "unavailable", "overloaded"}
 """How a call may end while its path breaks: none of them waits for its deadline."""
@@ -74,7 +73,7 @@ class Stream:
 
     async def __aexit__(self, *_: object) -> None:
         self._is_over = True
-        async with self._clients, asyncio.timeout(_GUARD_S):
+        async with self._clients, asyncio.timeout(PATIENCE_S):
             await self._sending
             self.outcomes.update(await asyncio.gather(*self._futures))
 
@@ -87,7 +86,7 @@ class Stream:
         await self._until_at_least(len(self.received) + messages, received=True)
 
     async def _until_at_least(self, number: int, *, received: bool) -> None:
-        async with asyncio.timeout(_GUARD_S):
+        async with asyncio.timeout(PATIENCE_S):
             while (len(self.received) if received else self.sent) < number:
                 self._news.clear()
                 await self._news.wait()
@@ -107,7 +106,7 @@ class Stream:
         while not self._is_over and self.sent != self._limit:
             for _ in range(self.BURST):
                 try:
-                    self._futures.append(self._ann.send_nowait("bob", self.sent, node=self._far, ttl_s=_GUARD_S))
+                    self._futures.append(self._ann.send_nowait("bob", self.sent, node=self._far, ttl_s=PATIENCE_S))
                 except Overloaded:
                     break  # the rest of this burst: nobody acknowledges now
                 self.sent += 1
