@@ -16,7 +16,7 @@ from benchmarks.scope import ROOT, StartFailed
 from tests.surface import dump
 from tests.surface.compare import compare
 
-RELEASES = ("0eb713a", "d0238aa", "04baf4e1")
+RELEASES = ("0eb713a", "d0238aa", "04baf4e1", "be5c357e")
 
 
 def main() -> int:
