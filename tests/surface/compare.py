@@ -9,6 +9,8 @@ from tests.surface.dump import Field, Item, Surface
 NEW_DEFAULTS = (
     "tunnel.window_bytes had the default 1048576, has 16777216",
     'mesh.links_in had the default "process", has "tunnel"',
+    "channels[].kcp.inactive_seconds had the default 10.0, has 0.0",
+    "channels[].tcp.inactive_seconds had the default 10.0, has 0.0",
 )
 """Defaults that were changed on purpose. The changelog names each; a user's own value means the same."""
 
