@@ -170,8 +170,8 @@ majula_servers:
 #    tcp:
 ##       First pieces of long frames. Size, 256 to 1 MiB.
 #      frame_size: 4 KiB
-##       Silence after which the peer is considered lost. Duration, 0.1 to 86400.
-#      inactive_seconds: 10s
+##       Upper limit of `dead_after_s`, for files of Majula for Go; 0: no limit. Duration, 0 to 86400.
+#      inactive_seconds: 0
 ##       Frames in the queue to one peer above which the link is congested. Whole number, 1 to 1000000.
 #      send_queue_size: 1000
 ##       Connections that a server channel accepts per second. Addresses that rarely connect have priority. Whole
@@ -198,8 +198,8 @@ majula_servers:
 #    kcp:
 ##       First pieces of long frames. Size, 256 to 1 MiB.
 #      frame_size: 4 KiB
-##       Silence after which the peer is considered lost. Duration, 0.1 to 86400.
-#      inactive_seconds: 10s
+##       Upper limit of `dead_after_s`, for files of Majula for Go; 0: no limit. Duration, 0 to 86400.
+#      inactive_seconds: 0
 ##       Frames in the queue to one peer above which the link is congested. Whole number, 1 to 1000000.
 #      send_queue_size: 1000
 ##       Connections that a server channel accepts per second. Addresses that rarely connect have priority. Whole

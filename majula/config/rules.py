@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from ipaddress import ip_address
+from math import inf
 from urllib.parse import urlsplit
 
 from majula import roles
@@ -155,7 +156,7 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
             problems.add(mark, f"channels[{names[name]}] is named {quote(name)} too: set another 'name'")
         names.setdefault(name, at)
         heartbeat_s = channel.heartbeat_s or config.mesh.heartbeat_s
-        silence_s = min(channel.dead_after_s or config.mesh.dead_after_s, channel.options.inactive_seconds)
+        silence_s = min(channel.dead_after_s or config.mesh.dead_after_s, channel.options.inactive_seconds or inf)
         if silence_s < 2 * heartbeat_s:
             problems.add(
                 places.mark("channels", at, "dead_after_s"),
@@ -447,6 +448,13 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
             found.add(
                 places.mark(*here, "insecure"),
                 f"the gateway on {gateway.bind}:{gateway.port} is insecure: tokens and messages are not encrypted",
+            )
+    for at, channel in enumerate(config.channels):
+        limit_s, dead_after_s = channel.options.inactive_seconds, channel.dead_after_s or config.mesh.dead_after_s
+        if 0 < limit_s < dead_after_s:
+            found.add(
+                places.mark("channels", at, channel.protocol, "inactive_seconds"),
+                f"inactive_seconds shortens dead_after_s from {dead_after_s:g} s to {limit_s:g} s: set only dead_after_s",
             )
     if config.mesh.auto_connect == "traffic" and not config.signaling_server.enabled and config.public is None:
         found.add(

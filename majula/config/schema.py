@@ -226,8 +226,8 @@ class KcpOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     frame_size: Annotated[int, meta("First pieces of long frames.", "size", ge=256, le=1 * MIB)] = 4096
     inactive_seconds: Annotated[
-        float, meta("Silence after which the peer is considered lost.", "duration", ge=0.1, le=86_400)
-    ] = 10.0
+        float, meta("Upper limit of `dead_after_s`, for files of Majula for Go; 0: no limit.", "duration", ge=0, le=86_400)
+    ] = 0.0
     send_queue_size: Annotated[
         int, meta("Frames in the queue to one peer above which the link is congested.", ge=1, le=1_000_000)
     ] = 1000

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import Literal
 
 import msgspec
@@ -53,7 +54,7 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     weight: factor for the cost of a path over this channel.
     connections: number of connections to one peer; those beyond the first carry the bulk lane.
     heartbeat_s: seconds between two heartbeats. dead_after_s: seconds of silence after which a peer is considered dead.
-    inactive_seconds: likewise; the smaller of the two applies.
+    inactive_seconds: an upper limit of `dead_after_s`; 0: no limit.
     frame_size: the pieces into which long frames are cut on a slow path. A fast path gets longer ones.
     send_queue_size: frames that may wait for one peer before it counts as congested.
     queue_bytes: likewise, bytes. `send_queue` says how much is accepted beyond.
@@ -79,7 +80,7 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     connections: int = 1
     heartbeat_s: float = 0.33
     dead_after_s: float = 1.0
-    inactive_seconds: float = 10.0
+    inactive_seconds: float = 0.0
     frame_size: int = 4096
     send_queue_size: int = 1_000
     queue_bytes: int = 4 << 20
@@ -95,4 +96,4 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def silence_s(self) -> float:
         """Seconds of silence after which a peer is considered dead."""
-        return min(self.dead_after_s, self.inactive_seconds)
+        return min(self.dead_after_s, self.inactive_seconds or inf)

@@ -41,7 +41,6 @@ class MeshRig:
         more: lines of configuration, by node, or for every node under the name `*`.
         is_encrypted: TLS between nodes.
         protocol: of all channels; relays carry only TCP.
-        inactive_s: their `inactive_seconds`, which overrides a longer `dead_after_s`.
         gateways: of each node. module: that runs a node.
         places: by node, words before its command and the IP address of its server channel: see `tests.netns.test_mesh`.
 
@@ -58,14 +57,13 @@ class MeshRig:
         more: Mapping[str, str] | None = None,
         is_encrypted: bool = False,
         protocol: str = "tcp",
-        inactive_s: float | None = None,
         gateways: int = 1,
         module: str = "majula.runner",
         places: Mapping[str, tuple[Sequence[str], str]] | None = None,
     ) -> None:
         self._folder, self.dials, self._through = folder, tuple(dials), frozenset(relays)
         self._more, self._is_encrypted, self._gateways = dict(more or {}), is_encrypted, gateways
-        self._protocol, self._inactive_s, self._module = protocol, inactive_s, module
+        self._protocol, self._module = protocol, module
         self._places = dict(places or {})
         self.token = secrets.token_hex(32)
         self.nodes: dict[str, NodeRig] = {}
@@ -126,8 +124,7 @@ class MeshRig:
         """Its token and its channels: one to listen, one for each that it dials."""
         # 1,000: tests kill connections as fast as they come; what the limit does has tests of its own.
         clear = "" if self._is_encrypted or self._protocol == "kcp" else ', tls: "off"'
-        inactive = f", inactive_seconds: {self._inactive_s}" if self._inactive_s else ""
-        options = f"protocol: {self._protocol}, {self._protocol}: {{max_connections_per_sec: 1000{clear}{inactive}}}"
+        options = f"protocol: {self._protocol}, {self._protocol}: {{max_connections_per_sec: 1000{clear}}}"
         lines = [f"token: '{self.token}'", "channels:"]
         lines.append(f"  - {{type: server, listen_addr: '{self._hosts.get(name, host)}:{self.ports[name]}', {options}}}")
         for dial in self.dials:

@@ -37,9 +37,7 @@ _MESH = f"mesh: {{max_nodes: {_MOST_NODES}, dead_after_s: {_DEAD_AFTER_S}}}"
 async def mesh(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
     folder = tmp_path_factory.mktemp("floods")
     # A starved machine can keep a flooded process from its pings, so these nodes judge by CPU time.
-    async with MeshRig(
-        folder, HUB, relays=[BA], more={"*": _MESH}, inactive_s=_DEAD_AFTER_S, module="tests.cluster.patient_node"
-    ) as started:
+    async with MeshRig(folder, HUB, relays=[BA], more={"*": _MESH}, module="tests.cluster.patient_node") as started:
         yield started
 
 

@@ -115,9 +115,7 @@ async def test_kcp_link_that_hangs_or_raises_is_gone_at_the_other_side_and_diale
 @pytest.mark.parametrize(("protocol", "tls"), [("tcp", "off"), ("kcp", "on")])
 async def test_peer_that_does_not_read_is_named_and_gateways_are_told_to_stop(tmp_path: Path, protocol: str, tls: str) -> None:
     # The stopped link is not taken for dead here: what is looked at comes before that.
-    async with TwoNodes(
-        tmp_path, protocol=protocol, tls=tls, dead_after_s=60.0, inactive_seconds=60.0, queue_bytes=1 << 20
-    ) as nodes:
+    async with TwoNodes(tmp_path, protocol=protocol, tls=tls, dead_after_s=60.0, queue_bytes=1 << 20) as nodes:
         await nodes.up()
         with nodes.b.unsupervised():
             stopped = nodes.b.kill("link:server", signal.SIGSTOP)

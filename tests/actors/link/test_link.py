@@ -23,7 +23,7 @@ from .rig import GATEWAY, TwoNodes, frame
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-SLOW = {"heartbeat_s": 1.0, "dead_after_s": 600.0, "inactive_seconds": 600.0}
+SLOW = {"heartbeat_s": 1.0, "dead_after_s": 600.0}
 """Nobody is taken for dead because this machine is busy."""
 
 

@@ -10,6 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from majula.config import DEFAULT_NODE_FILE, Limits, NativePort, SlowConsumer, load_node_config
+from majula.config.derive import settings_of
 from majula.config.document import MAX_BYTES
 from majula.config.schema import Tls
 from majula.errors import ConfigError
@@ -147,6 +148,18 @@ def test_channel_takes_the_heartbeats_of_the_mesh_and_overrides_single_ones(file
     ).config.channels
     assert (one.heartbeat_s, one.dead_after_s) == (0.05, 0.2)
     assert (two.heartbeat_s, two.dead_after_s) == (0.05, 3.0)
+
+
+@pytest.mark.parametrize("protocol", ["tcp", "kcp"])
+@pytest.mark.parametrize(("given", "silence_s"), [("", 60), ("inactive_seconds: 10", 10), ("inactive_seconds: 90", 60)])
+def test_inactive_seconds_shortens_dead_after_s_only_if_given_and_with_a_warning(files, protocol, given, silence_s):
+    loaded = files.load(
+        "node_id: n\nmesh: {dead_after_s: 60, auto_connect: all}\n"
+        f"channels: [{{name: in, type: server, listen_addr: '127.0.0.1:9', protocol: {protocol}, {protocol}: {{{given}}}}}]"
+    )
+    settings = settings_of(loaded.config, version="1", boot_epoch=1)
+    assert (settings["link:in"].silence_s, settings["link:auto"].silence_s) == (silence_s, 60)
+    assert any("shortens dead_after_s from 60 s to 10 s" in line for line in loaded.warnings) == (silence_s == 10)
 
 
 # --- defaults
