@@ -16,8 +16,13 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from majula.testing import node
 from tests.crashes import STATE_LOG, CrashCheck, unwatch_log, watch_log
+from tests.forks.plugin import Forks
+from tests.node_starts import NodeStarts
+from tests.patience import PATIENCE_S
 from tests.skips import SkipCheck
+from tests.systems.selection import Selection
 from tests.workers import Workers
 
 # A shell starts a background job with Ctrl-C and SIGQUIT ignored, `nohup` one with SIGHUP, and a node respects what it inherits:
@@ -34,16 +39,22 @@ sys.dont_write_bytecode = False
 
 os.environ.pop("NOTIFY_SOCKET", None)  # if a service runs the tests, their nodes must not speak for it
 
+node.PATIENCE_S = PATIENCE_S
+
 # The short profile gives a commit the same verdict in every run; `--hypothesis-profile=long` looks further, at random.
 # How long an example takes depends on what else runs, so no time is judged.
 settings.register_profile("short", max_examples=25, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("long", settings.get_profile("short"), max_examples=1_000, derandomize=False)
 settings.load_profile("short")
 
-_ROOT = Path(tempfile.mkdtemp(prefix="mj-", dir=None if sys.platform == "win32" else "/tmp"))  # paths of sockets are short
+# Paths of sockets are short. /tmp is a link on macOS.
+_ROOT = Path(tempfile.mkdtemp(prefix="mj-", dir=None if sys.platform == "win32" else "/tmp")).resolve()
 _numbers = count()
 
-collect_ignore_glob = [] if sys.platform == "linux" else ["unit/system/test_linux*.py"]
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--node-starts", action="store_true", help="print how many nodes each file has started")
+    parser.addoption("--real-starts", action="store_true", help="start a new Python for each node and command, and fork none")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -51,6 +62,11 @@ def pytest_configure(config: pytest.Config) -> None:
     config.option.basetemp = str(_ROOT / "t")  # `tmp_path` and what modules share lie there too
     config.pluginmanager.register(CrashCheck())
     config.pluginmanager.register(Workers())
+    config.pluginmanager.register(NodeStarts())
+    if sys.platform == "linux":
+        config.pluginmanager.register(Forks(_ROOT / "forks"))
+    else:
+        config.pluginmanager.register(Selection())
     if extra := os.environ.pop("CHECK_SKIPS", ""):  # workers, and runs that a test starts, must not inherit it
         config.pluginmanager.register(SkipCheck(extra))
 

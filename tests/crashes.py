@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from majula.testing import Node
+from tests.node_starts import READY, count_start
 
 STATE_LOG = "majula/node.log"
 """The log of `majula up`, below XDG_STATE_HOME."""
@@ -38,6 +39,7 @@ def provokes(pattern: str) -> None:
 
 def read_line(line: str) -> None:
     """Take a line of a node's log, in JSON. Other lines, and text before the JSON, are ignored."""
+    count_start(line)
     try:
         event = json.loads(line[line.index("{") :])
         name, node, role, reason = event["event"], event["node"], event["role"], event["reason"]
@@ -82,7 +84,7 @@ class CrashCheck:
 
         def take_and_read(node: Node, line: str) -> None:
             take_error(node, line)
-            if " ends" in line or '"child.' in line:
+            if " ends" in line or '"child.' in line or READY in line:
                 read_line(line)
 
         self._patch.setattr(Node, "_take_error", take_and_read)

@@ -12,6 +12,7 @@ if sys.platform != "win32":
     import fcntl
 
 LONG_FILES = (
+    "tests/systems/test_main_path.py",
     "tests/cluster/test_findings.py",
     "tests/documents/test_from_nothing.py",
     "tests/documents/test_groups.py",

@@ -15,13 +15,11 @@ from typing import Any, Literal, Self, get_args
 
 import majula
 from majula.errors import InvalidRequest, MajulaError
-from majula.testing.node import PATIENCE_S, Node
+from majula.testing.node import PATIENCE_S, POLL_S, Node
 from majula.testing.processes import free_ports
 
 Shape = Literal["line", "ring", "star", "full"]
 """line: each node links to the next. ring: also the last to the first. star: all to the first. full: each to each."""
-
-_POLL_S = 0.01
 
 
 class Mesh:
@@ -115,7 +113,7 @@ class Mesh:
                     reached = set()  # its router is restarting
                 if others <= reached:
                     return
-                await asyncio.sleep(_POLL_S)
+                await asyncio.sleep(POLL_S)
 
     def _configuration(self, name: str, ports: dict[str, int]) -> str:
         # 1,000, because all nodes of a test dial at once.

@@ -28,6 +28,9 @@ from majula.testing.processes import descendants, free_ports, is_alive, send
 PATIENCE_S = 30.0
 """Timeout of every wait, as a guard against hangs. A node is usually ready within a second."""
 
+POLL_S = 0.05
+"""Pause between two questions about a state that no event reports. One status takes about 10 ms of CPU."""
+
 _PORT_TAKEN = 69  # exit code
 _ATTEMPTS = 5
 _KEPT_LINES = 100_000
@@ -125,14 +128,7 @@ class Node:
 
     async def start(self) -> None:
         """Start the process without waiting until it is ready. `async with` does both."""
-        self.process = await asyncio.create_subprocess_exec(
-            *self._prefix,
-            *child_command(self._module, [str(self.config)]),
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-            env=self._environment,
-            limit=1 << 20,
-        )
+        self.process = await self._spawn()
         self._watching = asyncio.create_task(self._watch(self.process))
 
     async def stop(self) -> None:
@@ -146,7 +142,7 @@ class Node:
         await self._watching
         async with asyncio.timeout(PATIENCE_S):
             while any(map(is_alive, below)):  # noqa: ASYNC110  # grandchildren: their end is not reported to this process
-                await asyncio.sleep(0.002)
+                await asyncio.sleep(POLL_S)
 
     async def ended(self) -> int:
         """Wait until the node ends by itself. Returns the exit code."""
@@ -179,7 +175,7 @@ class Node:
         supervisor that is late."""
         async with asyncio.timeout(PATIENCE_S):
             while not _is_complete(status := await self._next_status()):  # noqa: ASYNC110  # nothing reports its answer
-                await asyncio.sleep(0.005)
+                await asyncio.sleep(POLL_S)
         return {role["role"]: role for role in status["roles"]}
 
     async def pid(self, role: str) -> int:
@@ -200,7 +196,7 @@ class Node:
                     raise InvalidRequest(f"{role} is in quarantine and has no process")
                 elif found["is_fresh"] and found["pid"] > 0:  # an outdated report may name a process that has ended
                     return int(found["pid"])
-                await asyncio.sleep(0.005)
+                await asyncio.sleep(POLL_S)
 
     async def wait_ready(self) -> dict[str, Any]:
         """Wait until every role is ready. Returns the status."""
@@ -210,7 +206,7 @@ class Node:
                     status = await self.status()
                     if status["state"] == "serving":
                         return status
-                await asyncio.sleep(0.002)
+                await asyncio.sleep(POLL_S)
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Wait until a new line of output makes the condition true.
@@ -257,7 +253,7 @@ class Node:
         if is_whole:
             async with asyncio.timeout(PATIENCE_S):
                 while is_alive(pid):  # noqa: ASYNC110  # a grandchild: its end is not reported to this process
-                    await asyncio.sleep(0.002)
+                    await asyncio.sleep(POLL_S)
         else:
             await self.until(lambda: any(self.said(end, role, after=lines) for end in ("child.died", "child.start_failed")))
 
@@ -293,9 +289,19 @@ class Node:
             except Unavailable:
                 if self.process.returncode is not None or not self._is_single:
                     raise
-            await asyncio.sleep(0.005)
+            await asyncio.sleep(POLL_S)
 
     # --- inside
+
+    async def _spawn(self) -> asyncio.subprocess.Process:
+        return await asyncio.create_subprocess_exec(
+            *self._prefix,
+            *child_command(self._module, [str(self.config)]),
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+            env=self._environment,
+            limit=1 << 20,
+        )
 
     def _choose_ports(self) -> None:
         self.ports = free_ports(self._gateways)

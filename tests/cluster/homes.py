@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
 import socket
 import subprocess
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -18,6 +16,8 @@ from majula.runner import background, machine
 from majula.runner.exits import NodeExit
 from majula.testing import free_ports
 from tests.crashes import STATE_LOG, watch_log
+from tests.forks import variables_for_shell
+from tests.patience import PATIENCE_S
 
 JOIN = "majula join --token - --port $PORT"
 
@@ -33,7 +33,7 @@ class Home:
         (self.port,) = free_ports(1)
         self.variables = {f"XDG_{name.upper()}_HOME": str(folder / name) for name in ("config", "data", "state")}
         self.variables |= {"MAJULA_RUN_ROOT": str(folder / "r"), "PORT": str(self.port)}
-        self.variables["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
+        self.variables |= variables_for_shell()
 
     @property
     def pid(self) -> int | None:
@@ -50,7 +50,7 @@ class Home:
         return said
 
     def await_status(self, words: str) -> str:
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + PATIENCE_S
         while words not in (said := self.run("majula status")):
             assert time.monotonic() < deadline, said
             time.sleep(0.5)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import subprocess
-import sys
 import termios
 from collections.abc import Mapping
 from contextlib import suppress
@@ -14,12 +13,10 @@ from click.testing import CliRunner
 
 from majula.api.cli.main import main
 from majula.testing import SyncNode
+from tests.forks import MAJULA
 from tests.patience import PATIENCE_S
 
 from .node_rig import REPOSITORY
-
-MAJULA = (sys.executable, "-m", "majula.api.cli.start")
-"""What `majula` is, installed or not."""
 
 
 async def run_majula(*words: str, given: str = "") -> tuple[int, str, str]:

@@ -7,7 +7,6 @@ import json
 import os
 import re
 import shlex
-import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -16,6 +15,7 @@ import pytest_asyncio
 
 from majula.testing import Mesh
 from tests.cluster.mesh_rig import PATIENT
+from tests.forks import MAJULA
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -30,7 +30,7 @@ async def mesh() -> AsyncIterator[Mesh]:
 async def run(mesh: Mesh, node: str, line: str, *, code: int | None = 0) -> str:
     """The output of a command at a node. code: None: any failure."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "majula.api.cli.main", *shlex.split(line)),
+        *(*MAJULA, *shlex.split(line)),
         env={**os.environ, "MAJULA_ADDRESS": mesh.nodes[node].address()},
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
@@ -137,7 +137,7 @@ async def test_expose_names_who_loses_access_and_add_keeps_them(mesh: Mesh) -> N
         screen, terminal = os.openpty()
         os.write(screen, answer)
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "majula.api.cli.main", "expose", "7", "--to", "Laptop"),
+            *(*MAJULA, "expose", "7", "--to", "Laptop"),
             env={**os.environ, "MAJULA_ADDRESS": mesh.nodes["home"].address()},
             **dict.fromkeys(("stdin", "stdout", "stderr"), terminal),
         )

@@ -6,7 +6,6 @@ import asyncio
 import re
 import shlex
 import shutil
-import sys
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from pathlib import Path
@@ -28,6 +27,7 @@ from tests.cluster.node_rig import NodeRig
 from tests.cluster.raft_load import GROUP, RaftLoad
 from tests.cluster.test_raft import leader, listed
 from tests.cluster.test_raft_faults import ROLE, Group, votes
+from tests.forks import MAJULA
 from tests.patience import PATIENCE_S
 
 TRUSTING = "mesh: {remote_policy: [{nodes: ['*'], allow: ['admin:raft', 'raft:*']}]}"
@@ -61,7 +61,7 @@ async def run(node: NodeRig, command: str, *, fails: bool = False) -> str:
     """What a command prints at a node."""
     words = [*shlex.split(command)[1:], "--address", node.address()]
     process = await asyncio.create_subprocess_exec(
-        Path(sys.executable).with_name("majula"), *words, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
+        *MAJULA, *words, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
     )
     text = (await process.communicate())[0].decode()
     assert bool(process.returncode) == fails, text

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import sys
 from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, suppress
@@ -23,6 +22,7 @@ from majula.testing.processes import free_ports, send
 from majula.transfer import operations as transfer
 from majula.tunnel import operations as tunnel
 from tests.cluster.pair import linked
+from tests.forks import MAJULA
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -177,9 +177,7 @@ async def test_waiting_command_blames_its_revoked_token(world: World, command: s
     # Not the guests' gateway: after ten invalid tokens it says only "try later", and refuses one token in 6 s.
     words = [*command.format(port=world.port).split(), "--address", world.node.url(2).replace("http", "ws")]
     environment = os.environ | {"MAJULA_TOKEN": made.secret}
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "majula.api.cli.start", *words, env=environment, stdout=PIPE, stderr=PIPE
-    )
+    process = await asyncio.create_subprocess_exec(*MAJULA, *words, env=environment, stdout=PIPE, stderr=PIPE)
     try:
         async with asyncio.timeout(PATIENCE_S):
             await world.owner.publish("ready", 1, retain=True)

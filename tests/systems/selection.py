@@ -12,13 +12,10 @@ import pytest
 
 TESTS = Path(__file__).parents[1]
 
-NEED_LINUX = """
-unit/system/test_linux.py
-""".split()
+NEED_LINUX = ["unit/system/test_linux.py"]
 """They use what runs only on Linux, or its tools."""
 
-NEED_POSIX = """
-""".split()
+NEED_POSIX = []
 """macOS runs these too. They use Unix sockets, signals, links, or modes of files."""
 
 

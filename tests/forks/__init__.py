@@ -1,0 +1,33 @@
+"""Nodes and commands as forks of a process that has imported Majula already. Imports are most of the cost of a real start.
+
+Read in this order: `stand_in` takes the place of `python -m MODULE`; `server` forks for it; `plugin` gives each worker of a test
+run a server, and lets `majula.testing.Node` use it. Only on Linux.
+
+A fork gets the arguments, environment, directory, umask, limits and standard streams of its caller. But it shares the server's
+hash seed, hides a missing import, and /proc shows the server's arguments and environment. `plugin.REAL_STARTS` lists the tests
+for which that matters.
+"""
+
+import os
+import shlex
+import sys
+from pathlib import Path
+
+from tests.forks import stand_in
+
+MAJULA = (*stand_in.COMMAND, "majula.api.cli.start")
+"""The command `majula`: a fork, unless the running test needs real starts."""
+
+
+def variables_for_shell() -> dict[str, str]:
+    """The variables with which a shell that inherits none finds `python`, and `MAJULA` as `majula`."""
+    path = f"{Path(sys.executable).parent}:{os.defpath}"
+    if server := os.environ.get(stand_in.SERVER):
+        return {"PATH": f"{Path(server).parent}:{path}", stand_in.SERVER: server}
+    return {"PATH": path}
+
+
+def write_majula(folder: Path) -> None:
+    """Put `MAJULA` into this folder as the program `majula`."""
+    (folder / "majula").write_text(f'#!/bin/sh\nexec {shlex.join(MAJULA)} "$@"\n')
+    (folder / "majula").chmod(0o755)
