@@ -23,7 +23,7 @@ import pytest
 import trustme
 
 from majula.testing.processes import free_ports
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 _HOST = "127.0.0.1"
 _FORMING_S = 15  # a cluster forms within seconds, or not for a minute
@@ -207,5 +207,5 @@ def _wait(is_reached: Callable[[], bool], timeout_s: float) -> bool:
     while not is_reached():
         if time.monotonic() > deadline:
             return False
-        time.sleep(0.02)
+        time.sleep(POLL_S)
     return True

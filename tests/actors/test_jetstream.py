@@ -24,7 +24,7 @@ from majula.store.settings import StoreSettings
 from majula.wire.headers import JSON, RAW
 from tests.named import REPOSITORY
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 MAX_PAYLOAD = 65_536
 _numbers = count()
@@ -52,7 +52,7 @@ async def connection_to(servers, **settings):
 async def until(condition):
     async with asyncio.timeout(PATIENCE_S):
         while not condition():
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
 
 
 @pytest.fixture
@@ -171,7 +171,7 @@ async def test_message_refused_by_a_full_queue_is_stored_when_it_is_repeated_wit
     await engine.settle("c", [one.receipt for one in await fetch(engine)], "done", 0)
     async with asyncio.timeout(PATIENCE_S):
         while (await engine.contents()).messages:
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
     assert await engine.append([late]) == [2]
     assert as_appended(await fetch(engine)) == [late]
 
@@ -329,7 +329,7 @@ class Outbox:
     async def drained(self):
         async with asyncio.timeout(PATIENCE_S):
             while [line.backlog for line in (await self.engine.contents()).consumers] != [0]:
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
 
     async def _bury(self, consumer, delivery):
         if self.dead is None:

@@ -26,7 +26,7 @@ from majula.testing import Node
 from majula.wire.headers import RAW
 from tests.actors.test_jetstream import connection_to, until
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 _numbers = count()
 
@@ -111,7 +111,7 @@ async def peek(engine, start=1, limit=256, limit_bytes=1 << 20):
 async def has_pull(api):
     async with asyncio.timeout(PATIENCE_S):
         while not any(one["num_waiting"] for one in (await api.ask("CONSUMER.LIST"))["consumers"]):
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
 
 
 def has_delivered(servers, name):
@@ -265,7 +265,7 @@ async def test_message_that_is_under_way_when_a_pull_is_given_up_is_neither_lost
     async def overtaken(client, subscription):
         publish(servers, name, [(b"t", b"", b"x")])  # it blocks, so the engine reads nothing meanwhile
         while not has_delivered(servers, name):
-            time.sleep(0.01)
+            time.sleep(POLL_S)
         await stop_interest(client, subscription)
 
     monkeypatch.setattr(SingleUseClient, "stop_interest", overtaken)

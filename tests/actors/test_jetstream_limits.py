@@ -20,6 +20,7 @@ from majula.store.settings import StoreSettings
 from tests.actors.test_jetstream import connection_to, fetch, fetch_all, record, until
 from tests.cluster.relay import Relay
 from tests.nats_servers import NatsServers
+from tests.patience import POLL_S
 
 DAY_S = 86_400
 SECOND = streams.nanoseconds(1)
@@ -124,7 +125,7 @@ async def test_more_workers_than_max_waiting_all_get_messages(open_engine, other
     await put_consumer(other, store, max_waiting=1)
     fetches = asyncio.gather(*(fetch(engine, limit=1) for _ in range(3)))
     while not (await other.ask("CONSUMER.INFO", "c"))["num_waiting"]:
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(POLL_S)
     await engine.append([record()] * 3)
     assert sorted(one.sequence for (one,) in await fetches) == [1, 2, 3]
 

@@ -17,6 +17,7 @@ from majula.testing import Node
 from majula.testing.processes import free_ports
 from tests.browser.shown import Console
 from tests.cluster.mesh_rig import PATIENT
+from tests.patience import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -56,7 +57,7 @@ async def linked(*clients):
     async with asyncio.timeout(30):
         for client in clients:
             while not await client.routes():
-                await asyncio.sleep(0.02)
+                await asyncio.sleep(POLL_S)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="package")

@@ -14,7 +14,7 @@ import majula
 from majula.errors import MajulaError
 from tests.cluster.node_rig import NodeRig, free_ports
 from tests.cluster.relay import Relay
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 Dial = tuple[str, str]
 """(who dials, whom)."""
@@ -180,7 +180,7 @@ class MeshRig:
                     routes = {}
                 if condition(routes):
                     return routes
-                await asyncio.sleep(0.03)
+                await asyncio.sleep(POLL_S)
 
     # --- harm
 

@@ -14,14 +14,14 @@ from majula.proxy import operations
 from majula.proxy.operations import ProxiesRequest, ProxySetRequest
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.node_rig import free_ports
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 
 async def until(look):
     """The first true result, for states that no event announces."""
     async with asyncio.timeout(PATIENCE_S):
         while not (found := await look() if inspect.iscoroutinefunction(look) else look()):
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
     return found
 
 

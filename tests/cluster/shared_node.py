@@ -6,7 +6,7 @@ import asyncio
 
 import majula
 from majula.testing import SyncNode
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 _LOOKS = "zz-looks"
 
@@ -16,7 +16,7 @@ async def until_deserted(node: SyncNode) -> None:
     gateway. Retained values stay."""
     async with asyncio.timeout(PATIENCE_S), majula.connect(node.address(), client_id=_LOOKS) as client:
         while not await _is_deserted(client):
-            pass  # each turn is three questions and their answers
+            await asyncio.sleep(POLL_S)
 
 
 async def _is_deserted(client: majula.Client) -> bool:

@@ -9,7 +9,7 @@ from majula.identity.keys import NodeKeys
 from majula.identity.trust import Trust
 from majula.signaling.protocol import Refusal, decode
 from tests.cluster.node_rig import NodeRig, free_ports
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 
 class SignalingRig(NodeRig):
@@ -57,4 +57,4 @@ async def until_way(client, peer, way):
             for line in await client.links(peer):
                 if line.way == way:
                     return line
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)

@@ -17,7 +17,7 @@ import majula
 from majula.errors import ConfigError
 from majula.testing import Node, free_ports
 from tests.cluster.mesh_rig import PATIENT
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -52,7 +52,7 @@ def can_connect(port: int) -> bool:
 async def until_reached(client: majula.Client, *nodes: str) -> None:
     async with asyncio.timeout(PATIENCE_S):
         while {route.destination for route in await client.routes()} != set(nodes):
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
 
 
 async def test_channel_is_there_when_the_change_is_answered_and_gone_when_its_removal_is(

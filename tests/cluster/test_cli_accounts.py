@@ -6,6 +6,7 @@ import json
 import re
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,7 +14,7 @@ import pytest
 
 import majula
 from majula.testing import SyncNode
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 from .terminal import MAJULA, Terminal
 
@@ -98,7 +99,7 @@ def test_clients_are_listed_and_can_be_disconnected(shell: Terminal) -> None:
     with majula.sync.connect(shell.address, client_id="bob", on_state=on_state):
         # Telemetry hears of him a moment later; each turn is a question and its answer.
         while "bob" not in {line["client"] for line in json.loads(shell.run("clients", "--json")[1])["clients"]}:
-            pass
+            time.sleep(POLL_S)
         while "bob" not in {
             line["fields"].get("client_id") for line in json.loads(shell.run("events", "client.*", "--json")[1])["events"]
         }:

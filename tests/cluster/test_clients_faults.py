@@ -25,6 +25,7 @@ from majula.errors import ConnectionLost, Draining, MajulaError, ProviderLost
 from tests.blocking import VARIABLE, found_in
 from tests.cluster.node_clients import GUARD_S, Clients, Load
 from tests.cluster.node_rig import NodeRig, children, descendants, is_alive, record_recovery
+from tests.patience import POLL_S
 
 on_the_nodes_loop = pytest.mark.asyncio(loop_scope="module")
 
@@ -166,7 +167,7 @@ async def until_noticed(node: NodeRig, role: str, pid: int, lines: int) -> None:
     else:
         async with asyncio.timeout(GUARD_S):
             while await logger_of(node) in (0, pid):
-                await asyncio.sleep(0.01)  # the logger is nobody's role: nothing tells us when it is back
+                await asyncio.sleep(POLL_S)  # the logger is nobody's role: nothing tells us when it is back
 
 
 async def logger_of(node: NodeRig) -> int:
@@ -238,7 +239,7 @@ async def test_processes_that_have_died_do_not_stay_as_zombies(node: NodeRig) ->
     await node.kill("supervisor:control")
     async with asyncio.timeout(GUARD_S):
         while children(node.process.pid) != [await node.pid("admin")]:
-            await asyncio.sleep(0.01)  # reaped at SIGCHLD, which is not ours
+            await asyncio.sleep(POLL_S)  # reaped at SIGCHLD, which is not ours
     await node.wait_ready()
 
 
@@ -269,7 +270,7 @@ async def until_gone(tree: set[int]) -> None:
     assert len(tree) >= 9
     async with asyncio.timeout(GUARD_S):
         while any(map(is_alive, tree)):
-            await asyncio.sleep(0.005)  # they are not ours to wait for
+            await asyncio.sleep(POLL_S)  # they are not ours to wait for
 
 
 async def start_again(node: NodeRig) -> None:

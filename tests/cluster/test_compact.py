@@ -12,7 +12,7 @@ from majula.errors import Unavailable
 from tests.cluster.mesh_load import CLEAR, Stream, ends
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.node_clients import Load
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -43,7 +43,7 @@ async def when_led(request):
         while True:
             with suppress(Unavailable):
                 return await request()
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
 
 
 def data_roles(node):

@@ -18,7 +18,7 @@ import pytest_asyncio
 
 from tests.cluster.node_rig import REPOSITORY, NodeRig, descendants
 from tests.local_gateway import RawWebSocket
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -67,7 +67,7 @@ async def until_status(node: NodeRig, condition: Callable[[dict[str, Any]], bool
     """Until `status` says so of the configuration; it has no event of its own to wait for."""
     async with asyncio.timeout(PATIENCE_S):
         while not condition((await node.status())["configuration"]):
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
 
 
 async def test_wrong_file_at_sighup_leaves_the_old_one_and_status_shows_why(node: NodeRig) -> None:
@@ -149,7 +149,7 @@ async def test_gateway_and_node_tree_that_die_keep_what_was_changed(node: NodeRi
     # A tree that is started anew begins with the configuration of the node's start; config tells what has changed since.
     async with asyncio.timeout(PATIENCE_S):
         while not await api.serves("garden.local"):
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
 
 
 async def test_host_that_is_added_by_api_is_served_at_once_and_after_a_restart(node: NodeRig) -> None:

@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from majula.api.cli.main import main
 from majula.election import operations as election
 from majula.testing import Node
+from tests.patience import POLL_S
 
 from .node_rig import REPOSITORY
 from .terminal import MAJULA
@@ -159,7 +160,7 @@ async def test_job_that_ends_with_0_while_join_is_paused_beyond_its_duty_is_no_s
     process.stdin.write(b"\n")
     async with (await node.connect()).election("paused", base_overtime_ms=1_000):
         while parent.status() != psutil.STATUS_ZOMBIE:  # only the paused process is told
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
         process.send_signal(signal.SIGCONT)
         assert await end_of(process) == (1, "the command has ended with exit code 0, but perhaps after its duty")
 

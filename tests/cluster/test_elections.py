@@ -11,7 +11,7 @@ from majula.testing.processes import send
 from tests.cluster.mesh_rig import PATIENT, TRIANGLE, MeshRig
 from tests.cluster.node_rig import record_recovery
 from tests.cluster.test_raft import NAMES, group
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -42,7 +42,7 @@ async def next_token(client, name, **options):
 
 async def until_states(client, name, states):
     while [line.state for line in (await client.elections()).candidates if line.group == name] != states:
-        await asyncio.sleep(0.02)
+        await asyncio.sleep(POLL_S)
 
 
 @pytest.mark.parametrize(("backed_by", "overtime_ms"), [("orders", 5_000), ("", HOUR_MS)])

@@ -10,7 +10,7 @@ import pytest
 import majula
 from majula.testing import Node
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 STEP = 50
 
@@ -43,7 +43,7 @@ class Producers:
             while len(self.confirmed) < goal:
                 for task in self._tasks:
                     assert not task.done(), task.exception()
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
 
     async def _produce(self):
         while not self._is_ending:

@@ -15,7 +15,7 @@ from majula.kcp.segments import HEADER, PUSH, UNKNOWN, control
 from tests.cluster.mesh_load import Stream
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.node_rig import free_ports, record_recovery
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -86,7 +86,7 @@ async def messages(mesh, *, is_dialed_again):
 async def until_link(client, condition):
     async with asyncio.timeout(PATIENCE_S):
         while not (found := list(filter(condition, await client.links()))):
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
     return found[0]
 
 

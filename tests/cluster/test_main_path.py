@@ -14,6 +14,7 @@ import majula
 from majula.raft.operations import LIST, GroupsRequest
 from majula.testing.processes import free_ports
 from tests.cluster.mesh_rig import PATIENT, MeshRig
+from tests.patience import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -96,7 +97,7 @@ async def test_file_is_uploaded_to_the_other_node(near: majula.Client, far: maju
 async def test_value_put_into_a_raft_group_is_read_at_the_other_node(near: majula.Client, far: majula.Client) -> None:
     for client in (near, far):
         while not any(group.leader for group in (await client.ask(LIST, GroupsRequest())).groups):
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
     await near.raft("orders").put("nuts", near.node_id)
     assert (await far.raft("orders").get("nuts")).value == near.node_id
 
@@ -110,7 +111,7 @@ async def test_candidate_of_the_other_node_takes_over_when_the_holder_leaves(nea
     async with near.election(f"door-{near.node_id}", base_overtime_ms=HOUR_MS) as first:
         second = asyncio.create_task(take_over())
         while len((await near.elections()).candidates) < 2:
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
         assert not second.done()
     assert await second > first.token
 

@@ -20,6 +20,7 @@ from majula import errors
 from majula.testing import Mesh, Node
 from majula.testing.processes import free_ports, send
 from tests.nats_servers import NatsServers
+from tests.patience import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -48,7 +49,7 @@ async def until(client, is_reached):
             with suppress(errors.Unavailable, errors.NotFound, errors.ConnectionLost, errors.DeadlineExceeded):
                 if is_reached(shown := await client.nats()):
                     return shown
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
 
 
 async def on_duty(client):
@@ -323,7 +324,7 @@ async def test_topics_flow_again_in_order_after_each_fault(tmp_path):
                         with suppress(errors.MajulaError):
                             if (shown := await client.nats()).on_duty:
                                 return mesh.nodes[name], next(one for one in servers if one.url == shown.server)
-                    await asyncio.sleep(0.02)
+                    await asyncio.sleep(POLL_S)
 
             publishing = asyncio.create_task(publish())
             await flows()

@@ -20,6 +20,7 @@ from majula.errors import MajulaError
 from tests.cluster.node_clients import GUARD_S, Load, running_node
 from tests.cluster.node_rig import record_recovery
 from tests.crashes import provokes
+from tests.patience import POLL_S
 
 
 def starve(pid: int) -> None:
@@ -58,4 +59,4 @@ async def feed(client: majula.Client) -> None:
                 await client.subscribe(f"hungry.{number}.{'x' * 200}")
                 await client.publish(f"hungry.{number % 50}", os.urandom(200_000), retain=True, ack=True)
         except (MajulaError, TimeoutError):
-            await asyncio.sleep(0.01)  # who answers has just died
+            await asyncio.sleep(POLL_S)  # who answers has just died

@@ -18,7 +18,7 @@ from majula.raft import operations as raft
 from majula.testing.processes import send
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.node_rig import record_recovery
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -56,7 +56,7 @@ async def listed(client: majula.Client, condition: Callable[[raft.GroupLine], bo
             for line in (await client.ask(raft.LIST, raft.GroupsRequest())).groups:
                 if line.group == "orders" and condition(line):
                     return line
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
 
 
 async def leader(client: majula.Client, *, but: str = "") -> str:

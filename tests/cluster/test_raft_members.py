@@ -18,7 +18,7 @@ from majula.raft import operations as raft
 from majula.raft.store import FILE
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.test_raft import NAMES, TRIANGLE, get, group, leader, put
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -48,7 +48,7 @@ class World:
                 else:
                     if condition(found):
                         return found
-                await asyncio.sleep(0.02)
+                await asyncio.sleep(POLL_S)
 
     async def follower(self, client: majula.Client) -> str:
         """A node whose member does not lead."""

@@ -16,6 +16,7 @@ from tests.cluster.node_clients import GUARD_S, Clients, Load, running_node
 from tests.cluster.node_rig import NodeRig, descendants, is_alive, record_recovery
 from tests.cluster.test_config_reload import Api
 from tests.crashes import provokes
+from tests.patience import POLL_S
 from tests.small_disk import fill, mounted
 
 
@@ -32,7 +33,7 @@ async def test_exception_in_the_runner_ends_the_node_with_70_and_its_reason(
         assert "RuntimeError: told to fail" in node.errors[-1]
         async with asyncio.timeout(GUARD_S):
             while any(map(is_alive, tree)):
-                await asyncio.sleep(0.005)  # they are not ours to wait for
+                await asyncio.sleep(POLL_S)  # they are not ours to wait for
 
 
 async def test_node_on_a_full_disk_serves_and_refuses_only_what_needs_disk(
@@ -83,7 +84,7 @@ async def test_node_whose_log_goes_to_a_full_disk_serves_all_the_same(tmp_path: 
             os.kill(router := await node.pid("router"), signal.SIGKILL)
             async with asyncio.timeout(GUARD_S):
                 while (await node.roles())["router"]["pid"] in (0, router):
-                    await asyncio.sleep(0.005)  # its log is full: nobody tells us
+                    await asyncio.sleep(POLL_S)  # its log is full: nobody tells us
             record_recovery("logger", "disk full", time.monotonic() - began, request.node.nodeid)
             assert await node.ask_gateway() == await node.pid(f"gateway:{node.ports[0]}")
             assert (disk / "log").read_bytes() == b""

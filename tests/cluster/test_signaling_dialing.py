@@ -8,7 +8,7 @@ import pytest_asyncio
 
 from majula.errors import DeadlineExceeded, NoSuchNode
 from tests.cluster.signaling_rig import SignalingRig
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -35,7 +35,7 @@ async def until_one_direct_link(a, b):
                 with suppress(NoSuchNode, DeadlineExceeded):  # the route follows the link
                     await a.ping("b", wait_s=0.5)
                     return found[0][0], found[1][0]
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
 
 
 @pytest.mark.parametrize("name", "ab")
@@ -56,7 +56,7 @@ async def test_nodes_that_dial_at_once_keep_one_connection(nodes):
     await server.pause("signaling")  # it holds both attempts back
     await a.disconnect_link("b")
     while any(line.state == "up" for client_lines in (await a.links(), await b.links()) for line in client_lines):
-        await asyncio.sleep(0.02)
+        await asyncio.sleep(POLL_S)
     await asyncio.gather(a.connect_to_node("b"), b.connect_to_node("a"), server.resume("signaling"))
     ours, theirs = await until_one_direct_link(a, b)
     assert ours.is_dialed != theirs.is_dialed

@@ -23,7 +23,7 @@ from tests.cluster.faulty_node import MODULE, REASON, order_fault
 from tests.cluster.node_rig import descendants, is_alive
 from tests.cluster.test_compact import when_led
 from tests.crashes import provokes
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -135,7 +135,7 @@ async def test_killed_watchdog_takes_its_process_along_even_if_that_is_stopped()
         node.process.kill()
         async with asyncio.timeout(PATIENCE_S):
             while is_alive(pid):
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
 
 
 async def test_role_that_blocks_the_loop_is_named_with_the_place():
@@ -202,7 +202,7 @@ async def test_role_that_ends_the_process_again_and_again_goes_into_quarantine_a
         await node.until_said("child.quarantined", "tunnel")
         async with asyncio.timeout(PATIENCE_S):
             while (status := await node.status())["state"] != "degraded":  # the roles behind it start now
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
         assert "tunnel" in status["problem"]
         assert (await node.roles())["tunnel"]["deaths"][0]["reason"].startswith(reason)
         client = await node.connect()

@@ -14,7 +14,7 @@ from majula.election.operations import ElectionJoinRequest, ElectionStatusReques
 from tests.cluster.findings_rig import eventually
 from tests.cluster.node_rig import NodeRig, free_ports
 from tests.cluster.sleep_rig import SYSTEMS, Clocks, Nat, asleep
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.parametrize("system", SYSTEMS)]
 
@@ -81,7 +81,7 @@ async def test_key_with_a_ttl_expires(scene, system):
     assert (await group.get("long")).left_s < 2_500
     async with asyncio.timeout(PATIENCE_S):
         while (await group.get("short")).revision:
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
 
 
 async def test_lease_of_a_stored_message_ends(scene, system):

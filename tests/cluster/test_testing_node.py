@@ -16,6 +16,7 @@ from majula.config import load_node_config
 from majula.errors import InvalidRequest
 from majula.testing import Node, SyncNode, free_ports
 from majula.testing.processes import descendants, is_alive
+from tests.patience import POLL_S
 
 REPOSITORY = Path(__file__).parents[2]
 
@@ -72,7 +73,7 @@ async def test_a_node_ends_with_the_program_that_has_started_it_though_that_is_k
         program.kill()
         await program.wait()
         while any(map(is_alive, processes)):  # no children of ours: nobody tells us of their end
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
 
 
 async def test_roles_are_killed_and_paused_by_name(tmp_path: Path) -> None:

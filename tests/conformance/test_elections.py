@@ -17,6 +17,7 @@ from majula.api.cli.election import _Job
 from majula.election import operations as election
 from majula.testing import Node
 from tests.conformance.seed_client import SeedClient
+from tests.patience import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -72,7 +73,7 @@ async def status_of(program, **args):
 
 async def until_state(program, group, state):
     while (stats := await status_of(program, group=group))["state"] != state:
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(POLL_S)
     return stats
 
 

@@ -25,7 +25,7 @@ from majula.errors import Conflict, DeadlineExceeded, NotFound, PermissionDenied
 from majula.wire.backup import START
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.conformance.seed_client import SeedClient
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -43,7 +43,7 @@ async def mesh(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRi
         client = await found.client("d")
         async with asyncio.timeout(PATIENCE_S):
             while not any(line.leader for line in (await client.raft_groups()).groups):
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
             with pytest.raises(NotFound):  # the node waits for a moment before it calls a group unknown
                 while True:
                     with suppress(Unavailable):
@@ -388,7 +388,7 @@ async def test_bounded_wait_gets_a_lock_that_is_released_meanwhile(mesh: MeshRig
             waiting = client.raft("orders").lock("soon", wait_s=1_000, **HOUR)
             getting = asyncio.create_task(waiting.__aenter__())
             while sum(line.group == first.group for line in (await client.elections()).candidates) < 2:
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
         assert (await getting).token > first.token
         await waiting.__aexit__(None, None, None)
 
@@ -452,16 +452,16 @@ async def test_node_joins_as_a_learner_and_leaves_again(
     client = await mesh.client("d")
     async with asyncio.timeout(PATIENCE_S):
         while (await client.raft_groups()).groups[0].learners != ("d",):
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
         while (await group.status(node="d")).at < written.revision:
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
     assert (await group.status(node="d")).state == "learner"
     assert (await group.get("learned", local=True)).value == 1
     program.send("LEAVE_RAFT_LEARNER", args={"group": "orders"}, id=9)
     await program.expect("ACK", id=9)
     async with asyncio.timeout(PATIENCE_S):
         while (await client.raft_groups()).groups[0].learners:
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
     assert (await group.get("learned")).value == 1
 
 

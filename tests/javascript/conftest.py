@@ -22,7 +22,7 @@ from majula.errors import NotFound, NotNow, ProviderLost
 from majula.testing import Node, free_ports
 from tests.browser.conftest import browser  # noqa: F401  # a fixture
 from tests.javascript.runtimes import HERE, Scripts, new_node_js, old_node_js, open_tab, start_node_js
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 shared = pytest_asyncio.fixture(scope="package", loop_scope="package")
 per_test = pytest_asyncio.fixture(loop_scope="package")
@@ -86,7 +86,7 @@ async def until_linked(near, far):
     for here, there in (near, far), (far, near):
         async with majula.connect(here.address()) as client, asyncio.timeout(PATIENCE_S):
             while not await _answers(client, there.node_id):
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
 
 
 async def _answers(client, node):

@@ -7,7 +7,7 @@ import pytest
 from majula.config import operations as config
 from tests.javascript.conftest import per_test, shared, until_linked
 from tests.javascript.runtimes import runs_in
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -72,7 +72,7 @@ async def jobs(py):
 async def until_stored(store):
     async with asyncio.timeout(PATIENCE_S):
         while not (messages := await store.peek()):
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
     return messages
 
 

@@ -10,7 +10,7 @@ from tests.cluster.node_rig import NodeRig
 from tests.cluster.signaling_rig import SignalingRig, until_way
 from tests.netns.needs import missing
 from tests.netns.space import Space
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 PUBLIC = """
 public: {address: 10.28.0.2}
@@ -78,7 +78,7 @@ async def linked_by_ipv6(folder, more):
 async def until_next_hop(client, node, next_hop):
     async with asyncio.timeout(PATIENCE_S):
         while (node, next_hop) not in [(route.destination, route.next_hop) for route in await client.routes()]:
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
 
 
 async def test_traffic_gets_a_direct_link_and_takes_the_channels_while_that_is_relayed(tmp_path):

@@ -12,7 +12,7 @@ from itertools import combinations_with_replacement, pairwise
 from majula.errors import DeadlineExceeded, NoSuchNode
 from tests.cluster.signaling_rig import SignalingRig
 from tests.netns.nat import ADDRESSES, BLOCKED, KINDS
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 PAIRS = {f"{a} / {b}": ([a], [b]) for a, b in combinations_with_replacement(KINDS, 2)}
 OTHERS = {
@@ -53,7 +53,7 @@ class Traversal:
                     await self.clients[self._dialer].ping(self._dialed, wait_s=0.2)
                     return time.monotonic()
                 except (NoSuchNode, DeadlineExceeded):  # the route follows the link
-                    await asyncio.sleep(0.01)
+                    await asyncio.sleep(POLL_S)
 
     async def _direct_at(self):
         lines = await self.until(
@@ -69,7 +69,7 @@ class Traversal:
         """The lines, once this holds for both."""
         async with asyncio.timeout(PATIENCE_S):
             while not all(map(holds, lines := await self.lines())):
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
         return lines
 
     async def until_way(self, way):
@@ -165,7 +165,7 @@ class _Load:
     async def until(self, count):
         async with asyncio.timeout(PATIENCE_S):
             while min(len(self.published), len(self.private)) < count:
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
 
 
 @asynccontextmanager

@@ -14,6 +14,7 @@ import majula
 from majula.errors import MajulaError
 from majula.testing.processes import send
 from tests.cluster.node_rig import NodeRig, descendants, free_ports, is_alive
+from tests.patience import POLL_S
 
 from .calls import FUNCTION, Caller, twice
 from .messages import Messages
@@ -203,7 +204,7 @@ class Run:
             send(pid, signal.SIGCONT)
             return
         while await self._pid(role) == pid:
-            await asyncio.sleep(0.01)  # two at once may take their supervisor along: nobody has to tell us of this one
+            await asyncio.sleep(POLL_S)  # two at once may take their supervisor along: nobody has to tell us of this one
 
     async def _pid(self, role: str) -> int:
         """As soon as it has one."""
@@ -211,7 +212,7 @@ class Run:
             try:
                 return await self._node.pid(role)
             except (ValueError, MajulaError):  # between two lives
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
 
     async def _all_went_on(self, after: str) -> None:
         marks = {part: part.progress + _STEPS for part in self._parts if not isinstance(part, Configuration | Tokens)}
@@ -232,7 +233,7 @@ class Run:
             raise Violation(f"the node ended with {code}: {node.errors[-1:]}")
         until = time.monotonic() + _GONE_S
         while any(map(is_alive, tree)) and time.monotonic() < until:
-            await asyncio.sleep(0.01)  # they are not ours to wait for
+            await asyncio.sleep(POLL_S)  # they are not ours to wait for
         if left := [pid for pid in tree if is_alive(pid)]:
             raise Violation(f"processes are left: {left}")
         if sockets := sorted(path.name for path in node.run_dir.glob("*.sock")):

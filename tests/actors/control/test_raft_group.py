@@ -10,6 +10,7 @@ from majula.messages.supervision import ChildSpec
 from majula.raft import operations as raft
 from majula.raft.settings import RaftGroupSettings
 from majula.raft.splits import SPLIT, Claim
+from tests.patience import POLL_S
 
 from .rig import ControlRig
 
@@ -31,7 +32,7 @@ async def at_leader(rig, role, operation, request):
         except MajulaError as error:
             if type(error) is not MajulaError:  # `not_leader` is no code of clients, so it has no class here
                 raise
-        await asyncio.sleep(0.02)
+        await asyncio.sleep(POLL_S)
 
 
 async def test_exception_restarts_that_group_only(tmp_path):

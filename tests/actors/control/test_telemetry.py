@@ -40,7 +40,7 @@ from majula.telemetry.operations import (
     TapRequest,
 )
 from majula.telemetry.settings import TelemetrySettings
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 from .rig import GATEWAYS, ONE, PROBE, TWO, ControlRig
 
@@ -85,12 +85,12 @@ async def test_what_roles_and_the_runner_tell_stands_in_status_metrics_and_lists
     rig.say(ONE, ROLE, ClientFigures(incarnation=1, is_first=True, changed=(figure,)))
     rig.say(LINK, ROLE, Measured("b", 1, 2.5, 0.0, 0.0, 4_096, 7, 1, 2, 3, 4, 5, is_congested=True))
     while not ((status := await rig.perform(ROLE, STATUS, StatusRequest())).slow_peers and status.slow_clients):
-        pass  # each turn is a question and its answer
+        await asyncio.sleep(POLL_S)
     assert status.slow_peers == (SlowPeer("b", "east", 4_096, 5),)
     assert [slow.client for slow in status.slow_clients] == ["ann"]
     assert (status.state, status.version, status.insecure) == ("serving", "1.2", ("open",)) and status.uptime_s >= 9.0
     while len((status := await rig.perform(ROLE, STATUS, StatusRequest())).roles) < 5:
-        pass  # until the supervisor has told of its children
+        await asyncio.sleep(POLL_S)  # until the supervisor has told of its children
     assert {line.role for line in status.roles} == {"supervisor:root", ROLE, LINK, *GATEWAYS}
     page = (await rig.perform(ROLE, METRICS, MetricsRequest())).text
     assert 'majula_peer_dropped_frames_total{channel="east",peer="b"} 5' in page
@@ -104,7 +104,7 @@ async def test_when_gateways_have_died_their_clients_are_gone_and_events_are_pub
     for gateway in GATEWAYS:
         await rig.recovered(gateway, rig.kill(gateway))
     while (await rig.perform(ROLE, CLIENTS, ClientsRequest())).of:
-        pass
+        await asyncio.sleep(POLL_S)
     heard = [asyncio.create_task(rig.hears(gateway, PublishEvent, lambda told: b"after" in told.payload)) for gateway in GATEWAYS]
     while not any(task.done() for task in heard):  # told again until then: who dies takes what was on its way along
         rig.say(TWO, ROLE, event(client_id="after"))
@@ -118,7 +118,7 @@ async def test_flood_of_events_is_kept_within_bounds_and_published_at_a_bounded_
         rig.say(ONE, ROLE, event(client_id=str(number)))
     rig.say(ONE, ROLE, event("node.ready"))
     while not await events(rig, "node.ready"):
-        pass
+        await asyncio.sleep(POLL_S)
     assert len(await events(rig, "client.connected")) == 512
 
 

@@ -16,6 +16,7 @@ from majula.messages import link
 from majula.wire.frames import FrameReader, encode_frame
 from majula.wire.mesh import INTERACTIVE, RefusedLink, decode_link_header
 from tests.actors.supervision.rig import record_recovery
+from tests.patience import POLL_S
 from tests.unit.link.pair import hello
 
 from .rig import GATEWAY, LinkRig, TwoNodes, frame, free_port, settings
@@ -51,7 +52,7 @@ async def test_strangers_are_turned_away_and_harm_nobody(tmp_path: Path) -> None
         assert await b.hears_event("link.refused", reason="same_id")
         b.apply_settings(msgspec.structs.replace(server, ip_whitelist=("192.0.2.0/24",)))
         while await answer(port, garbage):
-            pass  # until the new list counts: then nobody hears a byte
+            await asyncio.sleep(POLL_S)  # until the new list counts: then nobody hears a byte
         assert await b.hears_event("link.turned_away", reason="not_listed")
         assert b.roles["link:server"].incarnation == 1
 

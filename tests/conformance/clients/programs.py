@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 
 def program(name: str) -> str:
@@ -46,7 +46,7 @@ async def until_open(port: int) -> None:
     """Wait until a server listens at this port of 127.0.0.1."""
     async with asyncio.timeout(PATIENCE_S):
         while not _is_open(port):  # another process opens it
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
 
 
 def _is_open(port: int) -> bool:
