@@ -13,6 +13,7 @@ from typing import NamedTuple
 from tests.documents.blocks import Block, blocks_of, replaced
 from tests.documents.terminal import Terminal
 from tests.named import REPOSITORY
+from tests.forks import MAJULA, write_program
 from tests.patience import PATIENCE_S
 
 _END = Block("", "", "")
@@ -35,10 +36,8 @@ def document(name: str) -> list[Block]:
 def put_commands(folder: Path) -> Path:
     """What an installation would put there, but of this source tree and for the interpreter of this test."""
     folder.mkdir(parents=True, exist_ok=True)
-    for name, module in (("python", ""), ("majula", "-m majula.api.cli.start ")):
-        command = folder / name
-        command.write_text(f'#!/bin/sh\nexec {sys.executable} {module}"$@"\n')
-        command.chmod(0o755)
+    write_program(folder / "python", [sys.executable])
+    write_program(folder / "majula", MAJULA)
     return folder
 
 

@@ -11,6 +11,7 @@ for which that matters.
 import os
 import shlex
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from tests.forks import stand_in
@@ -27,7 +28,7 @@ def variables_for_shell() -> dict[str, str]:
     return {"PATH": path}
 
 
-def write_majula(folder: Path) -> None:
-    """Put `MAJULA` into this folder as the program `majula`."""
-    (folder / "majula").write_text(f'#!/bin/sh\nexec {shlex.join(MAJULA)} "$@"\n')
-    (folder / "majula").chmod(0o755)
+def write_program(path: Path, command: Sequence[str]) -> None:
+    """Write a script that runs this command with the script's arguments."""
+    path.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+    path.chmod(0o755)

@@ -12,7 +12,7 @@ import pytest
 
 from majula.testing import Node
 from majula.testing.processes import send
-from tests.forks import stand_in, write_majula
+from tests.forks import MAJULA, stand_in, write_program
 
 REAL_STARTS = (
     # the main path, and installations
@@ -61,7 +61,7 @@ class Forks:
             return
         if self._server is None:
             self._socket.parent.mkdir()
-            write_majula(self._socket.parent)
+            write_program(self._socket.with_name("majula"), MAJULA)
             command = [sys.executable, "-m", "tests.forks.server", self._socket]
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
             # Its own session keeps Ctrl-C away: the server must live to end its forks.
