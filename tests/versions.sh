@@ -3,11 +3,25 @@
 # PYTHON: its version. RESOLUTION: see `uv pip install --help`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-command -v uv >/dev/null || { echo "needs uv: pip install uv" >&2; exit 1; }
+uv=$(PATH="$PATH:.venv/bin" command -v uv) || { echo "needs uv: make setup" >&2; exit 1; }
 environment=$(mktemp -d)
 trap 'rm -rf "$environment"' EXIT
-uv venv --quiet --python "$PYTHON" "$environment"
-uv pip install --quiet --python "$environment/bin/python" --resolution "$RESOLUTION" -e '.[test]'
+"$uv" venv --quiet --python "$PYTHON" "$environment"
+"$uv" pip install --quiet --python "$environment/bin/python" --resolution "$RESOLUTION" -e '.[test]'
+if [ "$RESOLUTION" = lowest-direct ]; then
+    # An extra that needs a newer version would leave the lowest one untested, without a word.
+    "$environment/bin/python" - <<'PYTHON'
+from importlib.metadata import requires, version
+from packaging.requirements import Requirement
+from packaging.version import Version
+
+for required in map(Requirement, requires("majula")):
+    if not required.marker or required.marker.evaluate({"extra": ""}):
+        (lowest,) = (bound.version for bound in required.specifier if bound.operator == ">=")
+        if Version(version(required.name)) != Version(lowest):
+            raise SystemExit(f"{required.name} {version(required.name)} is installed, but pyproject.toml allows {lowest}")
+PYTHON
+fi
 "$environment/bin/majula" demo
 "$environment/bin/python" -m pytest
 "$environment/bin/python" -m pytest -n0 -m long tests/installed/test_packages.py -k fresh_environment

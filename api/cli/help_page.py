@@ -62,7 +62,9 @@ def option_row(option: click.Option, context: click.Context) -> tuple[str, str]:
         sentences.append(f"Default: {declared.strip('()').removesuffix('.0')}.")
     if option.required:
         sentences.append("Required.")
-    return option.get_help_spec(context), " ".join(sentences)
+    record = option.get_help_record(context)
+    assert record is not None, "a hidden option has no row"
+    return record[0], " ".join(sentences)
 
 
 def _write_options(context: click.Context, formatter: click.HelpFormatter, heading: str, options: list[click.Option]) -> None:

@@ -11,7 +11,7 @@ _UNITS = ("SECONDS", "MILLISECONDS", "BYTES")
 """An error names such a `metavar`: a user who typed `500ms` would otherwise try `500`, and wait 500 seconds."""
 
 
-class Bounded(click.ParamType[float, Any]):
+class Bounded(click.ParamType):  # type: ignore[type-arg]  # not generic in click 8.2
     """A number from `least` to `most`, both included. None: there is no such bound."""
 
     _read: Callable[[Any], float]

@@ -228,7 +228,7 @@ def _pair(word: str) -> tuple[str, str]:
     return name, value
 
 
-class Size(click.ParamType[int, Any]):
+class Size(click.ParamType):  # type: ignore[type-arg]  # not generic in click 8.2
     """`65536`, `64KiB`, `1.5 GB` as bytes, by the rules of the node's file."""
 
     name = "size"
@@ -242,7 +242,7 @@ class Size(click.ParamType[int, Any]):
             self.fail(str(error), param, ctx)
 
 
-class Duration(click.ParamType[float, Any]):
+class Duration(click.ParamType):  # type: ignore[type-arg]  # not generic in click 8.2
     """`90`, `500ms`, `15m`, `1h30m`, `30d`, `2w` as seconds, by the rules of the node's file.
 
     Args:

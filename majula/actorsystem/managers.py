@@ -219,6 +219,7 @@ def _run_typed_actor(cls: type[MajulaActor], prepared: ThespianEndpoint, parent:
 
 def run_logger(admin: ActorAddress, prepared: ThespianEndpoint, log_definitions: object) -> None:
     """The main function of the logger's process."""
+    set_title("logger")  # without it, log lines of this process would name the admin
     startupASLogger(admin, prepared, log_definitions, UnixTransport, None)
 
 

@@ -10,7 +10,9 @@ from majula.system.process import trim_memory
 try:
     import setproctitle
 except ImportError:
-    setproctitle = None  # type: ignore[assignment]  # an optional dependency, absent
+    setproctitle = None  # type: ignore[assignment]  # Windows does not get it
+
+_title = ""
 
 
 class EndedBadly(Exception):
@@ -22,9 +24,16 @@ class Dropped(Exception):
 
 
 def set_title(title: str) -> None:
-    """Set the title that `ps` shows, if setproctitle is installed."""
+    """Set the title of this process. `ps` shows it if setproctitle is installed."""
+    global _title  # noqa: PLW0603 - a process has one title
+    _title = title
     if setproctitle is not None:
         setproctitle.setproctitle(title)
+
+
+def own_title() -> str:
+    """The last title that `set_title` has set in this process, or before its fork; else empty."""
+    return _title
 
 
 def describe(error: BaseException) -> str:

@@ -14,9 +14,8 @@ import time
 import traceback
 from collections.abc import Callable
 
-from setproctitle import getproctitle
-
 from majula import roles
+from majula.actorsystem.process import own_title
 from majula.system.process import LogDescriptor
 from majula.telemetry.events import Level
 from majula.telemetry.lines import Format, LineLimit, is_event_name, render
@@ -154,7 +153,7 @@ _OWN_FIELDS = {*vars(logging.makeLogRecord({})), "message", "asctime", "taskName
 
 def own_role(node: str) -> str:
     """The role of this process, from its title `majula NODE ROLE`, which the process of an actor sets at its start."""
-    title = getproctitle()
+    title = own_title()
     if not title.startswith("majula "):
         return roles.RUNNER
     title = title.removeprefix("majula ")

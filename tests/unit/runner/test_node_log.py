@@ -193,6 +193,19 @@ warnings.warn("old ways")
     assert "ValueError: in a finalizer" in first["traceback"] and "old ways" in second["reason"]
 
 
+def test_process_knows_its_role_without_setproctitle() -> None:
+    program = """
+import sys
+sys.modules["setproctitle"] = None
+from majula.actorsystem.process import set_title
+from majula.runner.node_log import own_role
+print(own_role("n1"))
+set_title("majula n1 router")
+print(own_role("n1"))
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["runner", "router"]
+
+
 def test_log_goes_to_a_socket_too_and_does_not_wait_for_its_reader() -> None:
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
     with ours, theirs:
