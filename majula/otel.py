@@ -1,4 +1,4 @@
-"""OpenTelemetry's spans and durations: `majula.connect(middleware=[majula.otel.Telemetry()])`. It needs `majula[otel]`.
+"""OpenTelemetry's spans and durations: `majula.connect(middleware=[majula.otel.Telemetry()])`. It needs the extra `otel`.
 
 Names and attributes follow the semantic conventions for RPC and messaging.
 """
@@ -12,11 +12,12 @@ from contextlib import contextmanager
 
 from majula.api.sdk.middleware import Step
 from majula.errors import MajulaError, NoProvider
+from majula.system.extras import advice_to_install
 
 try:
     from opentelemetry import context, metrics, propagate, trace
 except ModuleNotFoundError as missing:
-    raise ModuleNotFoundError("majula.otel needs OpenTelemetry: pip install 'majula[otel]'", name=missing.name) from missing
+    raise ModuleNotFoundError(f"majula.otel needs the extra `otel`: {advice_to_install('otel')}", name=missing.name) from missing
 
 __all__ = ["Telemetry"]
 

@@ -27,6 +27,7 @@ nav:
   - README.md
   - Start:
       - docs/tutorial/README.md
+      - docs/guides/install.md
       - docs/guides/machines.md
       - docs/guides/cli.md
       - docs/guides/console.md

@@ -1,4 +1,4 @@
-"""Keep a connection to NATS. This module can be imported without `majula[nats]`.
+"""Keep a connection to NATS. This module can be imported without the extra `nats`.
 
 Each connection has a new client of nats-py. Its own reconnection would send what it had buffered, so a call could run long
 after its caller had given up.
@@ -22,14 +22,13 @@ from typing import TYPE_CHECKING, Any
 from majula.api.tls import verifying_context
 from majula.errors import TooLarge, Unavailable
 from majula.nats.settings import NatsSettings
+from majula.system.extras import advice_to_install
 from majula.wire.saved_text import decode_saved
 
 if TYPE_CHECKING:
     from nats.aio.client import Client
 
     from majula.actors.io.nats_client import SingleUseClient
-
-MISSING_EXTRA = "NATS needs the extra `nats`: run pip install 'majula[nats]', and restart the node"
 
 NATS_PY = "2.17"
 """The minor version whose private methods `nats_client` overrides. With another one, messages could be lost without a word."""
@@ -218,15 +217,18 @@ def check_size(client: Client, data: bytes, headers: Mapping[str, str] | None) -
 
 
 def _problem_of_packages(given: NatsSettings) -> str:
+    missing = _missing_package(given)
+    return f"NATS needs {missing}: {advice_to_install('nats')}, and restart the node" if missing else ""
+
+
+def _missing_package(given: NatsSettings) -> str:
     if find_spec("nats") is None or (given.credentials_file and find_spec("nkeys") is None):
-        return MISSING_EXTRA
+        return "the extra `nats`"
     try:
         version = metadata.version("nats-py")
     except metadata.PackageNotFoundError:  # other distributions have a package `nats` too
-        return MISSING_EXTRA
-    if version.startswith(f"{NATS_PY}."):
-        return ""
-    return f"NATS needs nats-py {NATS_PY}, not {version}: run pip install 'nats-py=={NATS_PY}.*', and restart the node"
+        return "the extra `nats`"
+    return "" if version.startswith(f"{NATS_PY}.") else f"nats-py {NATS_PY}, not {version}"
 
 
 def _credentials(path: str) -> Any:

@@ -1,4 +1,4 @@
-"""The client of nats-py for one connection, with some of its faults mended. Importing this module needs `majula[nats]`."""
+"""The client of nats-py for one connection, with some of its faults mended. Importing this module needs the extra `nats`."""
 
 from __future__ import annotations
 

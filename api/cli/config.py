@@ -47,7 +47,7 @@ def check(file: Path, as_json: bool) -> NoReturn:
 
 
 @config.command()
-@click.argument("kind", type=click.Choice(["node", "signaling"]), default="node")
+@click.argument("kind", type=click.Choice(["node", "signaling"]), default="node", metavar="[node|signaling]")
 def template(kind: str) -> NoReturn:
     """Print a configuration file with every key and its default. Comments explain the keys."""
     run_runner("template", kind)

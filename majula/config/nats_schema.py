@@ -12,7 +12,7 @@ _Patterns = tuple[Annotated[str, meta("", "pattern")], ...]
 
 
 class Nats(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename={"exports": "export", "imports": "import"}):
-    """The NATS servers of the bridge and of stores with `engine: nats`. It needs `majula[nats]`."""
+    """The NATS servers of the bridge and of stores with `engine: nats`. It needs the extra `nats`."""
 
     servers: Annotated[
         tuple[Annotated[str, meta("", "nats_url")], ...],

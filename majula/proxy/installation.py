@@ -6,6 +6,8 @@ import importlib.util
 import shutil
 from typing import Final
 
+from majula.system.extras import advice_to_install
+
 NO_NGINX: Final = (
     "there is no nginx on this machine: install the package nginx-light, or nginx. If that starts an nginx of its own, as on"
     " Debian: `sudo systemctl disable --now nginx`"
@@ -21,7 +23,11 @@ def find_obstacle() -> str:
     """Why this installation can order no certificate; empty: it can."""
     importlib.invalidate_caches()  # the library may have been installed since the last look
     if importlib.util.find_spec("acme") is None:
-        return "automatic HTTPS needs certbot's library: pip install 'majula[acme]'"
+        import cryptography  # noqa: PLC0415 - a node without channels does not load it
+
+        # The newest pyOpenSSL would otherwise replace the library that this node has loaded.
+        pinned = f"cryptography=={cryptography.__version__}"
+        return f"automatic HTTPS needs the extra `acme`: {advice_to_install('acme', pinned)}"
     return ""
 
 

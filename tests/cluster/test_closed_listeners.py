@@ -277,11 +277,11 @@ async def test_enable_names_all_that_is_missing_and_ports_stay_closed_until_ngin
     with occupy(stage, http), occupy(stage, https):
         code, _, errors = await run_majula(*enable)
     assert code != 0 and all(
-        words in errors for words in (f"{http}, 127.0.0.1:{https}: address in use", "no nginx", "majula[acme]")
+        words in errors for words in (f"{http}, 127.0.0.1:{https}: address in use", "no nginx", "extra `acme`")
     )
 
     code, _, errors = await run_majula(*enable)
-    assert code != 0 and all(words in errors for words in ("settings are stored", "no nginx", "majula[acme]"))
+    assert code != 0 and all(words in errors for words in ("settings are stored", "no nginx", "extra `acme`"))
     assert ["no nginx" in text for text in (await closed_of(node)).values()] == [True, True]
     assert is_refused(http) and is_refused(https)
 

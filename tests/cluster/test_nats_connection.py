@@ -41,7 +41,7 @@ async def attempted(url, **settings):
 async def test_missing_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "nats", None)
     async with attempted("nats://127.0.0.1:1") as connection:
-        with pytest.raises(Unavailable, match=r"majula\[nats\]"):
+        with pytest.raises(Unavailable, match=r"the extra `nats`: run `.* install .*nats-py"):
             connection.client()
 
 
@@ -49,7 +49,7 @@ async def test_missing_extra_is_named(monkeypatch):
 async def test_another_minor_version_of_nats_py_is_named_and_not_used(monkeypatch, tmp_path, version):
     monkeypatch.setattr(metadata, "version", lambda _: version)
     async with attempted(NatsServers(tmp_path).urls[0]) as connection:
-        assert f"needs nats-py {NATS_PY}, not {version}: run pip install" in connection.problem
+        assert f"needs nats-py {NATS_PY}, not {version}: run `" in connection.problem
 
 
 def test_every_extra_caps_nats_py_at_that_minor_version():

@@ -18,7 +18,8 @@ from majula.identity.renewal import renew_request
 from majula.proxy.installation import find_nginx
 from tests.netns.machines import Machine, open_machines
 from tests.netns.needs import missing
-from tests.netns.test_machines import Reader, until_listed
+from tests.netns.test_machines import SSHD, Reader, until_listed
+from tests.netns.test_narrow_networks import serve_ssh
 from tests.patience import PATIENCE_S
 
 HOST = "photos.example.org"
@@ -30,6 +31,8 @@ def machines() -> Iterator[dict[str, Machine]]:
         pytest.skip(reason)
     if not find_nginx():
         pytest.skip("needs nginx")
+    if not SSHD.exists():
+        pytest.skip("needs sshd (Debian: openssh-server)")
     with open_machines(("home", "laptop", "spare"), servers=("vps", "vps2")) as made:
         yield made
 
@@ -48,6 +51,23 @@ def renewal(machine: Machine, name: str) -> str:
     request = msgspec.json.encode(renew_request(name, keys, key_of(load_certificates(data_dir)[1]), secrets.token_bytes(32)))
     url = f"http://vps.example.org:18443/majula/v1{RENEW.path}"
     return machine.run(f"curl -s -H 'Content-Type: application/json' -d '{request.decode()}' {url}")
+
+
+def back_up_over_ssh(reader: Reader, vps: Machine, home: Machine) -> None:
+    """The guide's line needs no PATH at the server. If it fails, it says so by its exit code, and keeps the last archive."""
+    serve_ssh(vps, home)
+    vps.run('mkdir -p .local/bin && ln -s "$(command -v majula)" .local/bin/')
+    (line,) = reader.follow("Back up from another machine")
+    archive = home.path("vps.tar")
+    whole = archive.read_bytes()
+    assert archive.stat().st_mode & 0o777 == 0o600
+
+    vps.run("rm .local/bin/majula")
+    assert "not found" in home.run(line, succeeds=False)
+    for script in ("cat vps.tar; exit 66", "echo Welcome; cat vps.tar"):  # a part is missing; the login shell prints a line
+        vps.run(f"echo '{script}' >.local/bin/majula && chmod +x .local/bin/majula")
+        home.run(line, succeeds=False)
+    assert archive.read_bytes() == whole
 
 
 def test_destroyed_server_returns_at_a_new_address_with_its_site_and_no_command_at_a_member(machines: dict[str, Machine]) -> None:
@@ -73,7 +93,8 @@ def test_destroyed_server_returns_at_a_new_address_with_its_site_and_no_command_
     for_laptop = invite("laptop")
 
     reader.follow("Back up")
-    shutil.copy(vps.path("vps.tar"), new.path("vps.tar"))
+    back_up_over_ssh(reader, vps, home)
+    shutil.copy(home.path("vps.tar"), new.path("vps.tar"))
     shutil.chown(new.path("vps.tar"), new.path("").stat().st_uid)
     join(laptop, for_laptop)
     vps.run("majula nodes remove spare")

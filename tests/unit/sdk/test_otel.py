@@ -97,4 +97,4 @@ async def test_without_a_configured_provider_calls_work_and_carry_no_headers(cli
 def test_without_the_package_the_error_names_the_extra():
     code = "import sys; sys.modules['opentelemetry'] = None; import majula; majula.connect; print('loaded'); majula.otel"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
-    assert done.stdout == "loaded\n" and "pip install 'majula[otel]'" in done.stderr
+    assert done.stdout == "loaded\n" and "the extra `otel`: run `" in done.stderr and "opentelemetry-api" in done.stderr
