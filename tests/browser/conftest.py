@@ -7,11 +7,14 @@ import shutil
 import pytest
 import pytest_asyncio
 
+# The first is the same engine without the browser's own windows, which cost more than our pages.
+_CHROMIUMS = ("chromium-headless-shell", "chromium", "chromium-browser")
+
 
 @pytest_asyncio.fixture(scope="package", loop_scope="package")
 async def browser():
     """Playwright is imported here: other tests are not to wait for it when they are collected."""
-    chromium = shutil.which("chromium") or shutil.which("chromium-browser") or pytest.skip("pages need Debian's chromium")
+    chromium = next(filter(None, map(shutil.which, _CHROMIUMS)), None) or pytest.skip("pages need Debian's chromium")
     playwright = pytest.importorskip("playwright.async_api", reason="pages need playwright")
     async with playwright.async_playwright() as tool:
         started = await tool.chromium.launch(executable_path=chromium)
