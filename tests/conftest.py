@@ -17,6 +17,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from majula.testing import node
+from tests.compact import CompactNodes
 from tests.crashes import STATE_LOG, CrashCheck, unwatch_log, watch_log
 from tests.forks.plugin import Forks
 from tests.node_starts import NodeStarts
@@ -63,6 +64,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(CrashCheck())
     config.pluginmanager.register(Workers())
     config.pluginmanager.register(NodeStarts())
+    config.pluginmanager.register(CompactNodes())
     if sys.platform == "linux":
         config.pluginmanager.register(Forks(_ROOT / "forks"))
     else:

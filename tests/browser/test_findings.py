@@ -15,7 +15,7 @@ from majula.findings import Finding
 from majula.testing import Node
 from tests.browser.shown import Console
 
-pytestmark = pytest.mark.asyncio(loop_scope="package")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="package")]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 REFUSAL = {"code": "permission_denied", "error": "not allowed", "detail": {"scope": "file:*"}}

@@ -16,7 +16,7 @@ from majula.testing import free_ports
 from tests.browser.shown import Console
 from tests.cluster.test_removal import Machines, join, until_reached
 
-pytestmark = pytest.mark.asyncio(loop_scope="package")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="package")]
 
 AUTHORITY = {"auth": "authority"}
 GREEN = """() => {

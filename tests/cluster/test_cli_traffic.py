@@ -19,6 +19,8 @@ from .node_rig import REPOSITORY
 from .shared_node import until_deserted
 from .terminal import MAJULA, Terminal
 
+pytestmark = pytest.mark.compact
+
 
 @pytest.fixture(scope="module")
 def shell() -> Iterator[Terminal]:

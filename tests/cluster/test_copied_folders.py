@@ -17,7 +17,7 @@ from majula.api.cli.main import main
 from majula.errors import Conflict, Incomplete
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 
 @pytest.fixture(scope="module")

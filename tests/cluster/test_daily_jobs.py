@@ -18,7 +18,7 @@ from tests.cluster.mesh_rig import PATIENT
 from tests.forks import MAJULA
 from tests.patience import PATIENCE_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

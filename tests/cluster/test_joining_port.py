@@ -15,7 +15,7 @@ from majula.identity.keys import NodeKeys
 from majula.identity.operations import INVITE, JOIN, RENEW, JoinAnswer
 from tests.cluster.node_rig import NodeRig, free_ports
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 HOST = "127.0.28.1"  # of these tests alone, so that the next port is free too
 

@@ -19,7 +19,7 @@ from tests.cluster.node_rig import NodeRig, free_ports, read_files
 from tests.cluster.stranger import Stranger, greet
 from tests.cluster.terminal import run_majula
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 _DAY_S = 86_400
 

@@ -18,7 +18,11 @@ from majula.proxy.operations import CONFIG, MAP, REMOVE, MappedPath, ProxyRemove
 from majula.tunnel.operations import EXPOSE, ExposeRequest
 from tests.cluster.proxy_rig import ProxyRig, Service, until
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
+pytestmark = [
+    pytest.mark.compact,
+    pytest.mark.asyncio(loop_scope="module"),
+    pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx"),
+]
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 

@@ -26,7 +26,7 @@ from tests.cluster.test_raft import listed
 from tests.cluster.test_raft_changes import TRUSTING, LastingMesh, linked
 from tests.patience import PATIENCE_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 COMPACT = "processes: compact"
 

@@ -20,7 +20,7 @@ from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.test_raft import NAMES, TRIANGLE, get, group, leader, put
 from tests.patience import PATIENCE_S, POLL_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 PIECE = 1 << 20
 """A value. The log keeps 64 MiB of them."""

@@ -19,6 +19,8 @@ from tests.cluster.terminal import run_majula
 from tests.cluster.test_raft import NAMES, TRIANGLE, get, group, leader, put
 from tests.patience import PATIENCE_S
 
+pytestmark = pytest.mark.compact
+
 
 async def run(*words: object) -> None:
     """A command, which must succeed."""

@@ -24,6 +24,8 @@ from majula.transfer.operations import START, TransferStartRequest
 from tests.cluster.test_raft import listed
 from tests.patience import PATIENCE_S
 
+pytestmark = pytest.mark.compact
+
 
 class Machines:
     """Each listens, dials the given nodes, and is stopped at the end."""

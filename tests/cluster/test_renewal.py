@@ -9,12 +9,16 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from majula.datadir import store_file
 from majula.identity.certificate import issue, read_certificate
 from majula.identity.files import REGISTER, init_authority, load_certificates, load_keys, store_certificates
 from majula.testing import Node
 from tests.cluster.node_rig import free_ports
 from tests.cluster.terminal import run_majula
+
+pytestmark = pytest.mark.compact
 
 DAY_S = 86_400
 RENEWED = "node.certificate_renewed"

@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 import shutil
 
+import pytest
+
 from majula.datadir import store_file
 from majula.election import operations as election
 from majula.testing import Mesh
+
+pytestmark = pytest.mark.compact
 
 FAR_AHEAD = 1 << 42
 """An epoch beside which today's clock is behind."""

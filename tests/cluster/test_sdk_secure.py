@@ -18,7 +18,7 @@ from majula.errors import PermissionDenied, Unauthorized
 from tests.cluster.node_clients import GUARD_S
 from tests.cluster.node_rig import NodeRig, free_ports
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 WAYS = ("native", "websocket", "json", "http")
 

@@ -14,6 +14,8 @@ from tests.cluster.node_rig import free_ports
 from tests.cluster.proxy_rig import Service
 from tests.cluster.terminal import run_majula
 
+pytestmark = pytest.mark.compact
+
 
 @needs_pebble
 async def test_service_is_published_in_three_commands_and_ends_with_its_grant(tmp_path):

@@ -17,6 +17,8 @@ from majula.wire.sizes import STORE_ENVELOPE_BYTES
 from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S
 
+pytestmark = pytest.mark.compact
+
 ENGINES = ("sqlite", "nats")
 STORES = {
     "order": {},

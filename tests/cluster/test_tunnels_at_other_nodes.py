@@ -12,7 +12,7 @@ from majula.errors import PermissionDenied
 from majula.testing import Mesh
 from tests.patience import PATIENCE_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 POLICY = """\
 mesh:

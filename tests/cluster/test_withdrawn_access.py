@@ -14,7 +14,7 @@ from majula.testing import Mesh
 from tests.cluster.test_udp_tunnels import Program, serving
 from tests.patience import PATIENCE_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 DENIAL = {"mesh": {"remote_policy": [{"nodes": ["*"], "deny": ["*:*"]}]}}
 

@@ -14,7 +14,7 @@ from tests.cluster.mesh_rig import PATIENT
 from tests.conformance.seed_client import SeedClient
 from tests.patience import PATIENCE_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -13,7 +13,7 @@ from majula.testing import Mesh
 from tests.cluster.mesh_rig import PATIENT
 from tests.conformance.seed_client import SeedClient
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

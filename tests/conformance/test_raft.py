@@ -27,7 +27,7 @@ from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.conformance.seed_client import SeedClient
 from tests.patience import PATIENCE_S, POLL_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 VOTERS = ("a", "b", "c")
 DIALS = (("b", "a"), ("c", "a"), ("c", "b"), ("d", "a"), ("d", "b"))

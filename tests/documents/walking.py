@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from tests.documents.blocks import Block, blocks_of, replaced
 from tests.documents.terminal import Terminal
-from tests.named import REPOSITORY
 from tests.forks import MAJULA, write_program
+from tests.named import REPOSITORY
 from tests.patience import PATIENCE_S
 
 _END = Block("", "", "")

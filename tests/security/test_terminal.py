@@ -10,10 +10,13 @@ import sys
 from contextlib import suppress
 
 import click
+import pytest
 
 from majula.api.cli.main import main
 from majula.operations import all_operations
 from majula.testing import Node
+
+pytestmark = pytest.mark.compact
 
 TEXT = "\x1b]0;title\x07\x9b2J\rover"
 SHOWN = r"\x1b]0;title\x07\x9b2J\rover"

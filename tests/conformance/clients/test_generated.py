@@ -15,6 +15,8 @@ from majula import sync
 from majula.testing import SyncNode
 from tests.patience import PATIENCE_S
 
+pytestmark = pytest.mark.compact
+
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[SyncNode]:

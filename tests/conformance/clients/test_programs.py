@@ -17,6 +17,8 @@ from majula import sync
 from majula.testing import SyncNode, free_ports
 from tests.conformance.clients.programs import program, run, running, until_open
 
+pytestmark = pytest.mark.compact
+
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[SyncNode]:
