@@ -125,6 +125,8 @@ class _Calls:
             except Overloaded as error:  # a full queue on the way: the provider has not seen the call
                 await asyncio.sleep(min(error.retry_after_s or _PAUSE_S, self._deadline - self._loop.time()))
                 self.pull(first)
+            except DeadlineExceeded:
+                raise  # the provider then cancels the held call
             except MajulaError as error:
                 # The held call saw why the stream broke. A later one only finds it gone.
                 cause = self._broken() or error

@@ -86,8 +86,9 @@ export class Calls {
       const target = { provider: batch.provider, node: batch.node, signal: ending.signal };
       // The held call sees why a stream breaks. A later pull only finds it gone.
       if (batch.more) this.#follow(name, `hold ${id}`, target, deadline).catch((error) => ending.abort(error));
+      const throwCause = (/** @type {unknown} */ error) => { throw ending.signal.reason ?? error; };
       for (;;) {
-        const next = batch.more ? mayBeIgnored(this.#follow(name, `pull ${id}`, target, deadline)) : undefined;
+        const next = batch.more ? mayBeIgnored(this.#follow(name, `pull ${id}`, target, deadline).catch(throwCause)) : undefined;
         if (next) this.#session.flush(); // the reader may now compute for long
         for (const item of batch.items) {
           if (signal?.aborted) throw signal.reason;

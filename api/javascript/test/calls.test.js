@@ -151,3 +151,18 @@ test("a call without arguments leaves the handler its default", async (t) => {
   await settled();
   assert.deepEqual(gateway.framesOf(RESULT)[0][1], pack(7));
 });
+
+for (const expired of ["hold", "pull"]) {
+  test(`a stream whose ${expired} expires first ends by its deadline, although its other call is cancelled`, async (t) => {
+    const { gateway, client } = await reader(t);
+    const stream = client.stream("f");
+    await stream.next();
+    await settled();
+    const [hold, pull] = gateway.framesOf(CALL).slice(1).map(([[, number]]) => number);
+    const [first, second] = expired === "hold" ? [hold, pull] : [pull, hold];
+    gateway.socket.deliver([RESULT, first, 0, ["deadline_exceeded", "late"]]);
+    gateway.socket.deliver([RESULT, second, 0, ["cancelled", "the stream was closed"]]);
+    await settled();
+    await assert.rejects(stream.next(), { code: "deadline_exceeded" });
+  });
+}

@@ -17,9 +17,10 @@ import pytest
 import majula
 from majula.api.http.streams import _Events
 from majula.api.sdk import streams
-from majula.api.streams import Part
+from majula.api.streams import Part, read_parts
 from majula.api.sync.streams import items_from_thread
 from majula.errors import (
+    Cancelled,
     ConnectionLost,
     DeadlineExceeded,
     InvalidRequest,
@@ -573,3 +574,21 @@ async def test_a_program_with_json_packages_reads_a_stream(rig):
             batch = (await socket.receive_json())["result"]
             items += batch["items"]
     assert items == list(range(40))
+
+
+@pytest.mark.parametrize("expired", ["hold", "pull"])
+async def test_stream_ends_by_its_deadline_although_the_provider_then_cancels_its_other_call(expired):
+    def start(header, _timeout_s, _first):
+        verb, stream, *_ = header.split()
+        call = asyncio.Future()
+        if verb == "open":
+            call.set_result(Encoded(JSON, json.dumps({"stream": stream, "items": [1], "more": True}).encode()))
+        else:
+            error = DeadlineExceeded("late") if verb == expired else Cancelled("the stream was closed")
+            call.get_loop().call_soon(call.set_exception, error)
+        return call
+
+    parts = read_parts(start, timeout_s=600, first_timeout_s=600)
+    await anext(parts)
+    with pytest.raises(DeadlineExceeded):
+        await anext(parts)
