@@ -21,6 +21,7 @@ from tests.compact import CompactNodes
 from tests.crashes import STATE_LOG, CrashCheck, unwatch_log, watch_log
 from tests.forks.plugin import Forks
 from tests.node_starts import NodeStarts
+from tests.parts import Parts
 from tests.patience import PATIENCE_S
 from tests.skips import SkipCheck
 from tests.systems.selection import Selection
@@ -54,7 +55,7 @@ _numbers = count()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--node-starts", action="store_true", help="print how many nodes each file has started")
+    parser.addoption("--quick-half", action="store_true", help="run only the tests of `make check` (tests/parts.py)")
     parser.addoption("--real-starts", action="store_true", help="start a new Python for each node and command, and fork none")
 
 
@@ -63,7 +64,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.option.basetemp = str(_ROOT / "t")  # `tmp_path` and what modules share lie there too
     config.pluginmanager.register(CrashCheck())
     config.pluginmanager.register(Workers())
-    config.pluginmanager.register(NodeStarts())
+    config.pluginmanager.register(Parts())
+    config.pluginmanager.register(NodeStarts(is_shown=bool(os.environ.pop("NODE_STARTS", ""))))
     config.pluginmanager.register(CompactNodes())
     if sys.platform == "linux":
         config.pluginmanager.register(Forks(_ROOT / "forks"))
@@ -74,9 +76,12 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Most tests wait for processes, so there are more workers than cores. Single files need none."""
-    is_small = all("::" in name or name.endswith(".py") for name in config.args)
-    return 0 if is_small else 2 * (os.cpu_count() or 1) + 1
+    """Single files need no workers. Each worker collects all tests, so unit tests get few; the others mostly wait for nodes."""
+    folders = [name for name in config.args if "::" not in name and not name.endswith(".py")]
+    cores = os.cpu_count() or 1
+    if not folders:
+        return 0
+    return min(cores, 8) if all(name.startswith("tests/unit") for name in folders) else 2 * cores + 1
 
 
 def pytest_unconfigure() -> None:

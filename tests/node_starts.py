@@ -1,4 +1,4 @@
-"""`pytest --node-starts` prints how many nodes each file has started. Unlike a time, this cost does not depend on the machine.
+"""With `NODE_STARTS=1`, pytest prints how many nodes each file has started: a cost that does not depend on the machine.
 
 It counts the nodes that became ready, in the logs that `tests.crashes` reads.
 """
@@ -21,7 +21,8 @@ def count_start(line: str) -> None:
 class NodeStarts:
     """A pytest plugin. Workers put the count into their reports, and the main process adds them up."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_shown: bool) -> None:
+        self._is_shown = is_shown
         self._by_file: Counter[str] = Counter()
 
     @pytest.hookimpl(wrapper=True)
@@ -35,8 +36,8 @@ class NodeStarts:
         if starts := getattr(report, "node_starts", 0):  # the report of a crashed worker has none
             self._by_file[report.nodeid.partition("::")[0]] += starts
 
-    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-        if config.getoption("--node-starts") and self._by_file:
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        if self._is_shown and self._by_file:
             terminalreporter.section(f"{self._by_file.total()} node starts", "-")
             for file, starts in self._by_file.most_common():
                 terminalreporter.line(f"{starts:4} {file}")

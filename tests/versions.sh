@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The demo, the quick tests, and installations from a wheel and a git URL, in an environment of its own.
+# The demo, the unit tests, the main path, and installations from a wheel and a git URL, in an environment of its own.
 # PYTHON: its version. RESOLUTION: see `uv pip install --help`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -23,5 +23,5 @@ for required in map(Requirement, requires("majula")):
 PYTHON
 fi
 "$environment/bin/majula" demo
-"$environment/bin/python" -m pytest
+"$environment/bin/python" -m pytest tests/unit tests/cluster/test_main_path.py
 "$environment/bin/python" -m pytest -n0 -m long tests/installed/test_packages.py -k fresh_environment

@@ -120,6 +120,7 @@ def test_listed_packages_are_those_of_the_tree() -> None:
     assert settings()["packages"] == expected, f"[tool.setuptools] packages = {expected}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_links", [True, False], ids=["with links", "links lost, as in a zip"])
 def test_built_package_holds_every_module_of_the_tree_and_needs_no_warning(tmp_path: Path, has_links: bool) -> None:
     ignore = shutil.ignore_patterns(*NOT_SOURCES)
@@ -151,6 +152,7 @@ def imported_modules(path: Path) -> Iterator[str]:
             yield node.module
 
 
+@pytest.mark.slow
 def test_every_package_that_the_source_imports_is_declared() -> None:
     """One that only comes with another package may go, or change, with any release of that."""
 
@@ -198,6 +200,7 @@ def test_every_module_has_a_docstring() -> None:
     assert [str(path.relative_to(ROOT)) for path in bare] == []
 
 
+@pytest.mark.slow
 def test_no_file_outgrows_its_subject() -> None:
     texts = {str(path.relative_to(ROOT)): path.read_text() for path in sources(*CODE)}
     lines = {name: text.count("\n") for name, text in texts.items() if "\n# Written by `" not in text[:200]}  # not generated
@@ -238,6 +241,7 @@ def test_architecture_shows_the_layers_of_the_contract() -> None:
     assert shown == [line.strip("()").split(" | ") for line in lines]
 
 
+@pytest.mark.slow
 def test_layer_contracts_hold() -> None:
     pytest.importorskip("importlinter", reason="import-linter belongs to the extra `dev`")
     command = [sys.executable, "-c", "from importlinter.cli import lint_imports_command; lint_imports_command()", "--no-cache"]
@@ -269,6 +273,7 @@ def questions_for_the_system(path: Path) -> Iterator[int]:
                 yield node.lineno
 
 
+@pytest.mark.slow
 def test_only_the_package_system_asks_which_system_this_is() -> None:
     files = [
         path for path in (*sources(*FOLDERS.values()), *ROOT.glob("*.py")) if not path.is_relative_to(ROOT / "majula/system")
@@ -382,6 +387,7 @@ def test_impure_core_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, t
     assert len(impure(path)) == 1
 
 
+@pytest.mark.slow
 def test_every_allowance_is_still_needed() -> None:
     for line in _allowances():
         source, target = line.split(" -> ")
@@ -392,6 +398,7 @@ def test_every_allowance_is_still_needed() -> None:
         assert target in {name.split(".")[0] for name in names}, f"{line}: not needed any more"
 
 
+@pytest.mark.slow
 def test_every_folder_of_tests_is_a_package() -> None:
     """Else a module in it is imported by two names, and its messages are two classes with one tag."""
     folders = {path.parent for path in (ROOT / "tests").rglob("*.py")}

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 MODULES = {
     "listed": "def test(): pytest.skip('root may write everywhere')",
     "marked": "@pytest.mark.skip(reason='later')\ndef test(): pass",

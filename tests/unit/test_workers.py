@@ -1,11 +1,13 @@
 """The order in which workers begin the files."""
 
+from tests.forks.plugin import REAL_STARTS
 from tests.named import REPOSITORY
+from tests.parts import NOT_IN_CHECK
 from tests.workers import LONG_FILES, SHORT_FOLDERS, place_of
 
 
 def test_each_listed_file_and_folder_exists():
-    assert [name for name in (*LONG_FILES, *SHORT_FOLDERS) if not (REPOSITORY / name).exists()] == []
+    assert [name for name in (*LONG_FILES, *SHORT_FOLDERS, *NOT_IN_CHECK, *REAL_STARTS) if not (REPOSITORY / name).exists()] == []
 
 
 def test_long_files_begin_first_and_short_ones_last():

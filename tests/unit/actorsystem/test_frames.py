@@ -47,6 +47,7 @@ def test_a_length_beyond_the_limit_is_refused_before_anything_is_allocated() -> 
         read_all(b"\xff\xff\xff\xff" + bytes(20), [24])
 
 
+@pytest.mark.slow
 def test_memory_of_a_frame_grows_with_its_bytes_and_not_with_its_announced_length() -> None:
     reader = ActorFrameReader(memoryview(bytearray(frames.SCRATCH_BYTES)))
     tracemalloc.start()

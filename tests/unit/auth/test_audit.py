@@ -11,6 +11,8 @@ from hypothesis import strategies as st
 from majula.auth import make_token
 from majula.auth.audit import DETAIL_BYTES, encode_lines, last_number, make_entry, newest, whole_bytes
 
+pytestmark = pytest.mark.slow
+
 NOW = 1_700_000_000.125
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text() | st.binary(),

@@ -86,6 +86,7 @@ def test_overlap_is_mutual(first: str, second: str) -> None:
     assert overlaps(one, other, pattern=True) == overlaps(other, one, pattern=True)
 
 
+@pytest.mark.slow
 @given(text=st.text(max_size=300))
 def test_any_text_is_a_scope_that_reads_back_or_is_refused(text: str) -> None:
     try:

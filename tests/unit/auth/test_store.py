@@ -253,6 +253,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 def test_killed_at_any_moment_it_has_everything_that_it_had_answered(tmp_path: Path) -> None:
     random = Random(4)
     said: list[list[str]] = []

@@ -140,6 +140,7 @@ def test_no_command_has_an_option_twice() -> None:
     assert {words for words, names in options.items() if len(names) != len(set(names))} == set()
 
 
+@pytest.mark.slow
 def test_help_loads_no_client() -> None:
     code = "import sys; from majula.api.cli.main import main; main(['--help'], standalone_mode=False); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True, text=True)

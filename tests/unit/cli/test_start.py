@@ -13,6 +13,8 @@ import pytest
 
 from majula.system.programs import child_command
 
+pytestmark = pytest.mark.slow
+
 START = ("-m", "majula.api.cli.start")
 
 # Sends SIGINT when the module is imported.

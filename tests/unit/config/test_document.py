@@ -127,6 +127,7 @@ def test_deep_nesting_is_refused_without_recursion(opening: str) -> None:
     assert f"nested more than {MAX_DEPTH} levels deep" in problem_of(opening * 20_000)
 
 
+@pytest.mark.slow
 def test_too_many_values_are_refused() -> None:
     assert f"more than {MAX_VALUES} values" in problem_of("[" + "1," * (MAX_VALUES + 1) + "]")
 

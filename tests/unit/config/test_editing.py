@@ -121,6 +121,7 @@ SCALARS = (
 CHANGES = st.dictionaries(NAMES, SCALARS | st.dictionaries(NAMES, SCALARS, max_size=3), max_size=4)
 
 
+@pytest.mark.slow
 @given(CHANGES)
 def test_edited_file_says_what_the_merge_says(change: dict[str, Any]) -> None:
     assert read(changed(change)) == merged(read(FILE), change)

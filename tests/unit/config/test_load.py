@@ -644,6 +644,7 @@ TREES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.dictionaries(KEYS, TREES, max_size=8))
 def test_any_tree_loads_or_names_its_problems(files: Files, tree: dict[str, object]) -> None:

@@ -46,6 +46,7 @@ def test_ports_that_overlap_the_former_ones_are_refused(new):
         moved(OLD, new)
 
 
+@pytest.mark.slow
 def test_only_a_change_that_keeps_the_former_address_and_moves_the_channel_is_accepted():
     text = machine_file.as_public(FIRST, OLD)
     for public in ({"address": NEW}, {"address": NEW, "former": [OLD]}):

@@ -29,6 +29,7 @@ def change(place, request):
     return method(request, who="uid:1", at=2.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wanted",
     [

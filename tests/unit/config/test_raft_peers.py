@@ -73,6 +73,7 @@ def test_bringing_the_file_up_to_date_restarts_nothing(tmp_path: Path, voters: t
     assert not configure(place).is_new
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["h", "0", "a.b", "true"])
 def test_entry_is_added_and_removed_beside_another_one(tmp_path: Path, name: str) -> None:
     place = member(tmp_path, ())

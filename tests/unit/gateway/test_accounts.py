@@ -135,6 +135,7 @@ def test_addresses_that_wait_for_the_log_are_bounded() -> None:
     assert [len(found.take_news(0.0)) for _ in range(17)] == [16] * 16 + [0]
 
 
+@pytest.mark.slow
 def test_addresses_that_guessed_are_bounded() -> None:
     found = accounts()
     for number in range(12_000):

@@ -407,6 +407,7 @@ _steps = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(_steps)
 def test_every_call_ends_exactly_once(steps: list[tuple[str, int, bool]]) -> None:

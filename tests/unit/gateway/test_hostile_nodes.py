@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from majula.wire.frames import FrameReader, encode_frame, encode_run
 from majula.wire.headers import Call, Publish, Send, Slow
 from majula.wire.mesh import INTERACTIVE, TOPIC, ForwardHeader, encode_forward_header, forward_frame, life
@@ -92,6 +94,7 @@ def test_an_invented_life_does_not_let_what_was_said_before_be_said_again() -> N
     assert total(mesh, "b", "mesh_replayed_total") == 1
 
 
+@pytest.mark.slow
 def test_senders_that_were_invented_drive_out_none_that_is_there() -> None:
     mesh = Mesh(2)
     bob = mesh["b"].client("bob")

@@ -60,6 +60,7 @@ def test_a_named_provider_is_the_only_one_and_a_named_node_narrows_the_choice(na
     assert {index for index, _ in refuse_all(workers)} == asked
 
 
+@pytest.mark.slow
 def test_a_burst_of_large_arguments_goes_to_the_other_provider_too() -> None:
     mesh = Mesh(2)
     full, caller = provider(mesh["a"], "p"), mesh["a"].client("c")

@@ -192,6 +192,7 @@ def test_message_that_is_repeated_to_a_client_that_does_not_read_makes_nothing_g
     assert [header.up_to for header in ann.headers() if isinstance(header, Receipt)] == [1]
 
 
+@pytest.mark.slow
 def test_receipts_for_a_client_that_does_not_read_are_bounded_by_number_of_flows() -> None:
     node = Node()
     ann = node.client("ann")
@@ -534,6 +535,7 @@ def test_receipt_that_names_too_many_is_refused() -> None:
 # --- whatever happens
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     st.lists(

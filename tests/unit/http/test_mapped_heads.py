@@ -25,6 +25,7 @@ def read(raw, step):
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [1, 1_000, 100_000])
 def test_only_a_mapped_path_takes_a_head_of_64_kib(step):
     largest = (GET + b"\r\nCookie: ").ljust(SERVICE_HEAD_BYTES - len(END), b"x")

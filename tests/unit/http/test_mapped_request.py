@@ -101,6 +101,7 @@ async def test_silent_service_is_left(send):
     assert status_of(await answers.read()) == 504 and await requests.read() == b""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_upload", [True, False])
 async def test_side_that_does_not_read_holds_up_the_other(send, is_upload):
     size = 32 << 20

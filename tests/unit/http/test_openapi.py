@@ -6,6 +6,7 @@ import json
 from typing import Any
 
 import msgspec
+import pytest
 
 from majula.api.http.openapi import build, field_notes
 from majula.api.http.paths import GO_PATHS
@@ -13,6 +14,8 @@ from majula.api.http.routes import SHORT_PATHS, is_remote
 from majula.errors import BY_CODE
 from majula.operations import all_operations
 from tests.local_gateway import body_of, exchange, request, serve_http, status_of
+
+pytestmark = pytest.mark.slow
 
 OPERATIONS = [operation for operation in all_operations() if operation.path]
 

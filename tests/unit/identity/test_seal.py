@@ -106,6 +106,7 @@ def test_streams_that_a_stranger_invents_are_not_kept() -> None:
     assert bob.statistics()["opening_keys"] == 1
 
 
+@pytest.mark.slow
 def test_keys_that_are_kept_have_a_bound() -> None:
     ann, _ = sealers()
     for number in range(CACHED + 10):

@@ -13,6 +13,8 @@ from tests.netns.path import Impairment
 from tests.simulation.kcp import Pair
 from tests.unit.kcp.test_paths import carry
 
+pytestmark = pytest.mark.slow
+
 USUAL_BYTES = 2 * 212_992
 USUAL_DATAGRAMS = 184
 

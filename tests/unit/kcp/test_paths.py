@@ -9,6 +9,8 @@ from majula.kcp.segments import BODY_BYTES, MASK
 from tests.netns.path import Impairment
 from tests.simulation.kcp import Pair
 
+pytestmark = pytest.mark.slow
+
 
 def carry(pair, size):
     """The bits a second at which so many bytes arrive."""

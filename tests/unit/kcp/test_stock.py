@@ -8,6 +8,8 @@ from majula.kcp.conversation import Conversation
 from majula.kcp.segments import DATAGRAM_BYTES
 from tests.netns.path import Impairment, Path
 
+pytestmark = pytest.mark.slow
+
 kcp = pytest.importorskip("kcp", reason="kcp belongs to the extra `dev`")
 
 

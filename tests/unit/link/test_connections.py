@@ -114,6 +114,7 @@ def test_a_stranger_that_refuses_with_another_word_each_time_is_told_once(server
     assert happened(server.connections.take_effects()) == ["link.refused"]
 
 
+@pytest.mark.slow
 def test_the_door_hears_of_the_end_of_each_handshake(server: Server) -> None:
     for number in range(300):  # more than may be under way
         server.accept(token="another", now=float(number))

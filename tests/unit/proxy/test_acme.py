@@ -65,6 +65,7 @@ def test_host_whose_certificates_get_lost_has_five_a_week(result):
     assert most_within(orders(result, 12, is_hurried=True), 7 * DAY) == 5
 
 
+@pytest.mark.slow
 def test_many_hosts_stay_below_the_limit_of_an_account():
     assert most_within(orders(ISSUED, 310, hosts=[str(number) for number in range(310)]), 3 * HOUR) == 290
 

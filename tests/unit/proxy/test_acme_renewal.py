@@ -157,6 +157,7 @@ async def manager(tmp_path, monkeypatch):
         yield Manager(tmp_path, authority, f"http://127.0.0.1:{server.port}/directory")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("life_s", "backdated_s"), [(DAY, 60), (300, HOUR)])
 async def test_short_certificates_are_renewed_once_each_without_a_finding(manager, life_s, backdated_s):
     manager.authority.life_s, manager.authority.backdated_s = life_s, backdated_s
@@ -168,6 +169,7 @@ async def test_short_certificates_are_renewed_once_each_without_a_finding(manage
         assert line.next_order_reason == "renewal, when a third of its lifetime is left"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "status"), [*((step, status) for step in STEPS for status in (429, 503)), *((step, 200) for step in POLLED)]
 )
@@ -224,6 +226,7 @@ async def test_pause_holds_for_other_hosts_unless_it_may_be_a_limit_of_one(manag
     assert len(list(manager.certificates.findings())) == (1 if other == "valid" else 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "error"),
     [

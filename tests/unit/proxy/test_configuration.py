@@ -41,6 +41,7 @@ def shape(tree):
     return [(one["directive"], one["args"], shape(one.get("block", ()))) for one in tree]
 
 
+@pytest.mark.slow
 @given(st.fixed_dictionaries(dict.fromkeys(FIELDS, TEXTS)), st.booleans(), st.text("a ;{}#é", max_size=5))
 def test_a38_parsed_configuration_equals_the_tree(tmp_path_factory, texts, strip, folder):
     proxy = replace(SHOP, name="other", strip=strip)

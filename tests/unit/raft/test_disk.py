@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 # In a process of its own, because it freezes and thaws all objects.
 ENDED_ACTOR = """
 import asyncio, gc, sys, threading, weakref
@@ -28,6 +30,7 @@ assert ended() is None
 """
 
 
+@pytest.mark.slow
 def test_actor_that_has_ended_is_collected_with_its_state(tmp_path):
     subprocess.run([sys.executable, "-c", ENDED_ACTOR, tmp_path], check=True)
 

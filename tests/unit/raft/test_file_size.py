@@ -13,6 +13,8 @@ from majula.raft.state import encode_part
 from majula.raft.store import FILE, Store
 from tests.unit.raft.test_store import Member, assert_equal, content, killed
 
+pytestmark = pytest.mark.slow
+
 
 def with_small_keys(directory: Path) -> Member:
     member = Member(directory)

@@ -42,6 +42,7 @@ def test_scan_outlasts_any_number_of_writes_but_not_a_long_pause() -> None:
         requests.scan(state, second, 0, IDLE_S + 1)
 
 
+@pytest.mark.slow
 def test_scan_fails_when_its_former_rows_take_too_much_memory() -> None:
     state = filled()
     write(state, Put("a", bytes(KEPT_BYTES)), limit_bytes=1 << 30)

@@ -24,6 +24,8 @@ from majula.raft.state import (
     StateWrite,
 )
 
+pytestmark = pytest.mark.slow
+
 LIMIT = 1 << 20
 
 

@@ -20,6 +20,8 @@ from majula.raft.state import IDS_KEPT, Outcome, Row, State, encode_part
 from majula.raft.store import FILE, Damaged, Store, read_state
 from tests.small_disk import fill, mounted
 
+pytestmark = pytest.mark.slow
+
 PEERS = ("n1", "n2", "n3")
 
 

@@ -58,6 +58,7 @@ def waiting(watches: Watches, state: State, prefix: str) -> list[ChangesAnswer |
     return answers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("prefix", "count"), [("job/500-quiet/", 30_000), ("settings/", 90_000)])
 def test_any_member_knows_that_a_prefix_was_quiet_while_many_other_keys_changed(prefix: str, count: int) -> None:
     state = State()

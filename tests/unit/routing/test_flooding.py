@@ -314,6 +314,7 @@ def test_state_of_a_newcomer_reaches_those_who_missed_the_beginning() -> None:
     assert wires.sides["b"].origins.position(("x", STATE))[1] == 3
 
 
+@pytest.mark.slow
 def test_neighbour_that_offers_without_end_leaves_room_for_what_others_offer() -> None:
     wires = Wires("ab", "ac")
     wires.settle(1.0)

@@ -13,6 +13,8 @@ from tests.sizes import grown, sizes_of
 
 from .test_node import core, world
 
+pytestmark = pytest.mark.slow
+
 VALUE = b"\x92\xc3\x80"
 
 

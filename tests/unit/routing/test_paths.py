@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -82,6 +83,7 @@ def test_branches_found_anew_are_those_of_the_whole_tree_found_anew(steps: list[
         assert topology.paths == shortest(edges, "n0")
 
 
+@pytest.mark.slow
 @given(EDGES)
 def test_following_first_hops_ends_and_never_circles(edges: Edges) -> None:
     tables = {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -117,6 +118,7 @@ def test_value_over_the_limit_of_long_values_is_counted_and_its_old_one_removed(
     assert read(replica) == {}
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(["a", "b c"]), st.sampled_from([0, 1, ENTRY_BYTES, 3 * PART_BYTES]), st.booleans())))
 def test_long_values_arrive_whole_however_they_replace_each_other(changes: list[tuple[str, int, bool]]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -195,6 +196,7 @@ def test_node_that_cannot_be_reached_is_nobody_among_several() -> None:
     assert picked(choosing({"ann": 99}), offered("ann bob", n2="a")) == "bob"
 
 
+@pytest.mark.slow
 def test_provider_here_is_found_among_ten_thousand_elsewhere() -> None:
     providers = offered("", n2=" ".join(f"p{n}" for n in range(10_000)))
     providers.put(Service("add", "ann", HERE, 0))

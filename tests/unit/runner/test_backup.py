@@ -40,6 +40,8 @@ from majula.signaling.forward_proxy import ProxyVariables
 from tests.named import REPOSITORY
 from tests.small_disk import mounted
 
+pytestmark = pytest.mark.slow
+
 STORED = REPOSITORY / "tests/stored/backup1.tar.gz"
 WHOLE = gzip.decompress(STORED.read_bytes())
 ON_JETSTREAM = {

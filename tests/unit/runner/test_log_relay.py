@@ -44,6 +44,7 @@ def reasons(path):
     return [json.loads(line)["reason"] if line.startswith("{") else line for line in path.read_text().splitlines()]
 
 
+@pytest.mark.slow
 def test_file_has_the_last_lines_of_a_killed_child_and_of_the_exit_when_the_process_has_ended(tmp_path):
     program = """
 say("first")
@@ -79,6 +80,7 @@ asyncio.run(main())
     assert reasons(tmp_path / "log") == ["meanwhile"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["file", "pipe", "socket", "terminal"])
 def test_process_whose_standard_error_stalls_drops_lines_and_ends_with_its_code(tmp_path, kind):
     with ExitStack() as stack:

@@ -12,6 +12,8 @@ import pytest
 
 from majula.testing import free_ports
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 
 # A node that is stopped before it starts a tree, and gets one more signal when its loop is closed already.

@@ -6,6 +6,7 @@ import subprocess
 import sys
 
 import msgspec
+import pytest
 
 from majula.config import Gateway, Limits, NativePort, NodeConfig, SlowConsumer
 from majula.config.actor import ConfigActorSettings
@@ -169,11 +170,13 @@ def test_compact_node_has_the_same_roles_in_one_host_for_each_supervisor() -> No
         assert {child.isolation for child in below(plan, f"supervisor:{name}")} == {f"host:{name}"}
 
 
+@pytest.mark.slow
 def test_proxy_manager_loads_crossplane_only_for_a_configuration() -> None:
     program = "import sys, majula.actors.proxy.actor; sys.exit('crossplane' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
+@pytest.mark.slow
 def test_node_without_channels_loads_no_code_of_the_mesh() -> None:
     program = f"""
 import importlib, sys

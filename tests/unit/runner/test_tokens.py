@@ -46,6 +46,7 @@ def test_directory_is_free_again_after_a_refusal(tmp_path: Path) -> None:
     DirectoryLock(tmp_path).release()
 
 
+@pytest.mark.slow
 def test_command_takes_the_request_and_gives_the_answer_as_json(tmp_path: Path) -> None:
     config = tmp_path / "node.yaml"
     config.write_text("node_id: n1\ndata_dir: data\n")
@@ -58,6 +59,7 @@ def test_command_takes_the_request_and_gives_the_answer_as_json(tmp_path: Path) 
     assert set(TokenStore(tmp_path / "data", os.urandom).registry.entries(0)) == {digest_of(answer["secret"])}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("request_text", "words"), [("{", "truncated"), ('{"scopes":["fly:a"]}', "not a verb")])
 def test_command_that_cannot_be_understood_ends_with_64_and_says_why(tmp_path: Path, request_text: str, words: str) -> None:
     config = tmp_path / "node.yaml"

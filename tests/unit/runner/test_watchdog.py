@@ -54,6 +54,7 @@ log(reason.partition(") ")[2]); say("exit 7")
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("end", "reason"),
     [

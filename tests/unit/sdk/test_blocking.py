@@ -41,6 +41,7 @@ with tempfile.TemporaryDirectory() as directory:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("run", "function", "use"),
     [("asyncio.run", "on_reading", "publish('t')"), ("uvloop.run", "on_call", "call('f')")],

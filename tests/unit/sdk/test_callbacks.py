@@ -254,6 +254,7 @@ with tempfile.TemporaryDirectory() as directory:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run", ["asyncio.run", "uvloop.run"])
 @pytest.mark.parametrize(
     ("offer", "use"),

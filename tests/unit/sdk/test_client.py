@@ -45,6 +45,7 @@ async def connected(address: str) -> Client:
     return await connect(address)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("program", "code", "printed"),
     [

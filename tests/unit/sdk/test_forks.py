@@ -11,6 +11,8 @@ import pytest
 from tests.local_gateway import serve_http
 from tests.unit.sdk.gateway import FakeGateway
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import asyncio, os, sys, uvloop
 import majula

@@ -11,6 +11,8 @@ import pytest
 
 from tests.local_gateway import serve_http
 
+pytestmark = pytest.mark.slow
+
 
 def loaded_by(statement: str) -> set[str]:
     """The modules in a fresh interpreter after a statement."""

@@ -292,6 +292,7 @@ def test_constraints_of_msgspec_hold_around_models():
         PayloadType(Annotated[list[Order], msgspec.Meta(max_length=1)]).convert([{"number": 1}] * 2)
 
 
+@pytest.mark.slow
 def test_errors_are_bounded_and_do_not_quote_the_input():
     def adopt(pets: list[Annotated[Cat | Dog, Field(discriminator="kind")]], order: Order): ...
 
@@ -319,6 +320,7 @@ def test_a_validator_runs_once_and_refuses_in_its_own_words():
     assert seen == [1]
 
 
+@pytest.mark.slow
 def test_neither_library_is_imported_for_a_program_that_has_not():
     program = """
 import sys, majula.sync
@@ -467,6 +469,7 @@ LEAVES = st.none() | st.integers() | st.floats() | st.binary(max_size=8) | st.sa
 TYPES = [PayloadType(kind) for kind in (Strict, Basket, Cat | Dog | bytes, Sample, Tree, NDArray[np.int8], np.float32, Outer)]
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.recursive(LEAVES, lambda inner: st.lists(inner, max_size=3) | st.dictionaries(KEYS, inner, max_size=4), max_leaves=8))
 def test_any_value_is_converted_or_an_invalid_request(value):

@@ -51,6 +51,7 @@ def test_every_declared_operation_is_a_documented_method() -> None:
         assert inspect.getdoc(method)
 
 
+@pytest.mark.slow
 def test_methods_without_a_form_of_their_own_are_what_the_declarations_say() -> None:
     pytest.importorskip("ruff", reason="ruff belongs to the extra `test`")
     assert generate.methods() == generate.METHODS.read_text("utf-8"), "run: make docs"

@@ -94,6 +94,7 @@ async def test_without_a_configured_provider_calls_work_and_carry_no_headers(cli
     assert await client.call("f") == {}
 
 
+@pytest.mark.slow
 def test_without_the_package_the_error_names_the_extra():
     code = "import sys; sys.modules['opentelemetry'] = None; import majula; majula.connect; print('loaded'); majula.otel"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)

@@ -12,6 +12,8 @@ import pytest
 
 from tests.local_gateway import serve_http
 
+pytestmark = pytest.mark.slow
+
 REPOSITORY = Path(__file__).parents[3]
 
 OTHER_UNIX = """

@@ -110,6 +110,7 @@ async def test_iterating_beside_a_callback_is_refused(clients: Clients) -> None:
         await anext(bob.messages())
 
 
+@pytest.mark.slow
 async def test_receiver_that_takes_nothing_stops_acknowledging_and_loses_nothing(clients: Clients) -> None:
     ann, bob = await clients.connect(client_id="ann"), await clients.connect(client_id="bob")
     total = MAX_QUEUED + 2_000

@@ -196,6 +196,7 @@ async def test_a_state_callback_that_raises_does_no_harm(gateway: FakeGateway) -
         await client.flush()
 
 
+@pytest.mark.slow
 async def test_nothing_is_left_running_when_a_client_is_closed(gateway: FakeGateway) -> None:
     before = asyncio.all_tasks()
 

@@ -74,6 +74,7 @@ async def test_a_literal_topic_that_looks_like_a_pattern_is_logged_once(
     assert "the pattern is garden.>" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_program_that_never_connected_learns_it_when_it_ends() -> None:
     program = "import asyncio, majula; client = majula.connect('unix:/none'); asyncio.run(client.publish('t', 1))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, text=True)

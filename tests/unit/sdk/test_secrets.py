@@ -16,6 +16,8 @@ from majula.wire.headers import Error, Hello, Welcome
 from tests.local_gateway import Served, serve_http
 from tests.unit.sdk.gateway import FakeGateway
 
+pytestmark = pytest.mark.slow
+
 CANARY = "mjl_canary" + "c" * 37
 
 

@@ -448,6 +448,7 @@ _steps = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(st.lists(_steps, max_size=60))
 def test_in_any_order_of_events_everybody_who_waits_is_settled_exactly_once(steps: list[tuple[str, str]]) -> None:

@@ -74,6 +74,7 @@ VALUES: list[object] = [
 ]
 
 
+@pytest.mark.slow
 async def test_the_same_value_arrives_whatever_the_transport(served: Served, way: Way) -> None:
     async with attached(served, "msgpack", client_id="a") as one, attached(served, way, client_id="b") as other:
         for client in (one, other):
@@ -105,6 +106,7 @@ async def test_another_json_client_gets_the_form_that_json_has(served: Served) -
             assert (await other.receive_json())["args"] == expected
 
 
+@pytest.mark.slow
 async def test_calls_cross_in_both_directions(served: Served, way: Way) -> None:
     async with attached(served, way) as provider, attached(served, way) as caller:
 
@@ -169,6 +171,7 @@ async def test_a_client_that_is_cut_off_gets_one_error_and_comes_back(served: Se
         assert await client.call("echo", {"a": 1}, provider="init") == {"echo": {"a": 1}}
 
 
+@pytest.mark.slow
 async def test_nothing_is_left_running_when_a_client_is_closed(served: Served, way: Way) -> None:
     before = asyncio.all_tasks()
     async with attached(served, way) as client:

@@ -164,6 +164,7 @@ def test_receipt_of_a_former_file_settles_nothing(open_store):
         store.settle(old)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["queue", "log"])
 def test_work_of_a_request_does_not_depend_on_the_backlog(open_store, kind, monkeypatch):
     steps, connect = [], sqlite3.connect
@@ -186,6 +187,7 @@ def test_work_of_a_request_does_not_depend_on_the_backlog(open_store, kind, monk
     assert 0 < work[1] <= work[0] * 1.05
 
 
+@pytest.mark.slow
 def test_file_shrinks_when_its_messages_are_done(open_store):
     store = open_store()
     store.append(*[bytes(500_000)] * 60)

@@ -54,6 +54,7 @@ def copy_of_the_running_file(store):
     return content
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("copy", [backup, stopped_copy, copy_of_the_running_file])
 @pytest.mark.parametrize("later", [1, 30])
 def test_backup_that_finds_the_log_of_a_later_crash_is_whole(opened, copy, later):
@@ -84,6 +85,7 @@ def test_backup_behind_a_link_that_finds_the_log_of_a_later_crash_is_whole(opene
     assert drain(store) == [b"saved"]
 
 
+@pytest.mark.slow
 def test_own_log_is_applied_after_a_crash_at_any_commit(opened):
     store, expected = opened(), 0
     for commits in range(1, 14):
@@ -189,6 +191,7 @@ def test_own_log_mends_a_header_that_a_crash_has_torn(opened):
     assert drain(store) == [b"a"]
 
 
+@pytest.mark.slow
 def test_large_file_of_format_1_opens_on_a_full_disk_and_keeps_the_log_of_0_2(opened, tmp_path):
     """Its counter is set, as a conversion leaves it that was cut off."""
     with mounted(tmp_path / "disk", kib=8_192) as disk:

@@ -60,6 +60,7 @@ def test_one_damaged_message_costs_no_other(opened, kind, change):
     assert [path.read_bytes() for path in store.path.parent.glob("*.damaged-*")] == [before]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["flipped payload", "cut off", "missing message", "missing consumer", "missing table"])
 def test_messages_that_are_whole_in_the_file_are_kept(opened, name):
     store = opened()
@@ -71,6 +72,7 @@ def test_messages_that_are_whole_in_the_file_are_kept(opened, name):
     assert drain(store) == [one for one in PAYLOADS if one in content and one not in gone]
 
 
+@pytest.mark.slow
 def test_messages_between_and_behind_destroyed_pages_are_kept_also_beyond_a_long_gap(opened):
     store = opened()
     store.append(*PAYLOADS[:500])

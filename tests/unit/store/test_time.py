@@ -230,6 +230,7 @@ def test_many_dead_letters_that_are_refused_leave_time_for_other_messages(opened
     assert data(store.fetch())[-1] == b"good"
 
 
+@pytest.mark.slow
 def test_retries_on_a_full_disk_leave_the_reserve_to_the_consumer(opened, tmp_path):
     with mounted(tmp_path / "disk", kib=8_192) as disk:
         store = opened(disk, attempts=1)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import get_args
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -12,6 +13,8 @@ from majula.messages.supervision import Strategy
 from majula.supervision.events import StopRequested
 
 from .world import World, spec
+
+pytestmark = pytest.mark.slow
 
 ROLES = ("one", "two", "three", "four")
 FAULTS = ("die", "freeze", "thaw", "break", "mend", "slow", "quick", "stubborn", "wait")

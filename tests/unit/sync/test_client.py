@@ -462,6 +462,7 @@ async def start(program: str, gateway: FakeGateway) -> asyncio.subprocess.Proces
     )
 
 
+@pytest.mark.slow
 async def test_ctrl_c_ends_a_program_that_waits_and_its_session(gateway: FakeGateway) -> None:
     process = await start(ENDLESS, gateway)
     await gateway.until(lambda: bool(gateway.of(Subscribe)))
@@ -472,6 +473,7 @@ async def test_ctrl_c_ends_a_program_that_waits_and_its_session(gateway: FakeGat
     assert gateway.of(Bye)
 
 
+@pytest.mark.slow
 async def test_a_program_that_forgets_to_close_has_published_what_it_published(gateway: FakeGateway) -> None:
     process = await start(CARELESS, gateway)
     _, errors = await process.communicate()
@@ -495,6 +497,7 @@ with majula.sync.connect({address!r}) as client:
 """
 
 
+@pytest.mark.slow
 async def test_a_forked_child_is_told_that_the_client_is_not_its_own(gateway: FakeGateway) -> None:
     process = await start(FORKED, gateway)
     async with asyncio.timeout(30):

@@ -16,6 +16,7 @@ from majula.operations import Operation, all_operations
 DECLARED = [operation for operation in all_operations() if operation.sdk]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", generate.MODULES)
 def test_what_is_generated_is_what_stands_in_the_tree(module: str) -> None:
     pytest.importorskip("ruff", reason="ruff belongs to the extra `dev`")

@@ -19,6 +19,8 @@ from tests.local_gateway import serve_http
 from tests.named import REPOSITORY
 from tests.unit.sdk.gateway import FakeGateway
 
+pytestmark = pytest.mark.slow
+
 HEAD = "import os, queue, signal, sys, threading\naddress, *more = sys.argv[1:]\n"
 PATCH = "from gevent import monkey; monkey.patch_all()\nimport gevent\n"
 IMPORT = "import majula.sync\n"

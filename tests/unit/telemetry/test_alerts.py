@@ -11,6 +11,8 @@ from majula.telemetry import reference
 from tests.promtool import RULES, Alert, check_alerts, needs_promtool, promtool, rules
 from tests.unit.gateway.world import Node
 
+pytestmark = pytest.mark.slow
+
 MINUTES = 40
 GATEWAY = {"role": "gateway:1"}
 ZERO, ONE = "0x40", "1x40"

@@ -59,6 +59,7 @@ def test_pattern_narrows_the_list() -> None:
     assert answer.of == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("offset", "limit", "first", "count"), [(0, 2, "t00000", 2), (24_998, 10, "t24998", 2), (30_000, 5, "", 0)]
 )

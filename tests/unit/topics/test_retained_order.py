@@ -272,6 +272,7 @@ def test_newest_removals_are_remembered_whatever_the_order_in_which_they_come(mo
     assert keeper.order.statistics()["retained_removals_forgotten"] == 30
 
 
+@pytest.mark.slow
 def test_a_hundred_thousand_removed_values_stay_removed_when_their_node_comes_back() -> None:
     keeper = Keeper()
     topics = [f"door.{number}" for number in range(100_000)]

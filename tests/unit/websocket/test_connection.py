@@ -114,6 +114,7 @@ async def test_a_provider_that_leaves_ends_its_calls(served: Served) -> None:
     assert (await caller.receive_json())["error"]["code"] == "provider_lost"
 
 
+@pytest.mark.slow
 async def test_the_newest_socket_of_a_name_wins_and_the_older_is_closed(served: Served) -> None:
     older = await ready(await seed(served, "a"))
     newer = await ready(await seed(served, "a"))
