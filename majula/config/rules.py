@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import re
 from ipaddress import ip_address
-from math import inf
 from urllib.parse import urlsplit
 
 from majula import roles
@@ -156,7 +155,7 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
             problems.add(mark, f"channels[{names[name]}] is named {quote(name)} too: set another 'name'")
         names.setdefault(name, at)
         heartbeat_s = channel.heartbeat_s or config.mesh.heartbeat_s
-        silence_s = min(channel.dead_after_s or config.mesh.dead_after_s, channel.options.inactive_seconds or inf)
+        silence_s = min(channel.dead_after_s or config.mesh.dead_after_s, channel.options.inactive_seconds or math.inf)
         if silence_s < 2 * heartbeat_s:
             problems.add(
                 places.mark("channels", at, "dead_after_s"),

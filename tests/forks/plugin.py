@@ -64,8 +64,8 @@ class Forks:
             write_program(self._socket.with_name("majula"), MAJULA)
             command = [sys.executable, "-m", "tests.forks.server", self._socket]
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-            # Its own session keeps Ctrl-C away: the server must live to end its forks.
-            self._server = subprocess.Popen(command, cwd=Path(__file__).parents[2], start_new_session=True, **pipes)
+            # Its own process group keeps Ctrl-C away: the server must live to end its forks.
+            self._server = subprocess.Popen(command, cwd=Path(__file__).parents[2], process_group=0, **pipes)
             assert self._server.stdout.readline(), "the fork server has not started"
         os.environ[stand_in.SERVER] = str(self._socket)
 

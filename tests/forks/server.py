@@ -96,13 +96,15 @@ def _keep(connection: socket.socket) -> None:
     words, environment = marshal.loads(request)
     if not _can_stand_for(caller, environment):
         return
+    is_detached = os.getsid(caller) == caller
     os.chdir(f"/proc/{caller}/cwd")
     os.umask(int(_status(caller)["Umask"], 8))
     for limit in (resource.RLIMIT_AS, resource.RLIMIT_FSIZE, resource.RLIMIT_NOFILE, resource.RLIMIT_NPROC):
         resource.setrlimit(limit, resource.prlimit(caller, limit))
     if (pid := os.fork()) == 0:
         connection.close()
-        os.setsid()
+        if is_detached:
+            os.setsid()
         _take_over(environment, streams)
         _run_and_exit(words)
     for descriptor in streams:
