@@ -24,8 +24,10 @@ REAL_STARTS = (
     "tests/unit/",
     # how processes start, are updated and end
     "tests/cluster/test_cut_off_commands.py",
+    "tests/cluster/test_machine.py",
     "tests/cluster/test_node_cli.py",
     "tests/cluster/test_node_lifecycle.py",
+    "tests/cluster/test_restart.py",
     "tests/cluster/test_runner_faults.py",
     "tests/cluster/test_single.py",
     "tests/cluster/test_testing_node.py",

@@ -22,6 +22,8 @@ import threading
 from contextlib import suppress
 from pathlib import Path
 
+import setproctitle
+
 from tests.forks import stand_in
 
 REPOSITORY = Path(__file__).parents[2]
@@ -67,6 +69,7 @@ def main() -> None:
 def _preload() -> None:
     """Import what nodes and commands need. A command that starts `majula.runner` gets a fork for that too."""
     gc.disable()
+    setproctitle.getproctitle()  # its first call finds the title's memory by the environment, which forks replace
     from majula.system import programs  # noqa: PLC0415
 
     def hand_over(module, arguments):

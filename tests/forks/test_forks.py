@@ -55,5 +55,6 @@ async def test_node_is_a_fork_and_follows_the_mark_compact():
         assert "tests.forks.server" in psutil.Process(node.process.pid).parent().cmdline()
         roles = await node.roles()
         assert roles["router"]["pid"] == roles["rpc_broker"]["pid"]
+        assert psutil.Process(roles["router"]["pid"]).cmdline()[0].startswith("majula")
         node.process.terminate()
         assert await node.ended() == 0
