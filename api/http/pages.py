@@ -19,14 +19,19 @@ POLICY = (
 )
 """Content-Security-Policy of the pages: nothing inline, nothing from elsewhere, in nobody's frame."""
 
-PAGE_FOLDERS: Mapping[str, str] = {"/majula/docs": "documentation", "/majula/console": "console"}
+DOCUMENTATION_PATH = "/majula/docs"
+
+PAGE_FOLDERS: Mapping[str, str] = {DOCUMENTATION_PATH: "documentation", "/majula/console": "console"}
 """The folder of each page. Its `page.html` is served at the path, also with a last slash; its scripts and styles below it."""
 
 CLIENT_PATH = "/majula/client.js"
 """The JavaScript client, as one ES module."""
 
-ENTRANCES = frozenset({"/", "/majula", "/majula/"})
-"""Paths from which a browser is led to the console. None of them can be a mapped path."""
+API_ROOTS = frozenset({"/majula", "/majula/"})
+"""The address that a node prints for its gateway. It leads every client to the documentation page."""
+
+ENTRANCES = frozenset({"/", *API_ROOTS})
+"""Paths that lead to a page: `/` leads a browser to the console. None of them can be a mapped path."""
 
 _TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 

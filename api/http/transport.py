@@ -14,7 +14,7 @@ from aiohttp import web
 from majula.api.console_address import CONSOLE_PATH
 from majula.api.http.calls import STARTED_CALLS, StartedCalls
 from majula.api.http.connection import IDLE_S, Answering, HttpConnection, HttpTally
-from majula.api.http.pages import ENTRANCES, PAGE_FILES
+from majula.api.http.pages import API_ROOTS, DOCUMENTATION_PATH, PAGE_FILES
 from majula.api.http.request_session import CALL_SUBMITTED, IDENTITY
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, error_headers, internal_error
 from majula.api.http.routes import CERTIFYING, HEALTH, METRICS_PATH, PAGES, has_effects, is_call_path, make_routes
@@ -199,7 +199,10 @@ class HttpTransport:
         try:
             if request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers:
                 return web.Response(status=204, headers=_PREFLIGHT)  # `rules` has checked the origin
-            if request.rel_url.raw_path in ENTRANCES and request.method == "GET" and wants_page(request.headers):
+            if request.rel_url.raw_path in API_ROOTS and request.method in {"GET", "HEAD"}:
+                text = f"The API's page is at {DOCUMENTATION_PATH}\n"  # for curl, which follows no redirect by default
+                return web.Response(status=302, headers={"Location": DOCUMENTATION_PATH}, text=text)
+            if request.rel_url.raw_path == "/" and request.method == "GET" and wants_page(request.headers):
                 return web.Response(status=302, headers={"Location": CONSOLE_PATH})
             self._identify(request)
             if has_effects(request):

@@ -340,7 +340,7 @@ class Node(ABC):
             closed=self._listeners.closed,
             ready_s=ready_s,
             quarantined=self._readiness.quarantined,
-            has_console=not isinstance(self._config, ServerNode),
+            is_server=isinstance(self._config, ServerNode),
         )
         self._print(text)
 

@@ -130,10 +130,13 @@ def summary(
     ready_s: float,
     closed: Mapping[str, Closed] | None = None,
     quarantined: Iterable[Role] = (),
-    has_console: bool = True,
+    is_server: bool = False,
 ) -> str:
     """Several lines: the node, its addresses and console, its closed listeners, its roles with their pids or in quarantine,
-    and the commands for status and stop. Paths and addresses are quoted for a shell."""
+    and the commands for status and stop. Paths and addresses are quoted for a shell.
+
+    is_server: it is a signaling server, whose gateway's port serves only metrics and health.
+    """
     closed = closed or {}
     listeners = [listener for listener in listeners if listener.name not in closed]
     lines = [
@@ -143,9 +146,12 @@ def summary(
     ]
     for listener in listeners:
         what = "http, ws" if listener.is_gateway_port else _WHAT.get(roles.kind_of(listener.role), "native")
-        lines.append(f"  {what:10} {quoted(address_of(listener))}   {listener.role}")
+        address = address_of(listener)
+        if is_server and listener.is_gateway_port:
+            what, address = "metrics", address.removesuffix("/majula") + "/metrics"
+        lines.append(f"  {what:10} {quoted(address)}   {listener.role}")
     gateways = [address for address in map(address_of, listeners) if address.startswith("http")]
-    if has_console and gateways:
+    if gateways and not is_server:
         lines.append(f"  console    {quoted(console_url(gateways[0]))}   `majula console` opens it")
     lines += [f"  closed     {one.text}" for one in closed.values()]
     quarantined = tuple(quarantined)

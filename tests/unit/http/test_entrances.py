@@ -1,4 +1,4 @@
-"""A browser finds the console; other clients get what any unknown path gives."""
+"""`/majula` leads to the API's page. At `/` a browser finds the console, and other clients get what any unknown path gives."""
 
 from __future__ import annotations
 
@@ -11,9 +11,21 @@ BY_A_LINK = ("Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate", "Sec-Fetc
 
 
 @pytest.mark.parametrize("auth", ["none", "token"])
+async def test_printed_address_leads_every_client_to_the_page_of_the_api(auth):
+    async with serve_http(auth=auth) as served:
+        for headers in (("User-Agent: curl/8",), BROWSER, (*BROWSER, *BY_A_LINK)):
+            for path in ("/majula", "/majula/", "/majula?from=bookmark"):
+                answer = await exchange(served.port, request("GET", path, *headers))
+                assert status_of(answer) == 302 and b"\r\nLocation: /majula/docs\r\n" in answer, path
+                assert answer.endswith(b" /majula/docs\n")
+            assert b"<title>Majula: HTTP API" in await exchange(served.port, request("GET", "/majula/docs", *headers))
+        assert status_of(await exchange(served.port, request("HEAD", "/majula"))) == 302
+
+
+@pytest.mark.parametrize("auth", ["none", "token"])
 async def test_browser_is_led_to_the_console(auth):
     async with serve_http(auth=auth) as served:
-        for path in ("/", "/majula", "/majula/", "/?from=bookmark"):
+        for path in ("/", "/?from=bookmark"):
             for more in ((), BY_A_LINK):
                 answer = await exchange(served.port, request("GET", path, *BROWSER, *more))
                 assert status_of(answer) == 302 and b"\r\nLocation: /majula/console\r\n" in answer, path
@@ -28,6 +40,7 @@ async def test_other_requests_are_not(auth, status):
             request("GET", "/", "User-Agent: Java/17", "Accept: text/html, image/gif, image/jpeg, */*; q=0.2"),
             request("GET", "/", BROWSER[0], "Accept: */*"),
             request("POST", "/", *BROWSER),
+            request("POST", "/majula", *BROWSER),
             request("GET", "/other", *BROWSER),
         ):
             assert status_of(await exchange(served.port, sent)) == status, sent

@@ -259,7 +259,7 @@ async def test_health_says_live_and_ready_to_anyone(served: Served, web: aiohttp
     assert await answer(web.get("/majula/health")) == (503, {"live": True, "ready": False})
 
 
-@pytest.mark.parametrize("path", ["/", "/majula", "/majula/nope", "/majula/v1/nope", "/majula/pub/a/b", "/..%2f..%2fetc/passwd"])
+@pytest.mark.parametrize("path", ["/", "/majula/nope", "/majula/v1/nope", "/majula/pub/a/b", "/..%2f..%2fetc/passwd"])
 async def test_unknown_paths_are_404(web: aiohttp.ClientSession, path: str) -> None:
     status, body = await answer(web.get(path))
     assert (status, body["code"]) == (404, "not_found")
