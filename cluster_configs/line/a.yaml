@@ -1,6 +1,6 @@
 # An end of the line.
 node_id: a
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18131

@@ -1,6 +1,6 @@
 # A node in the middle of the line: it passes on what is not for it, sealed.
 node_id: c
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18133

@@ -1,6 +1,6 @@
 # Takes links on a UDP port; the other node of the pair dials it.
 node_id: a
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18191

@@ -1,6 +1,6 @@
 # Dials the other node of the pair over UDP.
 node_id: b
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18192

@@ -1,6 +1,6 @@
 # Has no channel and no address: it links to every node that the signaling server lists.
 node_id: a
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18201

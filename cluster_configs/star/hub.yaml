@@ -1,6 +1,6 @@
 # The middle of the star: all traffic between leaves passes it.
 node_id: hub
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18141

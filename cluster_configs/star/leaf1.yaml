@@ -1,6 +1,6 @@
 # A leaf: it knows the hub alone and reaches every other leaf through it.
 node_id: leaf1
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18142

@@ -1,6 +1,6 @@
 # One of three nodes, each linked to both others: any link may fail.
 node_id: b
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18122

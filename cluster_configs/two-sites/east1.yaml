@@ -1,6 +1,6 @@
 # One site has two nodes; this one takes the link from the other site.
 node_id: east1
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18151

@@ -1,6 +1,6 @@
 # Reaches the other site through east1.
 node_id: east2
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18152

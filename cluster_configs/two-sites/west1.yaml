@@ -1,6 +1,6 @@
 # The other site; this node holds the link over the distance.
 node_id: west1
-token: file:mesh.token  # made at the first start by `majula cluster up`
+token: file:mesh.token  # made at the first start of this example
 
 majula_servers:
   - port: 18153

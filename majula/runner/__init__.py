@@ -11,7 +11,7 @@
   - `machine_checks`: the findings of disks, keys and files; `machine_watch`: runs those checks.
   - `reloading`: changes of the configuration; `telemetry_reports`: events for telemetry.
   - `node_log`: the log; `log_relay` and `log_writer`: a process that waits for its disk in place of the node.
-- `exits`: the exit codes.
+- `exits`: the exit codes. `examples`: the secret and the working directory of the examples in a clone.
 - `commands`: what else `python -m majula.runner` does. `tokens`: creates a token while the node is stopped; `joining`:
   certificates of a mesh; `cluster` and `layout`: run all nodes of a folder on this machine.
 - `machine`: `majula up`, `join`, `restart` and `down`. `own_node`: how they change the node; `machine_file`: what they write;

@@ -31,6 +31,7 @@ with paused_collector():
     from majula.errors import ConfigError, DiskFull, MajulaError
     from majula.identity.boot_epoch import count_boot
     from majula.identity.settings import NODE_CERTIFICATE
+    from majula.runner.examples import prepare_example
     from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, USAGE, NodeExit
     from majula.runner.plan import Plan, make_plan
     from majula.runner.process import forget_variables
@@ -77,7 +78,11 @@ def main(arguments: list[str] | None = None) -> None:
                 sys.exit(COMMANDS[given[0]](given[1:]))
         if needs_spare_root() and os.access(spare_root(files.user_id()).parent, os.W_OK):
             os.environ["MAJULA_RUN_ROOT"] = str(spare_root(files.user_id()))
-        loaded = load_node_config(Path(given[0]) if given else None, is_server=is_server or None)
+        file = Path(given[0]) if given else None
+        if file is not None and (directory := prepare_example(file)):
+            file = file.resolve()
+            os.chdir(directory)
+        loaded = load_node_config(file, is_server=is_server or None)
         if loaded.refusals:
             raise ConfigError(problems=loaded.refusals)
         run = _runner_of(loaded.config)

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import majula
+from majula.runner.examples import CLUSTERS
 from majula.runner.exits import OK, USAGE, NodeExit
 from majula.runner.layout import Member, node_files, prepare
 from majula.system.files import quoted
@@ -36,7 +37,7 @@ def cluster(arguments: list[str]) -> int:
     """
     match arguments:
         case [folder]:
-            state = Path("majula-clusters") / (Path(folder).absolute().name.removesuffix(".yaml"))
+            state = CLUSTERS / (Path(folder).absolute().name.removesuffix(".yaml"))
         case [folder, "--data", data]:
             state = Path(data)
         case _:

@@ -26,6 +26,7 @@ from majula.errors import ConfigError
 from majula.identity.certificate import issue, read_certificate
 from majula.identity.files import init_authority, load_authority, load_certificates, load_keys, store_certificates, store_register
 from majula.identity.renewal import due_in_s
+from majula.runner.examples import make_secret
 from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, USAGE, NodeExit
 from majula.runner.listeners import Listener, Listeners
 from majula.runner.plan import make_plan
@@ -119,8 +120,8 @@ def _origin(path: Path, copies: Path) -> Path:
 def _make_token(document: dict[str, Any], state: Path) -> None:
     """Create the secret of `token: file:NAME`."""
     path = _named_file(document.get("token"), state)
-    if path is not None and not path.exists():
-        make_file(path, secrets.token_hex(32).encode() + b"\n")
+    if path is not None:
+        make_secret(path)
 
 
 def _make_keys(documents: list[dict[str, Any]], state: Path) -> None:

@@ -18,11 +18,12 @@ import pytest
 import majula
 from majula.config import load_node_config
 from majula.errors import MajulaError
+from majula.runner.examples import prepare_example
 from majula.runner.layout import node_files, prepare
 from majula.system.programs import child_command
 from majula.testing import free_ports
 from tests.crashes import read_line
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 LAYOUTS = Path(__file__).parents[2] / "cluster_configs"
 FOLDERS = sorted(path.name for path in LAYOUTS.iterdir() if path.is_dir() and path.name != "templates")
@@ -116,7 +117,7 @@ async def until_all_see_all(gateways: dict[str, int]) -> None:
                     reached = set()
                 if gateways.keys() - {name} <= reached:
                     break
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(POLL_S)
 
 
 @pytest.mark.parametrize("name", [name for name in FOLDERS if name not in ("nats", "signaling")])
@@ -138,14 +139,16 @@ def test_nodes_of_a_layout_are_all_linked(name: str, tmp_path: Path) -> None:
     assert secret and all(stat.S_IMODE(path.stat().st_mode) == 0o600 for path in secret)
 
 
-async def test_nodes_without_addresses_find_each_other_at_their_server(tmp_path: Path) -> None:
-    gateways = moved("signaling", tmp_path / "signaling")
-    async with up(tmp_path / "signaling", tmp_path / "data") as cluster:
-        address = (await cluster.until(", unix:")).rpartition(", ")[2]
-        async with majula.connect(address) as server:
-            assert (await server.signaling_nodes()).key
-        await cluster.until("cluster is ready")
-        await until_all_see_all({name: gateways[name] for name in "ab"})
+@pytest.mark.parametrize("name", ["authority", "pinned-keys"])
+def test_example_finds_the_keys_that_cluster_up_has_made(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder, data = tmp_path / "cluster_configs" / name, tmp_path / "majula-clusters" / name
+    moved(name, folder)
+    (tmp_path / "run_node.py").touch()
+    prepare(node_files(folder), data)
+    monkeypatch.chdir(tmp_path)
+    assert {prepare_example(file) for file in node_files(folder)} == {data}
+    monkeypatch.chdir(data.rename(tmp_path / "own"))  # keys in the working directory stay in use
+    assert {prepare_example(file) for file in node_files(folder)} == {None}
 
 
 async def test_clients_of_two_nodes_that_know_each_others_keys_talk_until_ctrl_c(tmp_path: Path) -> None:
@@ -173,14 +176,16 @@ async def test_ports_that_are_taken_are_named_before_anything_starts(tmp_path: P
     assert f"127.0.0.1:{gateways['a']}" in said and f"127.0.0.1:{gateways['b']}" in said and "child.started" not in said
 
 
-async def test_node_that_ends_by_itself_is_told_and_the_others_go_on(tmp_path: Path) -> None:
-    gateways = moved("pair", tmp_path / "pair")
-    async with up(tmp_path / "pair", tmp_path / "data") as cluster:
+async def test_node_that_ends_by_itself_is_told_and_the_server_goes_on_at_its_printed_address(tmp_path: Path) -> None:
+    moved("signaling", tmp_path / "signaling")
+    (tmp_path / "signaling" / "a.yaml").unlink()  # the README's test links both nodes
+    async with up(tmp_path / "signaling", tmp_path / "data") as cluster:
+        address = (await cluster.until(", unix:")).rpartition(", ")[2]
         await cluster.until("cluster is ready")
         lock = (tmp_path / "data" / "majula-data" / "b" / "node.lock").read_text()
         os.kill(int(lock), signal.SIGKILL)
         assert "exit code -9" in await cluster.until("ended by itself")
-        async with majula.connect(f"http://127.0.0.1:{gateways['a']}") as client:
-            await client.publish("still", "here")
+        async with majula.connect(address) as server:
+            assert (await server.signaling_nodes()).key
         cluster.process.send_signal(signal.SIGTERM)
         assert await cluster.ended() == 247
