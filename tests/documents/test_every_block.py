@@ -17,7 +17,7 @@ DOCUMENTS = sorted(
 
 RUN_BY = {
     # document: (the test that runs its blocks, languages of the blocks that it runs or holds their output against)
-    "README.md": ("documents/test_guides.py", "python text"),  # and netns/test_machines.py its five commands
+    "README.md": ("documents/test_readme.py", "console python sh text"),  # and netns/test_machines.py its five commands
     "docs/tutorial/README.md": ("documents/test_tutorial.py", "console python"),
     "docs/coming-from.md": ("documents/test_guides.py", "python text"),
     "docs/guides/backups.md": ("netns/test_backup.py", "console"),

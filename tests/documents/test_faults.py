@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from majula import roles
+from tests.faults import by_actor, main
 from tests.faults_matrix import COLUMNS, EVERY_ACTOR, MATRIX, named_tests
 from tests.faults_table import MATRIX_BEGIN, MATRIX_END, PAGE, matrix
 from tests.named import missing
@@ -16,6 +17,17 @@ def test_every_role_of_a_node_has_its_row() -> None:
     names = {value for key, value in vars(roles).items() if key.isupper() and isinstance(value, str)}
     rows = {name.removesuffix(":") for name in names if name == roles.SUPERVISORS or not name.startswith(roles.SUPERVISORS)}
     assert rows | {"root supervisor", "Thespian's admin", "Thespian's logger"} <= MATRIX.keys()
+
+
+def test_every_actor_has_a_plain_name_that_runs_the_tests_of_all_its_rows() -> None:
+    actors = by_actor()
+    assert [name for name, tests in actors.items() if not (tests and re.fullmatch("[a-z_:]+", name))] == []
+    assert {MATRIX[row]["SIGKILL"].test for row in ("link", "link, more", "link by KCP")} <= actors["link"]
+
+
+def test_an_unknown_actor_is_an_error_that_lists_the_known_ones(capsys) -> None:
+    assert main(["rooter"]) == 2
+    assert " router " in capsys.readouterr().out
 
 
 def test_every_fault_of_every_actor_has_its_cell() -> None:

@@ -19,14 +19,10 @@ from majula.testing import SyncNode
 from tests.cluster.homes import Home
 from tests.cluster.shared_node import until_deserted
 from tests.documents.blocks import Block
-from tests.documents.walking import document, environment_of, put_commands, said_by, walk
+from tests.documents.walking import document, environment_of, put_commands, said_by, section, walk
 from tests.named import REPOSITORY
 
 PORT = "18080"
-GUIDES = (
-    "cli",  # the first: it shows all topics that have a retained value
-    "../../README",
-)
 GUIDES_AFTER_UP = (
     *("sdk", "sync", "topics", "rpc", "types", "streams", "messages", "middleware", "presence"),
     *("http", "websocket", "../coming-from"),
@@ -47,10 +43,9 @@ def environment(node: SyncNode, tmp_path: Path) -> dict[str, str]:
     return environment_of(put_commands(tmp_path / "bin"), MAJULA_RUN_ROOT=str(node.folder))
 
 
-@pytest.mark.parametrize("guide", GUIDES)
-async def test_the_guide_is_true(node: SyncNode, environment: dict[str, str], tmp_path: Path, guide: str) -> None:
+async def test_the_guide_to_the_command_line_is_true(node: SyncNode, environment: dict[str, str], tmp_path: Path) -> None:
     await until_deserted(node)
-    await walk(document(f"docs/guides/{guide}.md"), tmp_path, environment, {PORT: str(node.ports[0])})
+    await walk(document("docs/guides/cli.md"), tmp_path, environment, {PORT: str(node.ports[0])})
 
 
 class NodeOfUp:
@@ -80,6 +75,10 @@ def node_of_up(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeOfUp]:
 @pytest.mark.parametrize("guide", GUIDES_AFTER_UP)
 async def test_the_guide_is_true_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path, guide: str) -> None:
     await node_of_up.walk(document(f"docs/guides/{guide}.md"), tmp_path)
+
+
+async def test_the_python_client_of_the_readme_works_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path) -> None:
+    await node_of_up.walk(section("README.md", "4. Use the Python client"), tmp_path)
 
 
 async def test_an_event_stream_begins_with_the_retained_values_if_it_asks(node_of_up: NodeOfUp) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import sys
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
@@ -31,6 +32,13 @@ class Place(NamedTuple):
 def document(name: str) -> list[Block]:
     """What is run of a document."""
     return [block for block in blocks_of((REPOSITORY / name).read_text()) if not block.not_run]
+
+
+def section(name: str, heading: str) -> list[Block]:
+    """The blocks of a document between this heading and the next one."""
+    parts = re.split(r"^##+ ", (REPOSITORY / name).read_text(), flags=re.MULTILINE)
+    (text,) = [part for part in parts if part.startswith(f"{heading}\n")]
+    return blocks_of(text)
 
 
 def put_commands(folder: Path) -> Path:
