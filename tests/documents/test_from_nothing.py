@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from tests.documents.blocks import replaced
 from tests.documents.machines import linked_machines
 from tests.documents.walking import Place, document, environment_of, put_commands, walk
 from tests.named import REPOSITORY
+from tests.patience import POLL_S
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the documents is curl")
 NEEDS_NGINX = pytest.mark.skipif(not (shutil.which("nginx") and shutil.which("openssl")), reason="needs nginx and openssl")
@@ -83,7 +85,7 @@ def test_a_synchronous_handler_that_raises_runs_again_and_leaves_a_dead_letter(m
         client.store("mail").append("welcome", {"to": "ann"}, id="welcome-ann")
         client.store("mail").consume("senders", send, backoff_s=0.1)
         while not (letters := client.store("mail-dead").peek()):
-            pass  # each turn is one question and its answer
+            time.sleep(POLL_S)
     headers = letters[0].headers
     assert (attempts, headers["Majula-Id"], headers["Majula-Error"]) == ([1, 2], "welcome-ann", "OSError: no such mailbox")
 

@@ -21,6 +21,7 @@ from tests.cluster.shared_node import until_deserted
 from tests.documents.blocks import Block
 from tests.documents.walking import document, environment_of, put_commands, said_by, section, walk
 from tests.named import REPOSITORY
+from tests.patience import POLL_S
 
 PORT = "18080"
 GUIDES_AFTER_UP = (
@@ -105,7 +106,7 @@ async def test_the_stock_of_the_example_serves_an_order(node: SyncNode, environm
     try:
         async with majula.connect(node.address()) as client:
             while not await client.services(provider="stock", function="stock.order"):
-                pass  # each turn is one question and its answer
+                await asyncio.sleep(POLL_S)
         assert await said_by(folder, environment, "-B", "order.py", "bolt", "3") == (0, "ordered 3 of bolt, 97 are left\n")
     finally:
         service.kill()
