@@ -24,8 +24,10 @@ FOLDERS = {file.parent.name for file in REPOSITORY.glob("cluster_configs/*/*.yam
 def clone(tmp_path, monkeypatch):
     """The working directory is outside of it."""
     folder = tmp_path.resolve() / "clone"
-    shutil.copytree(REPOSITORY / "cluster_configs", folder / "cluster_configs")
-    shutil.copy(REPOSITORY / "run_node.py", folder)
+    for file in (REPOSITORY / "run_node.py", *REPOSITORY.glob("cluster_configs/*/*.yaml")):
+        copy = folder / file.relative_to(REPOSITORY)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        copy.write_bytes(file.read_bytes())
     monkeypatch.chdir(tmp_path)
     return folder
 
