@@ -409,7 +409,10 @@ class TunnelActor(MajulaActor):
         tunnel.began(sock)
         self._sockets.add(sock)
         request = TunnelRequest(rule.target, rule.name)
-        if rule.proxy_protocol and sock.program is not None and sock.listener is not None:
+        if rule.proxy_protocol:
+            if sock.program is None or sock.listener is None:
+                sock.reset(BROKEN_OFF)  # the service would take the program's first bytes for the header
+                return
             sock.begin_with(proxy_header(sock.program, sock.listener))
         try:
             self._check_rights(sock)  # the port closes a moment after the withdrawal

@@ -13,6 +13,7 @@ import pytest_asyncio
 
 import majula
 from majula.errors import ConfigError, Conflict, InvalidRequest, NotFound
+from majula.system.sockets import LINGER_RESET
 from majula.testing import Node, free_ports
 from majula.tunnel.operations import OPEN, TunnelOpenRequest
 from majula.tunnel.proxy_protocol import proxy_header
@@ -85,6 +86,29 @@ async def test_service_is_told_who_has_connected(client: majula.Client, service:
         writer.close()
     await client.remove_tunnel("told")
     await client.expose(str(service), remove=True)
+
+
+async def test_connection_that_has_lost_its_address_does_not_reach_a_service_that_expects_one(
+    node: Node, client: majula.Client
+) -> None:
+    (port,) = free_ports(1)
+    accepted = asyncio.Queue()
+    server = await asyncio.start_server(lambda *ends: accepted.put_nowait(ends), "127.0.0.1", 0)
+    async with asyncio.timeout(PATIENCE_S), server:
+        service = str(server.sockets[0].getsockname()[1])
+        await client.expose(service)
+        await client.add_tunnel(str(port), f"a:{service}", "told", proxy_protocol=True)
+        await node.pause("tunnel")
+        with socket.create_connection(("127.0.0.1", port)) as aborted:
+            aborted.sendall(b"no header")
+            aborted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+        await node.resume("tunnel")
+        with socket.create_connection(("127.0.0.1", port)) as program:
+            reader, writer = await accepted.get()
+            with contextlib.closing(writer):
+                assert await reader.read(100) == proxy_header(program.getsockname(), ("127.0.0.1", port))
+    await client.remove_tunnel("told")
+    await client.expose(service, remove=True)
 
 
 async def test_tunnel_whose_port_is_in_use_is_refused_and_changes_nothing(client: majula.Client) -> None:
