@@ -21,7 +21,7 @@ from majula.link.connections import Connection
 from majula.link.dialing import Dialer
 from majula.link.handshake import HANDSHAKE_S
 from majula.link.send_queue import TAKE_BYTES
-from majula.system.sockets import bind_port, limit_silence, writer_of
+from majula.system.sockets import allow_late_options, bind_port, limit_silence, writer_of
 
 _log = logging.getLogger(__name__)
 
@@ -256,6 +256,9 @@ class Listener:
                 self._loop.remove_reader(self._listener.fileno())
                 self._loop.call_later(_PAUSE_S, self._resume)
                 return
+            if where is None:  # in place of ECONNABORTED, macOS returns an IPv6 connection without its address
+                connection.close()
+                continue
             address = joined(where)
             reason = self.admission.admit(where[0], self._loop.time())
             if reason:
@@ -368,6 +371,7 @@ async def dial(
             reason = describe(error)
             continue
         connection.setblocking(False)
+        allow_late_options(connection)
         try:
             async with asyncio.timeout(DIAL_S):
                 await owner.loop.sock_connect(connection, where)

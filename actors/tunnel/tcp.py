@@ -29,6 +29,7 @@ from majula.system.sockets import (
     LINGER_ORDERLY,
     LINGER_RESET,
     RESET_DELAY_S,
+    allow_late_options,
     error_text,
     has_error,
     is_own_address,
@@ -387,6 +388,7 @@ class TunnelSocket(asyncio.Protocol):
 
 
 def _tune(connection: Any) -> None:
+    allow_late_options(connection)  # `connection_lost` takes the reset back, which would destroy the bytes that are still unsent
     with contextlib.suppress(OSError):  # it was reset just now
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # Until both directions have ended, the kernel closes by a reset, also if this process is killed.

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from weakref import WeakSet
 
 from majula.system.process import on_fork
-from majula.system.sockets import separate_loop
+from majula.system.sockets import allow_late_options, separate_loop
 
 
 class Owner(Protocol):
@@ -56,6 +56,7 @@ class Sockets:
         """A socket for an entry of `getaddrinfo`."""
         family, kind, protocol, *_ = address
         made = socket.socket(family, kind, protocol)
+        allow_late_options(made)
         self._made.add(made)
         return made
 

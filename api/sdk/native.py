@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+from contextlib import suppress
 from typing import cast
 
 from majula.api.sdk import forks
@@ -39,7 +40,8 @@ class NativeConnection(asyncio.Protocol):
         if type(transport).__module__.startswith("uvloop") and transport.get_extra_info("ssl_object") is None:
             self._descriptor = endpoint.fileno()
         if endpoint is not None and endpoint.family in (socket.AF_INET, socket.AF_INET6):
-            endpoint.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            with suppress(OSError):  # it was reset just now
+                endpoint.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def data_received(self, data: bytes) -> None:
         if self._ended:

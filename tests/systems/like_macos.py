@@ -1,8 +1,15 @@
 """Make a Python on Linux look to Majula like one on macOS. The script `macos` runs `install` at the start of every Python.
 
 Majula and its tests see `sys.platform == "darwin"`; libraries go on using Linux. What macOS lacks is removed. What it has instead
-is translated, by the numbers of its headers. This shows that no code of the main path needs Linux. It does not show how the
-kernel of macOS behaves.
+is translated, by the numbers of its headers. This shows that no code of the main path needs Linux. Of the way in which the
+kernel of macOS behaves, it has three habits, taken from the source of XNU:
+
+- A UDP socket that has sent with IP_PKTINFO is bound to 0.0.0.0 (`udp_output`). Here only `getsockname` says so.
+- `accept` returns no address for an IPv6 connection that was reset (`tcp6_usr_accept`).
+- Once both directions of a connection have ended, `getpeername` raises EINVAL. So does `setsockopt`, unless the socket or its
+  listener has SO_NP_EXTENSIONS (`sosetoptlock`, `sonewconn_internal`).
+
+They apply to calls from Python, also those of asyncio and aiohttp, but not to those that libuv makes in C.
 
 Python cannot open files yet when `install` runs, so modules are imported late, and changed as they are imported.
 """
@@ -41,6 +48,8 @@ SOL_SOCKET, SO_NWRITE = 1, 0x1024  # Python gives the first its number on Linux
 IPPROTO_IP, IP_PKTINFO, LINUX_IP_PKTINFO = 0, 26, 8
 IPPROTO_TCP, TCP_KEEPALIVE, LINUX_TCP_KEEPIDLE = 6, 0x10, 4
 LINUX_SO_PEERCRED, LINUX_TIOCOUTQ = 17, 0x5411
+SO_NP_EXTENSIONS, SONPX_SETOPTSHUT = 0x1083, 1
+LINUX_POLLRDHUP = 0x2000
 F_FULLFSYNC = 51
 
 
@@ -124,6 +133,67 @@ def change_socket(module):
     module.socket.sendmsg = sendmsg
     module.socket.recvmsg = receiving(actual.recvmsg)
     module.socket.recvmsg_into = receiving(actual.recvmsg_into)
+    forget_bound_addresses(module)
+    refuse_ended_connections(module)
+
+
+def forget_bound_addresses(module):
+    import os
+
+    send, name_of = module.socket.sendmsg, module.socket.getsockname
+    unbound = set()  # inodes, which the copies of a socket share
+
+    def sendmsg(sock, buffers, ancillary=(), *rest):
+        # The first eight bytes are the interface and the source.
+        if any((level, kind) == (IPPROTO_IP, IP_PKTINFO) and any(data[:8]) for level, kind, data in ancillary):
+            unbound.add(os.fstat(sock.fileno()).st_ino)
+        return send(sock, buffers, ancillary, *rest)
+
+    def getsockname(sock):
+        name = name_of(sock)
+        return ("0.0.0.0", name[1]) if os.fstat(sock.fileno()).st_ino in unbound else name
+
+    module.socket.sendmsg, module.socket.getsockname = sendmsg, getsockname
+
+
+def refuse_ended_connections(module):
+    import errno
+    import os
+    import select
+    import struct
+
+    take, set_option, peer_of = module.socket.accept, module.socket.setsockopt, module.socket.getpeername
+    # SO_BROADCAST stands in for SO_NP_EXTENSIONS: it means nothing to TCP, and is inherited also if libuv accepts.
+    # A Unix connection does not inherit it, but has the path of its listener.
+    extended_paths = set()
+
+    def has_ended(sock):
+        if sock.fileno() < 0:
+            return False
+        both, poll = select.POLLHUP | LINUX_POLLRDHUP, select.poll()
+        poll.register(sock, both)
+        return any(events & both == both for _, events in poll.poll(0))
+
+    def accept(sock):
+        connection, address = take(sock)
+        return connection, None if sock.family == module.AF_INET6 and has_ended(connection) else address
+
+    def getpeername(sock):
+        if has_ended(sock):
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+        return peer_of(sock)
+
+    def setsockopt(sock, level, option, *value):
+        if has_ended(sock) and not (sock.getsockopt(SOL_SOCKET, module.SO_BROADCAST) or sock.getsockname() in extended_paths):
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+        if (level, option) != (SOL_SOCKET, SO_NP_EXTENSIONS):
+            set_option(sock, level, option, *value)
+        elif struct.unpack("II", *value) == (SONPX_SETOPTSHUT, SONPX_SETOPTSHUT):
+            set_option(sock, SOL_SOCKET, module.SO_BROADCAST, 1)
+            if sock.family == module.AF_UNIX and (path := sock.getsockname()):
+                extended_paths.add(path)
+
+    module.socket.accept, module.socket.getpeername, module.socket.setsockopt = accept, getpeername, setsockopt
 
 
 def change_ctypes(ctypes):

@@ -23,6 +23,7 @@ if sys.platform == "win32":
     from majula.system.sockets.windows import (
         PORT_DENIED,
         RESET_DELAY_S,
+        allow_late_options,
         bind_port,
         discard_input,
         error_text,
@@ -50,6 +51,7 @@ if sys.platform == "win32":
 else:
     from majula.system.sockets.posix import (
         RESET_DELAY_S,
+        allow_late_options,
         bind_local,
         connect_local,
         discard_input,
@@ -139,6 +141,7 @@ __all__ = [
     "Server",
     "TcpProgress",
     "allow_large_datagrams",
+    "allow_late_options",
     "bind_local",
     "bind_port",
     "connect_local",

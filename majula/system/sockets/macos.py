@@ -15,7 +15,8 @@ from contextlib import suppress
 from math import ceil
 from typing import TYPE_CHECKING, Any, Final
 
-from majula.system.sockets.other import borrowed, check_counterpart, send_portably
+from majula.system.sockets.other import borrowed, check_counterpart, is_wildcard, send_portably
+from majula.system.sockets.posix import allow_late_options
 from majula.system.sockets.results import ANCILLARY_BYTES, DATAGRAM_BYTES, Ancillary
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ def bind_port(sock: socket.socket, address: tuple[str, int]) -> None:
     if sock.type == socket.SOCK_STREAM:
         check_counterpart(sock, address, reuses=True)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        allow_late_options(sock)
     sock.bind(address)
 
 
@@ -102,6 +104,12 @@ def allow_large_datagrams(sock: socket.socket) -> None:
 
 
 def tell_destinations(sock: socket.socket) -> None:
+    """A socket with one address tells nothing, and replies from that address by itself.
+
+    It must not name a source: after a datagram with IP_PKTINFO, the kernel leaves it bound to all addresses (XNU, `udp_output`).
+    """
+    if not is_wildcard(sock.getsockname()[0]):
+        return
     if sock.family == socket.AF_INET6:
         sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
     else:

@@ -10,6 +10,7 @@ import os
 import pwd
 import socket
 import stat
+import struct
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -22,6 +23,19 @@ RESET_DELAY_S: Final[float] = 0.0
 """How long a reset has to wait after `unacknowledged_bytes` are 0, so that it destroys nothing."""
 
 _PROBE_S = 1.0
+_SO_NP_EXTENSIONS = 0x1083  # of macOS
+_SONPX_SETOPTSHUT = struct.pack("II", 1, 1)  # the flag and its mask
+
+
+def allow_late_options(connection: Any) -> None:
+    """Let `setsockopt` work after the connection was reset, or has ended in both directions. Else macOS raises EINVAL then.
+
+    Event loops and aiohttp set options too, so call it before they get the socket. Connections inherit it from their listener,
+    and those of `bind_local` and `bind_port` have it.
+    """
+    if sys.platform == "darwin":
+        with suppress(OSError):  # it has ended already
+            connection.setsockopt(socket.SOL_SOCKET, _SO_NP_EXTENSIONS, _SONPX_SETOPTSHUT)
 
 
 def bind_local(path: str | Path, backlog: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
@@ -38,6 +52,7 @@ def bind_local(path: str | Path, backlog: int, kind: socket.SocketKind = socket.
         bound.bind(str(path))
         if stat.S_IMODE(os.lstat(path).st_mode) != 0o600:  # nobody can connect before `listen`
             os.chmod(path, 0o600, follow_symlinks=os.chmod not in os.supports_follow_symlinks)
+        allow_late_options(bound)
         bound.listen(backlog)
         bound.setblocking(False)
     except OSError:

@@ -63,6 +63,10 @@ def bind_port(sock: socket.socket, address: tuple[str, int]) -> None:
         sock.bind(address)
 
 
+def allow_late_options(connection: Any) -> None:
+    """Only macOS needs it."""
+
+
 def set_buffer(sock: socket.socket, option: int, size_bytes: int) -> None:
     sock.setsockopt(socket.SOL_SOCKET, option, size_bytes)
 

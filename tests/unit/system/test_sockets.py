@@ -18,6 +18,7 @@ import pytest
 from majula.actors.io import loopback
 from majula.actors.io.udp import BatchSocket, UdpSocket
 from majula.actors.tunnel import tcp
+from majula.config.families import has_ipv6
 from majula.system import HAS_ALL_PARTS, files, sockets
 from majula.system.process import new_loop
 
@@ -334,6 +335,21 @@ def test_a_bound_socket_answers_all_sizes_after_its_datagrams_were_refused(host:
 
     with udp("127.0.0.1") as refusing:
         run(scenario(udp(host), udp("127.0.0.1"), refusing))
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "::1", "::ffff:127.0.0.1"] if has_ipv6() else ["127.0.0.1"])
+def test_a_socket_on_loopback_stays_there_after_its_answer(host: str) -> None:
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        if ":" in host:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        sockets.bind_port(sock, (host, 0))
+        sockets.tell_destinations(sock)
+        address = sock.getsockname()
+        sock.sendto(b"question", address)
+        _, sender, ancillary = sockets.receive_datagram(sock)
+        sockets.send_datagram(sock, b"answer", sender, ancillary)
+        assert sock.recvfrom(100) == (b"answer", address)
+        assert sock.getsockname() == address
 
 
 def test_a_connected_socket_learns_that_nothing_listens() -> None:
