@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import tomllib
 from importlib import metadata
@@ -17,6 +18,11 @@ from majula.system.terminal import command_line
 from tests.named import REPOSITORY
 
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+
+FROM_A_REGISTRY = re.compile(
+    r"(?<![\w/.-])majula\[[\w,]+\](?! @ )"
+    r"|\b(?:(?:pip[3x]?|uv|tool|npm|pnpm|yarn|poetry) (?:install|add|i)|uvx|npx)(?: -\S+| 3\.\d+)* ['\"]?majula(?![\w/\[-]| @ )"
+)
 
 
 def allowed(system: str = "linux", machine: str = "x86_64") -> dict[str, SpecifierSet]:
@@ -81,3 +87,22 @@ def test_advice_fits_the_environment(
 def test_advice_for_acme_keeps_the_cryptography_that_the_node_has_loaded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "acme", None)
     assert f" cryptography=={metadata.version('cryptography')}`" in find_obstacle()
+
+
+@pytest.mark.parametrize("text", ["needs `majula[nats]`", "pip install -U majula", "npm i majula", "uv tool install 'majula>=1'"])
+def test_name_from_a_registry_is_found(text: str) -> None:
+    assert FROM_A_REGISTRY.search(text)
+
+
+def test_no_message_page_or_example_advises_the_name_from_a_registry() -> None:
+    """Anybody can publish a package of that name."""
+    folders = ("majula", "actors", "api", "docs", "examples", "cluster_configs", "packaging", "benchmarks")
+    paths = [*REPOSITORY.glob("*.md"), *(path for folder in folders for path in (REPOSITORY / folder).rglob("*"))]
+    found = [
+        f"{path.relative_to(REPOSITORY)}: {line}"
+        for path in paths
+        if {"node_modules", "__pycache__", ".venv"}.isdisjoint(path.parts) and path.is_file()
+        for line in path.read_text(encoding="utf-8", errors="replace").splitlines()
+        if "majula" in line and FROM_A_REGISTRY.search(line)
+    ]
+    assert found == []
