@@ -5,7 +5,9 @@ Read `ARCHITECTURE.md` first: it names the packages, the actors and the path of 
 
 from __future__ import annotations
 
+import sys
 from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -67,6 +69,19 @@ __all__ = [
 
 _HOMES = {name: "majula.api.sdk" for name in __all__ if name not in ("__version__", "sync")}
 _HOMES |= dict.fromkeys(("CallRefused", "MajulaError"), "majula.errors")
+
+
+class _FolderFinder:
+    """Finds the folders `actors` and `api` of a clone in which git has written the links to them as text files, as on Windows."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        if name not in ("majula.actors", "majula.api"):
+            return None
+        return PathFinder.find_spec(name, [__path__[0].removesuffix("majula")])
+
+
+if PathFinder.find_spec("majula.api", __path__) is None:
+    sys.meta_path.insert(0, _FolderFinder())  # before the hook of an editable installation, which may be of another clone
 
 
 def __getattr__(name: str) -> Any:

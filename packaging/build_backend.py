@@ -3,6 +3,7 @@
 For `pip install -e .` setuptools installs an import hook. mypy and pyright run no hooks: they search the folders of `sys.path`.
 The root of the repository cannot be one of those, because `api`, `actors` and `tests` would become importable. So the
 installation adds `build/editable`, which holds only a link to `majula`. Python skips that folder: modules keep their real paths.
+Where links are impossible, as for an ordinary user of Windows, the installation has only the hook.
 """
 
 from __future__ import annotations
@@ -24,12 +25,19 @@ def build_editable(
 ) -> str:
     """The hook of PEP 660. Returns the name of the wheel."""
     name = build_meta.build_editable(wheel_directory, config_settings, metadata_directory)
+    if not Path("majula/api").is_dir():  # git has written the link as a text file, so type checkers would find half a package
+        return name
     folder = Path("build/editable").absolute()
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "majula").unlink(missing_ok=True)
-    (folder / "majula").symlink_to("../../majula", target_is_directory=True)
+    try:
+        (folder / "majula").symlink_to(Path("../../majula"), target_is_directory=True)
+    except OSError:  # this user or this disk cannot make links
+        return name
+    # Python 3.11 reads the file in the encoding of the locale, and does not start if that fails.
+    adds_folder = str(folder) if str(folder).isascii() else f"import sys; sys.path.append({str(folder)!a})"
     finds_nothing = f"importlib.machinery.FileFinder({str(folder / 'nothing')!a})"
-    lines = f"{folder}\nimport sys, importlib.machinery; sys.path_importer_cache[{str(folder)!a}] = {finds_nothing}\n"
+    lines = f"{adds_folder}\nimport sys, importlib.machinery; sys.path_importer_cache[{str(folder)!a}] = {finds_nothing}\n"
     _add_file(Path(wheel_directory, name), _PTH, lines.encode())
     return name
 
