@@ -7,6 +7,7 @@ and the traffic of a whole node goes on; processes that are forked from a watche
 from __future__ import annotations
 
 import os
+import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -21,7 +22,10 @@ VARIABLE = "MAJULA_TEST_BLOCKING_CALLS"
 """The file, for the processes of a watched node (`tests.watched_node`); nothing but tests knows it."""
 
 _MORE = ("os.fsync", "os.fdatasync", "os.open", "os.chmod", "builtins.open", "io.open", "subprocess.Popen.wait")
+_MODULES = ["majula", "majula.actors", "majula.api"]
 _PACKAGE = str(Path(majula.__file__).parent)
+_HOME = os.path.dirname(_PACKAGE)
+_FOLDERS = tuple(os.path.join(_HOME, name, "") for name in ("majula", "actors", "api"))  # the last two in a clone without links
 _TESTS = str(Path(__file__).parent)
 
 ARGUED = {
@@ -43,12 +47,14 @@ ARGUED = {
     "api/local_sockets.py:_service_roots": "the names in /run, which is in memory, once for the summary of a start",
     "api/listener.py:server_context": "two files of some KiB, at the start and when the certificate is another",
     "system/process/linux.py:_open": "standard error is opened non-blocking, once in each process",
+    "system/sockets/windows.py:read_now": "the socket does not block; only the object that borrows it does not know that",
+    "system/sockets/windows_local.py:open_local": "a hundred bytes; connecting to a Unix socket waits for the file system too",
     "config/files.py:file_signature": "one question about the configuration file each second; nobody's traffic passes this actor",
 }
 """Where a call may stand that could block, and why it is no harm there."""
 
 for _place in ARGUED:
-    assert Path(_PACKAGE, _place.split(":")[0]).exists(), f"{_place} has moved"
+    assert any(Path(folder, _place.split(":")[0]).exists() for folder in (_PACKAGE, _HOME)), f"{_place} has moved"
 
 
 class BlockingCalls:
@@ -56,9 +62,9 @@ class BlockingCalls:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._watch = BlockBuster(scanned_modules=["majula"])
+        self._watch = BlockBuster(scanned_modules=_MODULES)
         for name in _MORE:
-            self._watch.functions[name] = BlockBusterFunction(None, name, scanned_modules=["majula"])
+            self._watch.functions[name] = BlockBusterFunction(None, name, scanned_modules=_MODULES)
         for name, function in self._watch.functions.items():
             function.can_block_predicate = self._record(name, function)
         self._write: Callable[[int, bytes], int] = os.write
@@ -78,8 +84,8 @@ class BlockingCalls:
 
         def predicate(*arguments: Any, **named: Any) -> bool:
             if not may_block(*arguments, **named):
-                stack = traceback.extract_stack()[:-2]
-                ours = [frame for frame in stack if frame.filename.startswith(_PACKAGE)]
+                stack = _stack()[:-3]
+                ours = [frame for frame in stack if frame.filename.startswith(_FOLDERS)]
                 if ours and not any(map(_is_argued, ours)):
                     below = stack[stack.index(ours[-1]) :]
                     if not any(map(_is_none_of_ours, below)) and not any(_is_one_of(frame, known) for frame in below):
@@ -100,8 +106,18 @@ def found_in(path: Path) -> list[str]:
     return sorted(set(path.read_text().splitlines())) if path.exists() else []
 
 
+def _stack() -> list[traceback.FrameSummary]:
+    """As `traceback.extract_stack`, which would ask the disk about each source file."""
+    frames = reversed(list(traceback.walk_stack(sys._getframe())))
+    return [traceback.FrameSummary(one.f_code.co_filename, line, one.f_code.co_name, lookup_line=False) for one, line in frames]
+
+
 def _place(frame: traceback.FrameSummary) -> str:
-    return f"{frame.filename[len(_PACKAGE) + 1 :]}:{frame.name}"
+    return f"{_file(frame)[len(_HOME) + 1 :].removeprefix('majula/')}:{frame.name}"
+
+
+def _file(frame: traceback.FrameSummary) -> str:
+    return frame.filename.replace(os.sep, "/")
 
 
 def _is_argued(frame: traceback.FrameSummary) -> bool:
@@ -109,13 +125,13 @@ def _is_argued(frame: traceback.FrameSummary) -> bool:
 
 
 def _is_one_of(frame: traceback.FrameSummary, known: list[tuple[str, Iterable[str]]]) -> bool:
-    return any(frame.filename.endswith(file) and frame.name in names for file, names in known)
+    return any(_file(frame).endswith(file) and frame.name in names for file, names in known)
 
 
 def _is_none_of_ours(frame: traceback.FrameSummary) -> bool:
     """Called by our code: a test, a module that is imported where it is needed first, the source lines of a traceback (each file
     once), or the log. How a node's log never blocks has tests of its own (A63)."""
-    return frame.filename.startswith(("<frozen importlib", _TESTS)) or frame.filename.endswith(
+    return frame.filename.startswith(("<frozen importlib", _TESTS)) or _file(frame).endswith(
         ("/linecache.py", "/logging/__init__.py")
     )
 
