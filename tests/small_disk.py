@@ -5,11 +5,14 @@ from __future__ import annotations
 import itertools
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
+
+_MAY_MOUNT = sys.platform == "linux" and os.geteuid() == 0
 
 
 @contextmanager
@@ -17,7 +20,7 @@ def mounted(path: Path, *, kib: int) -> Iterator[Path]:
     """`path` is a disk of that size meanwhile. Skips the test where this user may not mount."""
     path.mkdir()
     options = f"size={kib}k,nr_inodes={max(kib, 512)},mode=700"
-    if os.geteuid() or subprocess.run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", path], check=False).returncode:
+    if not _MAY_MOUNT or subprocess.run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", path], check=False).returncode:
         pytest.skip("needs root, to mount a small tmpfs")
     try:
         yield path
@@ -31,7 +34,7 @@ def freezable(path: Path) -> Iterator[Path]:
     path.mkdir()
     image = path.with_suffix(".image")
     commands = (["mkfs.ext4", "-q", image, "64M"], ["mount", "-o", "loop", image, path])
-    if os.geteuid() or any(subprocess.run(one, check=False, capture_output=True).returncode for one in commands):
+    if not _MAY_MOUNT or any(subprocess.run(one, check=False, capture_output=True).returncode for one in commands):
         pytest.skip("needs root, to mount a small file as a disk")
     image.unlink()
     try:

@@ -1,5 +1,5 @@
-# The tests of other systems on real Windows and macOS machines. This workflow has never run.
-# `.ci/run` runs the same tests on Linux: under Wine, and with the modules for macOS. Here both nodes are of the tested system.
+# The README's two commands on real Windows and macOS machines. This workflow has never run.
+# `.ci/run` runs them on Linux: under Wine, and with the modules for macOS. Here both nodes are of the tested system.
 name: Windows and macOS
 
 on: [push, pull_request, workflow_dispatch]
@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 jobs:
-  main-path:
+  readme:
     strategy:
       fail-fast: false
       matrix:
@@ -16,20 +16,26 @@ jobs:
         python: ["3.11", "3.14"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
-    defaults:
-      run:
-        shell: bash
     steps:
+      - name: Clone without links, as an ordinary user of Windows does
+        run: git config --global core.symlinks false
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
-      - name: Install the wheel
-        run: |
-          python -m pip wheel --no-deps --wheel-dir dist .
-          python -m pip install dist/*.whl pytest pytest-asyncio pytest-timeout pytest-xdist hypothesis trustme
-      - name: Run the main path and tests/unit/system
-        # With -P and without pythonpath, the tests import the installed package and not the checkout.
-        run: python -P -m pytest -o pythonpath= -rs tests/systems/test_main_path.py
+      - name: The demo on macOS
+        if: runner.os == 'macOS'
+        run: python3 -m venv .venv && .venv/bin/pip install -q -e . && .venv/bin/majula demo
+      - name: The tests on macOS
+        if: runner.os == 'macOS'
+        run: python3 -m venv .venv && .venv/bin/pip install -q -e '.[test]' && .venv/bin/python -m pytest
+      - name: The demo on Windows
+        if: runner.os == 'Windows'
+        shell: powershell
+        run: python -m venv .venv; .venv\Scripts\pip install -q -e .; .venv\Scripts\majula demo
+      - name: The tests on Windows
+        if: runner.os == 'Windows'
+        shell: powershell
+        run: python -m venv .venv; .venv\Scripts\pip install -q -e '.[test]'; .venv\Scripts\python -m pytest

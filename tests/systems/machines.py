@@ -14,24 +14,24 @@ from typing import Any
 import pytest
 
 from majula.testing import free_ports
+from tests.patience import PATIENCE_S
 
 HERE = Path(__file__).parent
 REPOSITORY = HERE.parents[1]
 WINE_FOLDER = Path(os.environ.get("WINE_FOLDER", REPOSITORY / "build/wine")).absolute()
-PATIENCE_S = 300
+_WITHOUT = "mscoree,mshtml,winedbg.exe,winemenubuilder.exe,mountmgr.sys="  # as in the script `windows`
 MAJULA = "from majula.api.cli.start import main; main()"
 
 SYSTEMS = ("macos", "windows") if sys.platform == "linux" else ("native",)
 """On a real Mac or Windows machine, both ends of a test are of that system."""
 
-_PYTHONS = {"native": [sys.executable], "macos": [HERE / "macos", sys.executable], "windows": [HERE / "windows"]}
-
 
 class Machine:
-    """All its files lie in `folder`, where its commands run too."""
+    """All its files lie in `folder`, where its commands run too. Unless it is native, Majula is in the `.venv` of `clone`."""
 
-    def __init__(self, system: str, folder: Path) -> None:
-        self.system, self.folder = system, folder
+    def __init__(self, system: str, folder: Path, clone: Path = REPOSITORY) -> None:
+        self.system, self.folder, self.clone = system, folder, clone
+        self._python = {"native": "python", "macos": ".venv/bin/python", "windows": ".venv/Scripts/python"}[system]
         self._errors = folder / "errors.txt"
         self.last_line = ""
         (self.port,) = free_ports(1)
@@ -40,24 +40,45 @@ class Machine:
         self._environment = inherited | {"PYTHON": sys.executable, "WINE_FOLDER": str(WINE_FOLDER)}
         drive = "Z:" if system == "windows" else ""
         folders = {"HOME": "", "LOCALAPPDATA": "local", "MAJULA_RUN_ROOT": "r", "TMPDIR": "t"}
-        self._variables = {name: f"{drive}{folder / below}" for name, below in folders.items()}
+        variables = {name: f"{drive}{folder / below}" for name, below in folders.items()}
+        # Wine uses or replaces some of them, so there Python sets them when it starts (`clones.ORDINARY_USER`).
+        self._environment |= {f"MACHINE_{name}" if drive else name: value for name, value in variables.items()}
 
-    def start(self, code: str, *arguments: str, folder: Path | None = None, **streams: Any) -> subprocess.Popen:
-        """Run Python code. It sets the variables itself, because Wine would replace some. streams: arguments of `Popen`."""
-        program = f"import os; os.environ.update({self._variables!r}); {code}"
-        command = [*_PYTHONS[self.system], "-P", "-c", program, *arguments]
+    def _start(self, program: str, *arguments: str, **options: Any) -> subprocess.Popen:
+        """program: a path below the clone, or a plain name for the system's Python. options: arguments of `Popen`."""
+        environment = dict(self._environment)
+        command = [self.clone / program if "/" in program else sys.executable]
+        if self.system == "windows":
+            environment["WINDOWS_PROGRAM"] = f"{command[0]}.exe" if "/" in program else ""
+            command = [HERE / "windows"]
+        elif self.system == "macos":
+            command = [HERE / "macos", *command]
         with self._errors.open("ab") as errors:  # no pipe: under Wine, a node in the background would keep it open
-            streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": errors, "errors": "replace"} | streams
-            return subprocess.Popen(command, cwd=folder or self.folder, env=self._environment, **streams)
+            usual = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": errors, "errors": "replace"}
+            return subprocess.Popen([*command, *arguments], env=environment, **usual | options)
 
-    def python(self, code: str, *arguments: str, given: str = "", folder: Path | None = None, timeout_s: int = PATIENCE_S) -> str:
+    def start(self, code: str, *arguments: str, **streams: Any) -> subprocess.Popen:
+        """Run Python code. streams: arguments of `Popen`."""
+        return self._start(self._python, "-P", "-c", code, *arguments, cwd=self.folder, **streams)
+
+    def start_script(self, name: str, *arguments: str) -> subprocess.Popen:
+        """Run a script of the clone."""
+        return self._start(self._python, str(self.clone / name), *arguments, cwd=self.folder)
+
+    def python(self, code: str, *arguments: str, given: str = "") -> str:
         """What the code prints. It must succeed."""
-        process = self.start(code, *arguments, folder=folder)
+        return self._output(self.start(code, *arguments), given, 2 * PATIENCE_S)  # longer than commands wait themselves
+
+    def run(self, *words: str, timeout_s: int = 5 * PATIENCE_S) -> str:
+        """What a command prints that is typed in the clone. It must succeed."""
+        return self._output(self._start(*words, cwd=self.clone), "", timeout_s)
+
+    def _output(self, process: subprocess.Popen, given: str, timeout_s: int) -> str:
         try:
             output, _ = process.communicate(given, timeout=timeout_s)
         finally:
             process.kill()
-        assert process.returncode == 0, f"{arguments}\n{output}{self.last_words()}"
+        assert process.returncode == 0, f"{process.args}\n{output}{self.last_words()}"
         return output
 
     def majula(self, line: str, given: str = "") -> str:
@@ -88,7 +109,8 @@ def running(system: str) -> Iterator[None]:
         return
     if not (WINE_FOLDER / "complete").exists():
         pytest.skip("needs the Windows Python of .ci/wine")
-    environment = os.environ | {"WINEPREFIX": str(WINE_FOLDER / "prefix"), "WINEDLLOVERRIDES": "mscoree,mshtml="}
+    environment = os.environ | {"WINEPREFIX": str(WINE_FOLDER / "prefix"), "WINEDLLOVERRIDES": _WITHOUT}
+    environment["LC_ALL"] = "C.UTF-8"
     quiet = {"env": environment, "stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
     subprocess.run(["wineserver", "--wait"], timeout=PATIENCE_S, **quiet)
     try:

@@ -6,7 +6,6 @@ import sys
 import majula
 
 HOUR_MS = 3_600_000  # no duty ends because the machine is busy
-PATIENCE_S = 300
 
 
 async def main() -> None:
@@ -22,8 +21,8 @@ async def main() -> None:
             async with client.election(group, base_overtime_ms=HOUR_MS) as duty:
                 return duty.token
 
-        async def link_to(node: str) -> str:
-            return (await client.connect_to_node(node, timeout_s=PATIENCE_S)).protocol
+        async def link_to(node: str, timeout_s: float) -> str:
+            return (await client.connect_to_node(node, timeout_s=timeout_s)).protocol
 
         async def reverse(content: bytes) -> bytes:
             return content[::-1]

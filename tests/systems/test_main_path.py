@@ -14,6 +14,7 @@ import sys
 import tarfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
+from pathlib import Path
 from urllib.parse import urljoin
 
 import aiohttp
@@ -26,9 +27,12 @@ from majula.errors import ProviderLost
 from majula.proxy.installation import find_nginx
 from majula.testing import free_ports
 from tests.crashes import unwatch_log, watch_log
-from tests.systems.machines import HERE, MAJULA, PATIENCE_S, REPOSITORY, SYSTEMS, Machine, running
+from tests.patience import PATIENCE_S, POLL_S
+from tests.systems.clones import install, readme_lines
+from tests.systems.machines import HERE, MAJULA, REPOSITORY, SYSTEMS, Machine, running
 from tests.systems.program import HOUR_MS
 
+HOUR_S = 3_600
 CONTENT = b"\r\n\n\x1a" + random.randbytes(300_000)  # text mode would change these, or end at them
 
 
@@ -39,6 +43,22 @@ def system(request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
+def clone(system: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Majula is installed from it. On a real Mac or Windows machine, the user has done that."""
+    if system == "native":
+        return REPOSITORY
+    folder = tmp_path_factory.mktemp("c")
+    machine = Machine(system, folder, folder / "Zoë Ádám")  # in UTF-8, the Á has a byte that the code page 1252 lacks
+    install(machine)
+    return machine.clone
+
+
+@pytest.fixture
+def machine(system: str, clone: Path, tmp_path_factory: pytest.TempPathFactory) -> Machine:
+    return Machine(system, tmp_path_factory.mktemp("m"), clone)
+
+
+@pytest.fixture(scope="module")
 def server(system: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     machine = Machine("native", tmp_path_factory.mktemp("s"))
     (public_port,) = free_ports(1)
@@ -46,9 +66,9 @@ def server(system: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ma
 
 
 @pytest.fixture(scope="module")
-def laptop(system: str, server: Machine, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
+def laptop(system: str, clone: Path, server: Machine, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     invite = json.loads(server.majula("invite laptop --json"))["invitation"]
-    yield from serving(Machine(system, tmp_path_factory.mktemp("l")), "join --token -", invite)
+    yield from serving(Machine(system, tmp_path_factory.mktemp("l"), clone), "join --token -", invite)
 
 
 @pytest.fixture
@@ -116,25 +136,54 @@ async def until_linked(client: majula.Client, way: str) -> None:
             await asyncio.sleep(0.1)
 
 
-def test_python_is_of_that_system(system: str, tmp_path) -> None:
-    code = "import majula.system as s; print(s.NAME, os.path.exists('/proc/self'), hasattr(os, 'O_PATH'), s.__file__)"
-    name, has_proc, has_calls, file = Machine(system, tmp_path).python(code).split(maxsplit=3)
-    assert name == {"macos": "macOS", "windows": "Windows"}.get(system, majula.system.NAME)
-    assert has_calls == "False"
-    assert "site-packages" in file if system == "windows" else has_proc == "False"
+def test_python_is_of_that_system_and_imports_a_clone_without_links(system: str, machine: Machine) -> None:
+    facts = "s.NAME, os.path.exists('/proc/self'), hasattr(os, 'O_PATH'), a.__path__[0].replace(os.sep, '/')"
+    printed = machine.python(f"import json, os, majula.api as a, majula.system as s; print(json.dumps([{facts}]))")
+    name, has_proc, has_calls, folder = json.loads(printed)
+    assert (name.lower(), has_calls) == (system, False)
+    assert system == "windows" or not has_proc
+    assert folder.endswith(str(machine.clone / "api"))
+    assert (machine.clone / "majula/api").read_text() == "../api"
+    assert b"\r" not in (machine.clone / "run_node.py").read_bytes()
 
 
-def test_unit_tests_of_the_system_pass(system: str, tmp_path) -> None:
-    """Without `pythonpath`, they import the installed package."""
-    options = ["-n0", "-q", "-rs", "-pno:cacheprovider", "-opythonpath=", "tests/unit/system"]
-    check = "" if system == "native" else "test"  # see tests/skips.py
-    code = f"import pytest; os.environ['CHECK_SKIPS'] = {check!r}; raise SystemExit(pytest.main())"
-    print(Machine(system, tmp_path).python(code, *options, folder=REPOSITORY, timeout_s=2 * PATIENCE_S))
+def test_bare_pytest_collects_what_applies_and_the_unit_tests_of_the_system_pass(system: str, clone: Path, tmp_path, monkeypatch):
+    monkeypatch.setenv("CHECK_SKIPS", "test")  # see tests/skips.py
+    _, (_, _, command) = readme_lines(is_windows=is_windows(system))
+    others = [f"tests/unit/{path.name}" for path in (clone / "tests/unit").iterdir() if path.name != "system"]
+    only_system = [f"--deselect={name}" for name in ("tests/systems", *others)]
+    shown = Machine(system, tmp_path, clone).run(*command, "-n0", "-rs", "-mslow or not long", *only_system)
+    print(shown)
+    assert "\nleft out: tests/cluster, and the unit tests that need Linux" in shown
 
 
-def test_demo_runs(system: str, tmp_path_factory: pytest.TempPathFactory) -> None:
-    machine = Machine(system, tmp_path_factory.mktemp("d"))
-    shown = machine.majula("demo")
+@pytest.mark.long
+@pytest.mark.timeout(HOUR_S)
+def test_bare_pytest_passes(system: str, machine: Machine) -> None:
+    _, (_, _, command) = readme_lines(is_windows=is_windows(system))
+    print(machine.run(*command, timeout_s=HOUR_S))
+
+
+async def test_run_node_serves_until_it_is_stopped(machine: Machine) -> None:
+    (machine.folder / "node.yaml").write_text(f"node_id: first\nmajula_servers: [{{port: {machine.port}}}]")
+    with machine.start_script("run_node.py", "node.yaml") as process:
+        try:
+            async with asyncio.timeout(PATIENCE_S), aiohttp.ClientSession(raise_for_status=True) as browser:
+                while True:
+                    assert process.poll() is None, machine.last_words()
+                    with suppress(aiohttp.ClientError):
+                        await browser.head(f"http://127.0.0.1:{machine.port}/majula/health")
+                        break
+                    await asyncio.sleep(POLL_S)
+            machine.majula("node stop")
+            assert process.wait(PATIENCE_S) == 0, machine.last_words()
+        finally:
+            process.kill()
+
+
+def test_demo_runs(system: str, machine: Machine) -> None:
+    (_, _, command), _ = readme_lines(is_windows=is_windows(system))
+    shown = machine.majula("demo") if system == "native" else machine.run(*command)
     assert "convert(celsius=28) -> {'fahrenheit': 82.4}" in shown and "stopped (exit code 0)" in shown
     assert list((machine.folder / "t").iterdir()) == []
 
@@ -180,7 +229,7 @@ async def test_tunnels_carry_bytes_in_each_direction(client: majula.Client, lapt
 async def test_link_to_another_member_becomes_direct_and_carries_a_call(client: majula.Client, desktop: Machine) -> None:
     async with majula.connect(await asyncio.to_thread(desktop.address), timeout_s=PATIENCE_S) as other:
         await until_program_answers(other)  # by the server; a new member learns of functions a moment after its link
-        assert await client.call("link_to", "desktop") == "kcp"
+        assert await client.call("link_to", {"node": "desktop", "timeout_s": PATIENCE_S}) == "kcp"
         await until_linked(other, "direct")
         carried_bytes = 0
         async with asyncio.timeout(PATIENCE_S):

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from majula.config import LoadedConfig, load_node_config
 from majula.errors import ConfigError
+from tests.unit.system.access import set_mode
 
 NAME = "node.yaml"
 
@@ -20,7 +21,7 @@ class Files:
     def load(self, content: str | bytes, *, mode: int = 0o600) -> LoadedConfig:
         path = self.directory / NAME
         path.write_bytes(content if isinstance(content, bytes) else content.encode())
-        path.chmod(mode)
+        set_mode(path, mode)
         return load_node_config(path, environment=self.environment, uid=1000, directory=self.directory)
 
     def problems(self, content: str | bytes) -> list[str]:
@@ -44,6 +45,6 @@ class Files:
     def secret(self, name: str, content: str, *, mode: int = 0o600) -> Path:
         """A file beside the configuration."""
         path = self.directory / name
-        path.write_text(content)
-        path.chmod(mode)
+        path.write_bytes(content.encode())
+        set_mode(path, mode)
         return path

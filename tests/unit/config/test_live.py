@@ -14,6 +14,7 @@ from majula.config.operations import ConfigChangeRequest, ConfigShowRequest
 from majula.config.revisions import Entry, RevisionStore
 from majula.errors import ConfigError, Conflict, DiskFull, InvalidRequest, NotFound
 from majula.gateway.settings import GatewaySettings
+from tests.systems.portable import IS_ROOT
 
 TEXT = """\
 # mine
@@ -43,7 +44,7 @@ class Place:
     def __init__(self, directory: Path, text: str = TEXT) -> None:
         self.directory = directory
         self.file = directory / "node.yaml"
-        self.file.write_text(text)
+        self.file.write_bytes(text.encode())
         self.store = FullStore(directory / "config")
         self.started = self.read(text.encode())
         self.live = self.begin(is_first=True)
@@ -193,7 +194,7 @@ def test_node_starts_on_a_full_disk(place: Place) -> None:
     assert (again.revision, again.config.drain_s) == (2, 5.0)
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may write everywhere")
+@pytest.mark.skipif(IS_ROOT, reason="root may write everywhere")
 def test_file_that_may_not_be_written_refuses_a_change(place: Place) -> None:
     place.directory.chmod(0o500)
     try:

@@ -314,7 +314,7 @@ def test_secret_and_key_are_read_as_powershell_saves_them(files: Files, encoding
     for name, text in (("token", "hG7wKq2ZpL9xVbN4mT1cRd\r\nsecond line"), ("key", "ab" * 32)):
         files.secret(name, "")
         (files.directory / name).write_bytes(f"\ufeff{text}\r\n".encode(encoding))
-    config = files.load(PATHS.format(files.directory)).config
+    config = files.load(PATHS.format(files.directory.as_posix())).config
     assert (config.token, config.mesh.peers[0].key) == ("hG7wKq2ZpL9xVbN4mT1cRd", "ab" * 32)
 
 

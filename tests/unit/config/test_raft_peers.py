@@ -20,7 +20,7 @@ def member(folder: Path, voters: tuple[str, ...] | None) -> Place:
     (folder / "g").mkdir()
     place = Place(folder, TEXT + f"raft: [{{group: g, peers: [n1, n2], dbpath: '{folder}/g'}}]\n")
     if voters is not None:
-        place.live.voters["g"] = Voters("g", f"{folder}/g", voters)
+        place.live.voters["g"] = Voters("g", str(folder / "g"), voters)
     return place
 
 

@@ -12,6 +12,7 @@ from majula.config.document import SECRET_KEYS
 from majula.config.plain import with_defaults, without_secrets
 from majula.config.schema import NodeConfig
 from majula.errors import ConfigError
+from tests.systems.portable import IS_ROOT
 from tests.unit.config.files import NAME, Files
 from tests.unit.config.test_reference import metadata
 
@@ -41,7 +42,7 @@ def test_secret_that_only_its_owner_may_read_is_taken(files: Files) -> None:
     assert files.load("node_id: n\ntoken: file:mesh.token").config.token == SECRET
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+@pytest.mark.skipif(not IS_ROOT, reason="only root can give a file away")
 def test_secret_of_another_user_is_refused(files: Files) -> None:
     os.chown(files.secret("mesh.token", SECRET), 4242, 4242)
     (problem,) = files.problems("node_id: n\ntoken: file:mesh.token")

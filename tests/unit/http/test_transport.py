@@ -12,13 +12,13 @@ from urllib.parse import quote
 
 import aiohttp
 import pytest
-import uvloop
 from yarl import URL
 
 from majula.api.http import routes
 from majula.api.http.connection import PROBES
 from majula.gateway.settings import GatewayLimits
 from tests.local_gateway import Served, body_of, client_frame, exchange, request, serve_http, status_of
+from tests.systems.portable import uvloop
 
 
 @pytest.fixture

@@ -34,6 +34,7 @@ from majula.wire.headers import (
 )
 from tests.local_gateway import LocalGateway
 from tests.native_peer import Peer
+from tests.systems.portable import IS_ROOT
 
 
 class Native:
@@ -379,7 +380,7 @@ async def test_a_gateway_that_stops_says_so_in_the_last_frame(tmp_path: Path) ->
         await idle.closed()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@pytest.mark.skipif(not IS_ROOT, reason="only root can become another user")
 async def test_another_user_of_the_machine_needs_a_token_where_nobody_else_does(tmp_path: Path) -> None:
     tmp_path.chmod(0o755)
     script = (

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import resource
 import shutil
 import sqlite3
 from collections.abc import Iterator
@@ -231,6 +230,8 @@ def test_on_a_full_disk_nothing_is_written_and_the_same_commit_succeeds_later(tm
 
 def test_a_limit_of_the_files_size_is_a_full_disk_too(directory: Path) -> None:
     member = Member(directory)
+    import resource  # noqa: PLC0415 - Windows lacks it
+
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, hard))
     try:

@@ -1,4 +1,4 @@
-"""A gateway for the client's tests: it keeps the protocol on a Unix socket, in the test's own loop, and misbehaves on demand."""
+"""A gateway for the client's tests: it keeps the protocol on a local socket, in the test's own loop, and misbehaves on demand."""
 
 from __future__ import annotations
 
@@ -10,10 +10,13 @@ from typing import cast
 
 import msgspec
 
+from majula.system import sockets
 from majula.topics.names import matches
 from majula.wire import headers
 from majula.wire.frames import FrameReader, decode_header, encode_frame, split_run
 from majula.wire.headers import Fault, Header
+
+BACKLOG = 100
 
 
 class FakeGateway:
@@ -47,7 +50,9 @@ class FakeGateway:
 
     async def start(self) -> FakeGateway:
         self.path.unlink(missing_ok=True)
-        self._server = await asyncio.get_running_loop().create_unix_server(lambda: FakeSession(self), str(self.path))
+        loop = asyncio.get_running_loop()
+        bound = await asyncio.to_thread(sockets.bind_local, self.path, BACKLOG)
+        self._server = await sockets.serve_local(loop, lambda: FakeSession(self), bound, BACKLOG)
         return self
 
     async def stop(self) -> None:

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import uvloop
 
 from majula.api.sdk import Client, Subscription, connect
 from majula.errors import ConnectionLost, InvalidRequest
+from tests.systems.portable import uvloop
 from tests.unit.sdk.gateway import FakeGateway
 
 Use = Callable[[Client, Subscription], Awaitable[object]]

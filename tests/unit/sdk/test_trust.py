@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 import trustme
-import uvloop
 
 from majula.api.sdk import Trust, connect
 from majula.api.sdk.trust import check_peer, read_token
 from majula.errors import InvalidRequest, Unauthorized
 from majula.wire.headers import Hello
+from tests.systems.portable import uvloop
 from tests.unit.sdk.gateway import FakeGateway
 
 TOKEN = "mjl_" + "s" * 43

@@ -6,12 +6,14 @@ import os
 import sys
 
 
-def install(folder):
+def install(folder, monkeypatch):
     """Put both programs into a folder for PATH."""
     folder.mkdir()
     (folder / "launchctl").write_text(f'#!/bin/sh\nexec "{sys.executable}" -IS "{__file__}" "{folder}" "$@"\n')
     (folder / "launchctl").chmod(0o700)
-    (folder / "schtasks.cmd").write_text(f'@"{sys.executable}" -IS "{__file__}" "{folder}" %*\n')
+    (folder / "schtasks.cmd").write_text('@"%MANAGER_PYTHON%" -IS "%MANAGER%" "%~dp0." %*\n')
+    monkeypatch.setenv("MANAGER_PYTHON", sys._base_executable)  # the code page of cmd may lack letters of these paths
+    monkeypatch.setenv("MANAGER", __file__)
 
 
 def read(name):

@@ -14,19 +14,12 @@ from majula.api.cli.reference import render
 from majula.config import load_node_config, rules
 from majula.errors import ConfigError, InvalidRequest
 from majula.identity.operations import invite_command
-from majula.runner import background, machine
+from majula.runner import machine
 from majula.runner.exits import WRONG_SYSTEM, NodeExit
-from majula.system import HAS_ALL_PARTS, NAME, files, terminal
+from majula.system import HAS_ALL_PARTS, files, terminal
 from majula.testing import Mesh, Node, SyncNode
 from majula.testing.processes import descendants, is_alive
 from tests.unit.system.access import open_to_all
-
-
-@pytest.fixture(autouse=True)
-def patience_of_majula_up(monkeypatch) -> None:
-    """Under Wine, a node's imports take over ten times as long as on Linux."""
-    if NAME == "Windows":
-        monkeypatch.setattr("majula.testing.node.PATIENCE_S", background.READY_S)
 
 
 def test_every_command_can_be_loaded() -> None:

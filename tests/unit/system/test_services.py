@@ -32,7 +32,7 @@ with socket.create_connection(("127.0.0.1", int(os.environ["PORT"]))) as test:
 
 @pytest.fixture(autouse=True)
 def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    managers.install(tmp_path / "manager")
+    managers.install(tmp_path / "manager", monkeypatch)
     monkeypatch.setenv("PATH", f"{tmp_path / 'manager'}{os.pathsep}{os.environ['PATH']}")
     monkeypatch.setenv("HOME", str(tmp_path))
     for name, folder in (("CONFIG", "R & ü"), ("DATA", "data"), ("STATE", "state")):
