@@ -229,12 +229,12 @@ async def test_tunnels_carry_bytes_in_each_direction(client: majula.Client, lapt
 async def test_link_to_another_member_becomes_direct_and_carries_a_call(client: majula.Client, desktop: Machine) -> None:
     async with majula.connect(await asyncio.to_thread(desktop.address), timeout_s=PATIENCE_S) as other:
         await until_program_answers(other)  # by the server; a new member learns of functions a moment after its link
-        assert await client.call("link_to", {"node": "desktop", "timeout_s": PATIENCE_S}) == "kcp"
+        assert await client.call("link_to", {"node": "desktop", "timeout_s": PATIENCE_S}, timeout_s=PATIENCE_S) == "kcp"
         await until_linked(other, "direct")
         carried_bytes = 0
         async with asyncio.timeout(PATIENCE_S):
             while carried_bytes < len(CONTENT):  # the path and the link's figures follow a moment later
-                assert await other.call("reverse", CONTENT) == CONTENT[::-1]
+                assert await other.call("reverse", CONTENT, timeout_s=PATIENCE_S) == CONTENT[::-1]
                 await asyncio.sleep(0.2)
                 (link,) = (one for one in await other.links() if one.peer == "laptop")
                 carried_bytes = min(link.sent_bytes, link.received_bytes)
@@ -361,9 +361,9 @@ async def test_relay_carries_a_call_when_the_channel_fails(client: majula.Client
     await until_linked(client, "relayed")
     await until_program_answers(client)
     try:
-        answer = await client.call("reverse", CONTENT)
+        answer = await client.call("reverse", CONTENT, timeout_s=PATIENCE_S)
     except ProviderLost:  # once: the loss of the old link counts again when the laptop announces it (majula/routing/paths.py)
-        answer = await client.call("reverse", CONTENT)
+        answer = await client.call("reverse", CONTENT, timeout_s=PATIENCE_S)
     assert answer == CONTENT[::-1]
 
 
