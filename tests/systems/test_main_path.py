@@ -152,7 +152,9 @@ def test_bare_pytest_collects_what_applies_and_the_unit_tests_of_the_system_pass
     _, (_, _, command) = readme_lines(is_windows=is_windows(system))
     others = [f"tests/unit/{path.name}" for path in (clone / "tests/unit").iterdir() if path.name != "system"]
     only_system = [f"--deselect={name}" for name in ("tests/systems", *others)]
-    shown = Machine(system, tmp_path, clone).run(*command, "-n0", "-rs", "-mslow or not long", *only_system)
+    # Rewriting the assertions of all files is dear, so a failure shows its variables instead.
+    options = ["-n0", "-rfEs", "-mslow or not long", "--assert=plain", "--showlocals"]
+    shown = Machine(system, tmp_path, clone).run(*command, *options, *only_system)
     print(shown)
     assert "\nleft out: tests/cluster, and the unit tests that need Linux" in shown
 
