@@ -33,5 +33,9 @@ class Selection:
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
         return True if collection_path in self._paths else None  # False would overrule --ignore
 
-    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        items[:] = [item for item in items if item.nodeid.removeprefix("tests/").partition("[")[0] not in self._left_out]
+    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
+        config.hook.pytest_deselected(items=[item for item in items if self._is_listed(item)])
+        items[:] = [item for item in items if not self._is_listed(item)]
+
+    def _is_listed(self, item: pytest.Item) -> bool:
+        return item.nodeid.removeprefix("tests/").partition("[")[0] in self._left_out
