@@ -14,12 +14,13 @@ import threading
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator
 from functools import cache, lru_cache
-from types import AsyncGeneratorType, CoroutineType, FrameType, MemberDescriptorType, ModuleType
+from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType, MemberDescriptorType, ModuleType, NoneType
 from typing import TypeVar
 
 K = TypeVar("K", str, tuple[str, str])
 
 _CONTAINERS = (dict, list, set, frozenset, deque, tuple)
+_LEAVES = {str, bytes, int, float, bool, NoneType, FunctionType, MemberDescriptorType, property}
 _POOLS = ("asyncio_", "ThreadPoolExecutor")
 _CACHE = type(lru_cache(len))
 
@@ -58,9 +59,11 @@ def _walk(roots: Iterable[tuple[str, object]]) -> Counter[str]:
     while waiting:
         name, one = waiting.pop()
         kind = type(one)
+        if kind in _LEAVES:
+            continue
         is_container = isinstance(one, _CONTAINERS)
         place = (name if is_container else "", id(one))  # a shared container counts under each of its names
-        if kind in (str, bytes, int, float) or place in seen:
+        if place in seen:
             continue
         seen[place] = one
         if is_container:
@@ -92,7 +95,8 @@ def _variables(frame: FrameType | None) -> list[tuple[str, object]]:
 
 
 def _class_attributes(kind: type) -> list[tuple[str, object]]:
-    return [(f"{kind.__module__}.{kind.__name__}.{key}", value) for key, value in list(vars(kind).items()) if "__" not in key]
+    found = [(key, value) for key, value in list(vars(kind).items()) if type(value) not in _LEAVES and "__" not in key]
+    return [(f"{kind.__module__}.{kind.__name__}.{key}", value) for key, value in found]
 
 
 def _attributes(one: object) -> Iterator[tuple[str, object]]:
