@@ -16,7 +16,7 @@ from majula.runner import background, machine
 from majula.runner.exits import NodeExit
 from majula.testing import free_ports
 from tests.crashes import STATE_LOG, watch_log
-from tests.forks import variables_for_shell
+from tests.forks import own_server, variables_for_shell
 from tests.patience import PATIENCE_S
 
 JOIN = "majula join --token - --port $PORT"
@@ -33,7 +33,7 @@ class Home:
         (self.port,) = free_ports(1)
         self.variables = {f"XDG_{name.upper()}_HOME": str(folder / name) for name in ("config", "data", "state")}
         self.variables |= {"MAJULA_RUN_ROOT": str(folder / "r"), "PORT": str(self.port)}
-        self.variables |= variables_for_shell()
+        self.variables |= variables_for_shell(own_server())
 
     @property
     def pid(self) -> int | None:

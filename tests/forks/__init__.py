@@ -20,10 +20,15 @@ MAJULA = (*stand_in.COMMAND, "majula.api.cli.start")
 """The command `majula`: a fork, unless the running test needs real starts."""
 
 
-def variables_for_shell() -> dict[str, str]:
-    """The variables with which a shell that inherits none finds `python`, and `MAJULA` as `majula`."""
+def own_server() -> str | None:
+    """The socket of the running test's server; None: the test needs real starts."""
+    return os.environ.get(stand_in.SERVER)
+
+
+def variables_for_shell(server: str | None) -> dict[str, str]:
+    """The variables with which a shell that inherits none finds `python`, and `MAJULA` as `majula`. server: its socket."""
     path = f"{Path(sys.executable).parent}:{os.defpath}"
-    if server := os.environ.get(stand_in.SERVER):
+    if server:
         return {"PATH": f"{Path(server).parent}:{path}", stand_in.SERVER: server}
     return {"PATH": path}
 

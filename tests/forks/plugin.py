@@ -12,14 +12,16 @@ import pytest
 
 from majula.testing import Node
 from majula.testing.processes import send
-from tests.forks import MAJULA, stand_in, write_program
+from tests.forks import stand_in
 
 REAL_STARTS = (
     # the main path, and installations
     "tests/cluster/test_main_path.py",
     "tests/cluster/test_layouts.py",
+    "tests/documents/test_readme.py",
     "tests/documents/test_tutorial.py",
     "tests/installed/",
+    "tests/netns/test_machines.py",
     "tests/systems/",
     "tests/unit/",
     # how processes start, are updated and end
@@ -62,8 +64,6 @@ class Forks:
             os.environ.pop(stand_in.SERVER, None)
             return
         if self._server is None:
-            self._socket.parent.mkdir()
-            write_program(self._socket.with_name("majula"), MAJULA)
             command = [sys.executable, "-m", "tests.forks.server", self._socket]
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
             # Its own process group keeps Ctrl-C away: the server must live to end its forks.

@@ -1,6 +1,7 @@
 """`python -m tests.forks.server SOCKET`: import Majula once, and fork for each request of `stand_in`.
 
-It prints an empty line when it listens. It ends with its standard input, and all its forks with it.
+It makes the folder of the socket, with a command `majula` in it, and prints an empty line when it listens.
+It ends with its standard input, and all its forks with it.
 """
 
 import atexit
@@ -24,7 +25,7 @@ from pathlib import Path
 
 import setproctitle
 
-from tests.forks import stand_in
+from tests.forks import MAJULA, stand_in, write_program
 
 REPOSITORY = Path(__file__).parents[2]
 
@@ -42,6 +43,9 @@ _FIXED = ("Uid", "Gid", "CapEff", "SigIgn", "Cpus_allowed")
 
 
 def main() -> None:
+    folder = Path(sys.argv[1]).parent
+    folder.mkdir()
+    write_program(folder / "majula", MAJULA)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     listener.bind(sys.argv[1])
     listener.listen()

@@ -23,6 +23,7 @@ from shlex import quote
 import psutil
 
 from tests.crashes import STATE_LOG, unwatch_log, watch_log
+from tests.forks import own_server, variables_for_shell
 from tests.named import REPOSITORY
 from tests.netns.space import Space
 from tests.patience import PATIENCE_S
@@ -76,12 +77,18 @@ class Machine:
         assert holder.stdout.readline() == b"up\n", f"{name} has not booted"
         self._holder = holder
         self.init = psutil.Process(holder.pid).children()[0].pid
+        self._fork_server = None
+        if own_server():  # a fork cannot enter the machine, so that needs a server of its own
+            path = "/tmp/forks/server.sock"
+            server = self.start(f"cd {quote(str(REPOSITORY))} && exec python -m tests.forks.server {path}")
+            assert server.stdout.readline() == "\n", f"the fork server of {name} has not started"
+            self._fork_server = path
 
     def start(self, line: str, *, stdin: int = subprocess.PIPE, as_root: bool = False) -> subprocess.Popen[str]:
         """Start a command line in the user's home directory. Its standard error goes to its standard output."""
         enter = ["nsenter", f"--target={self.init}", "--net", "--mount", "--uts", "--pid"]
         user = [] if as_root else [f"--setuid={_UID}", f"--setgid={_UID}"]
-        environment = {"HOME": HOME, "XDG_RUNTIME_DIR": _RUNTIME, "PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
+        environment = {"HOME": HOME, "XDG_RUNTIME_DIR": _RUNTIME, **variables_for_shell(None if as_root else self._fork_server)}
         process = subprocess.Popen(
             [*enter, *user, "sh", "-c", f"cd && {line}"],
             env=environment,
