@@ -51,6 +51,7 @@ settings.load_profile("short")
 
 # Paths of sockets are short. /tmp is a link on macOS.
 _ROOT = Path(tempfile.mkdtemp(prefix="mj-", dir=None if sys.platform == "win32" else "/tmp")).resolve()
+os.environ.setdefault("TESTS_SHARED_FOLDER", str(_ROOT))  # workers inherit that of the main process
 _numbers = count()
 
 

@@ -10,6 +10,7 @@ from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
+import pytest_asyncio
 
 import majula
 import majula.sync
@@ -20,7 +21,10 @@ from majula.wire.headers import Call, Hello
 MB = 1_000_000
 
 
-@pytest.fixture
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def mesh() -> AsyncIterator[Mesh]:
     async with Mesh(2, extra="processes: compact\nlimits: {slow_consumer: {policy: disconnect}}") as found:
         yield found

@@ -9,13 +9,11 @@ import secrets
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
-from pathlib import Path
 
 import aiohttp
 import pytest
 
 import majula
-from benchmarks.before import unpack
 from majula.errors import Conflict, MajulaError
 from majula.identity import operations as identity
 from majula.identity.invites import join_request
@@ -23,6 +21,7 @@ from majula.identity.keys import NodeKeys
 from majula.proxy import operations as proxy
 from majula.testing import free_ports
 from tests.cluster.homes import JOIN, Home, public_address
+from tests.releases import release_tree
 
 
 @pytest.fixture(scope="module")
@@ -102,9 +101,9 @@ async def test_invites_are_listed_and_revoked_over_http_with_the_scope_that_make
 
 
 @pytest.mark.long
-async def test_invites_of_the_last_release_are_listed_and_a_revoked_one_stays_void_there(home: Home, tmp_path: Path) -> None:
-    unpack("04baf4e1", tmp_path / "release")
-    old = f"PYTHONPATH={tmp_path / 'release'} majula"
+async def test_invites_of_the_last_release_are_listed_and_a_revoked_one_stays_void_there(home: Home) -> None:
+    release = release_tree("04baf4e1")
+    old = f"PYTHONPATH={release} majula"
     home.run(f"{old} up --public {public_address()} --name vps --port $PORT --compact")
     assert "upgrade the authority" in home.run("majula invites", code=6)
     async with connect(home) as client:

@@ -5,9 +5,9 @@ import random
 
 import pytest
 
-from benchmarks.before import unpack
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 from tests.cluster.node_rig import free_ports
+from tests.releases import release_tree
 
 SIZE = 6_000_000  # several windows
 
@@ -21,7 +21,7 @@ async def echo(reader, writer):
 
 @pytest.mark.parametrize("protocol", ["tcp", pytest.param("kcp", marks=pytest.mark.long)])
 async def test_tunnels_copies_and_large_calls_pass_in_both_directions(tmp_path, protocol):
-    unpack("d0238aa", tmp_path / "release")
+    release = release_tree("d0238aa")
     content, ports = random.randbytes(SIZE), dict(zip("ab", free_ports(2), strict=True))
     async with await asyncio.start_server(echo, "127.0.0.1", 0) as server:
         service, more = server.sockets[0].getsockname()[1], {"*": PATIENT}
@@ -32,7 +32,7 @@ async def test_tunnels_copies_and_large_calls_pass_in_both_directions(tmp_path, 
             rule = f"{{name: far, listen: '127.0.0.1:{ports[name]}', node: {other}, target: '127.0.0.1:{service}'}}"
             exposed = f"{{address: 127.0.0.1, ports: ['{service}'], nodes: [{other}]}}"
             more[name] = f"files: [{{path: '{share}', write: true}}]\ntunnel: {{rules: [{rule}], expose: [{exposed}]}}"
-        places = {"a": (("env", f"PYTHONPATH={tmp_path / 'release'}"), "127.0.0.1")}
+        places = {"a": (("env", f"PYTHONPATH={release}"), "127.0.0.1")}
         async with MeshRig(tmp_path / "mesh", more=more, is_encrypted=True, protocol=protocol, places=places) as mesh:
             for name, other in ("ab", "ba"):
                 client = await mesh.client(name)

@@ -11,7 +11,6 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from benchmarks.before import unpack
 from majula.config.editing import edited
 from majula.config.plain import given_values
 from majula.errors import ConfigError
@@ -20,6 +19,7 @@ from majula.runner import background, machine
 from majula.runner.exits import BAD_CONFIG, NOT_READY, NodeExit
 from majula.testing import free_ports
 from tests.cluster.homes import JOIN, Home, public_address
+from tests.releases import release_tree
 
 
 def command(home: Home, name: str, /, **options: object) -> None:
@@ -144,10 +144,10 @@ def test_address_that_the_owner_has_written_stays_and_a_file_that_cannot_be_chan
     assert dialed(home) == (own, new)
 
 
-def test_member_of_the_last_release_stays_linked_and_follows_after_its_upgrade(mesh: Mesh, capsys, tmp_path) -> None:
-    unpack("04baf4e1", tmp_path / "release")
+def test_member_of_the_last_release_stays_linked_and_follows_after_its_upgrade(mesh: Mesh, capsys) -> None:
+    release = release_tree("04baf4e1")
     old = mesh.new_home()
-    old.variables["PYTHONPATH"] = str(tmp_path / "release")
+    old.variables["PYTHONPATH"] = str(release)
     invite = ask(mesh.vps, "invite", node_id="old").invitation
     before, new = read_invitation(invite).address, public_address()
     mesh.move(new, capsys)

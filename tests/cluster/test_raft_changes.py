@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.before import unpack
 from benchmarks.raftfailover import HANGING_DISK
 from majula.api.cli.status import render
 from majula.errors import ConfigError, Conflict, NoSuchNode, NotFound, Unavailable
@@ -29,6 +28,7 @@ from tests.cluster.test_raft import leader, listed
 from tests.cluster.test_raft_faults import ROLE, Group, votes
 from tests.forks import MAJULA
 from tests.patience import PATIENCE_S
+from tests.releases import release_tree
 
 TRUSTING = "mesh: {remote_policy: [{nodes: ['*'], allow: ['admin:raft', 'raft:*']}]}"
 REPOSITORY = Path(__file__).parents[2]
@@ -281,11 +281,11 @@ async def test_history_is_linearizable_from_one_to_five_members_with_kills_and_p
 @pytest.mark.long
 @pytest.mark.timeout(600)
 async def test_group_of_the_last_release_is_updated_node_by_node_under_writes(tmp_path: Path) -> None:
-    unpack("d0238aa", tmp_path / "release")
+    release = release_tree("d0238aa")
     entries = {name: f"raft: [{{group: {GROUP}, peers: [c, a, b], dbpath: '{tmp_path}/db-{name}'}}]" for name in "abc"}
     group, mesh = linked(tmp_path, "abc", {"*": TRUSTING, **entries})
     for name in "abc":
-        mesh.run_with(name, tmp_path / "release")
+        mesh.run_with(name, release)
     async with mesh:
         await group.leader()
         assert {status.identity for status in await group.statuses()} == {""}

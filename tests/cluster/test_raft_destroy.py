@@ -13,7 +13,6 @@ import pytest
 import pytest_asyncio
 from click.testing import CliRunner
 
-from benchmarks.before import unpack
 from majula.api.cli.main import main
 from majula.api.sdk.raft_members import running_nodes
 from majula.errors import Compacted, Conflict, NotFound, PermissionDenied, Unavailable
@@ -25,6 +24,7 @@ from tests.cluster.node_rig import NodeRig
 from tests.cluster.test_raft import listed
 from tests.cluster.test_raft_changes import TRUSTING, LastingMesh, linked
 from tests.patience import PATIENCE_S
+from tests.releases import release_tree
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -199,9 +199,9 @@ async def test_destroy_without_a_majority_fails_until_each_member_is_done(tmp_pa
 
 @pytest.mark.long
 async def test_member_of_the_last_release_is_named_and_its_old_files_fail_create(tmp_path: Path) -> None:
-    unpack("04baf4e1", tmp_path / "release")
+    release = release_tree("04baf4e1")
     _, mesh = linked(tmp_path, "ab", {"*": TRUSTING})
-    mesh.run_with("b", tmp_path / "release")
+    mesh.run_with("b", release)
     async with mesh:
         client = await mesh.client("a")
         orders = client.raft("orders")

@@ -9,11 +9,11 @@ import signal
 
 import click
 
-from benchmarks.before import unpack
 from majula import findings
 from majula.api import folders
 from majula.testing import Node
 from tests.cluster.terminal import run_majula, run_on_terminal
+from tests.releases import release_tree
 
 
 async def test_terminal_gets_the_short_forms_and_with_wide_the_long_ones(tmp_path):
@@ -68,9 +68,9 @@ async def test_node_without_its_run_directory_is_named_with_a_step_that_brings_i
         assert (await run_majula("status", "--run-dir", str(node.run_dir)))[0] == 0
 
 
-async def test_node_of_the_last_release_is_shown_with_all_that_its_answer_has(tmp_path):
-    unpack("04baf4e1", tmp_path / "release")
-    async with Node(environment={"PYTHONPATH": str(tmp_path / "release")}, prefix=("env", "-C", "/")) as node:
+async def test_node_of_the_last_release_is_shown_with_all_that_its_answer_has():
+    release = release_tree("04baf4e1")
+    async with Node(environment={"PYTHONPATH": str(release)}, prefix=("env", "-C", "/")) as node:
         client = await node.connect()
         await client.change_config({"processes": "compact"})
         node.config.write_text(f"{node.config.read_text()}\nnonsense: 1\n")
