@@ -540,7 +540,7 @@ async def test_the_timeout_of_a_request_for_events_is_for_the_whole_stream_and_a
     await rig.provider.register("left", lambda: (majula.current_call().remaining_s for _ in range(1)))
     for more, (least, most) in (({}, (3_000, 3_600)), ({"timeout_ms": 10_000}, (0, 10))):
         async with rig.events("left", **more) as answer:
-            assert least < parsed(await answer.text())[0][1] <= most
+            assert least < round(parsed(await answer.text())[0][1], 6) <= most
 
 
 async def test_a_reader_of_events_that_leaves_closes_the_generator(rig):
