@@ -3,9 +3,12 @@
 Read in this order: `stand_in` takes the place of `python -m MODULE`; `server` forks for it; `plugin` gives each worker of a test
 run a server, and lets `majula.testing.Node` use it. Only on Linux.
 
-A fork gets the arguments, environment, directory, umask, limits and standard streams of its caller. But it shares the server's
-hash seed, hides a missing import, and /proc shows the server's arguments and environment. `plugin.REAL_STARTS` lists the tests
-for which that matters.
+A fork gets the arguments, environment, directory, umask, limits and standard streams of its caller. `plugin.REAL_STARTS` lists
+the tests that would notice the differences:
+
+- It shares the server's hash seed, locale and other settings of Python's start, and hides a missing import.
+- /proc shows the server's arguments and environment.
+- A command has another pid and process group than its stand-in. So SIGSTOP misses it, and a signal to the group its children.
 """
 
 import os

@@ -1,7 +1,7 @@
 """`python -IS stand_in.py MODULE ARGUMENTS`: run `python -m MODULE ARGUMENTS` as a fork of the server.
 
-It passes signals on to the fork, and ends as the fork does. If it is killed, so is the fork. Where a fork would differ from the
-real program, it becomes the real program. It uses the modules of C, because `socket` and `signal` would double its cost.
+It passes SIGHUP, SIGINT, SIGQUIT and SIGTERM on to the fork, and ends as the fork does. If it is killed, so is the fork a moment
+later. If the server refuses, it becomes the real program. It uses the modules of C: `socket` and `signal` would double its cost.
 """
 
 import _signal
@@ -42,6 +42,13 @@ def _can_be_passed(stream) -> bool:
     return False
 
 
+def _pass_on(pid: int, number: int) -> None:
+    try:
+        os.kill(pid, number)
+    except ProcessLookupError:
+        return  # its exit code is on the way
+
+
 def main() -> None:
     words = sys.argv[1:]
     passed_on = {_signal.SIGHUP, _signal.SIGINT, _signal.SIGQUIT, _signal.SIGTERM}
@@ -54,7 +61,7 @@ def main() -> None:
 
     os.closerange(0, 3)  # a reader must see the end of a stream that the fork has closed
     for number in passed_on:
-        _signal.signal(number, lambda number, _: os.kill(int(pid), number))
+        _signal.signal(number, lambda number, _: _pass_on(int(pid), number))
     _signal.pthread_sigmask(_signal.SIG_UNBLOCK, passed_on)
     code = int(connection.recv(16))
     if code < 0:
