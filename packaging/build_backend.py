@@ -2,15 +2,19 @@
 
 For `pip install -e .` setuptools installs an import hook. mypy and pyright run no hooks: they search the folders of `sys.path`.
 The root of the repository cannot be one of those, because `api`, `actors` and `tests` would become importable. So the
-installation adds `build/editable`, which holds only a link to `majula`. Python skips that folder: modules keep their real paths.
-Where links are impossible, as for an ordinary user of Windows, the installation has only the hook.
+installation adds `build/editable`, which holds only a link to `majula`. It stays empty where links are impossible.
+
+For Python, that entry of `sys.path` finds `majula` at its real path. The hook alone comes too late for a script beside a clone
+that is named `majula`: Python would take the clone for an empty package of that name.
 """
 
 from __future__ import annotations
 
 import base64
 import hashlib
+import shutil
 import zipfile
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +22,19 @@ from setuptools import build_meta
 from setuptools.build_meta import *  # noqa: F403  # all other hooks
 
 _PTH = "__editable__.majula-types.pth"
+_SETS_FINDER = (
+    "import sys, types, importlib.machinery; sys.path_importer_cache[{folder!a}] = types.SimpleNamespace(find_spec="
+    "lambda name, target=None, finder=importlib.machinery.PathFinder: "
+    "finder.find_spec(name, [{clone!a}]) if name == 'majula' else None)"
+)
+
+
+def build_wheel(
+    wheel_directory: str, config_settings: dict[str, Any] | None = None, metadata_directory: str | None = None
+) -> str:
+    """The hook of PEP 517. Returns the name of the wheel."""
+    shutil.rmtree("build/lib", ignore_errors=True)  # setuptools would pack the modules of earlier builds too
+    return build_meta.build_wheel(wheel_directory, config_settings, metadata_directory)
 
 
 def build_editable(
@@ -25,19 +42,15 @@ def build_editable(
 ) -> str:
     """The hook of PEP 660. Returns the name of the wheel."""
     name = build_meta.build_editable(wheel_directory, config_settings, metadata_directory)
-    if not Path("majula/api").is_dir():  # git has written the link as a text file, so type checkers would find half a package
-        return name
     folder = Path("build/editable").absolute()
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "majula").unlink(missing_ok=True)
-    try:
-        (folder / "majula").symlink_to(Path("../../majula"), target_is_directory=True)
-    except OSError:  # this user or this disk cannot make links
-        return name
+    if Path("majula/api").is_dir():  # else git has written that link as a text file, and type checkers would find half a package
+        with suppress(OSError):  # this user or this disk cannot make links
+            (folder / "majula").symlink_to(Path("../../majula"), target_is_directory=True)
     # Python 3.11 reads the file in the encoding of the locale, and does not start if that fails.
     adds_folder = str(folder) if str(folder).isascii() else f"import sys; sys.path.append({str(folder)!a})"
-    finds_nothing = f"importlib.machinery.FileFinder({str(folder / 'nothing')!a})"
-    lines = f"{adds_folder}\nimport sys, importlib.machinery; sys.path_importer_cache[{str(folder)!a}] = {finds_nothing}\n"
+    lines = f"{adds_folder}\n{_SETS_FINDER.format(folder=str(folder), clone=str(Path.cwd()))}\n"
     _add_file(Path(wheel_directory, name), _PTH, lines.encode())
     return name
 

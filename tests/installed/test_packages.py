@@ -97,6 +97,8 @@ def sdist(tmp_path_factory):
 def wheel(tmp_path_factory, sdist):
     source = tmp_path_factory.mktemp("sdist")
     run("tar", "-xzf", sdist, "--strip-components=1", cwd=source)
+    (source / "build/lib/majula").mkdir(parents=True)
+    (source / "build/lib/majula/deleted.py").touch()
     return build("wheel", source)
 
 
@@ -136,6 +138,11 @@ def test_wheel_and_sdist_hold_every_file_of_the_pages(sdist, wheel):
 def test_wheel_and_sdist_hold_no_package_of_npm(sdist, wheel):
     with tarfile.open(sdist) as tar, zipfile.ZipFile(wheel) as archive:
         assert [name for name in (*tar.getnames(), *archive.namelist()) if "node_modules" in name] == []
+
+
+def test_wheel_holds_no_module_that_only_an_earlier_build_had(wheel):
+    with zipfile.ZipFile(wheel) as archive:
+        assert "majula/deleted.py" not in archive.namelist()
 
 
 def test_sdist_holds_the_container_files_without_their_secret(sdist):

@@ -50,7 +50,8 @@ def test_clone_without_links_imports_its_own_folders_beside_another_installation
 
 def test_type_checkers_are_not_led_to_half_a_package(clone, added_files):
     (clone / "majula/api").write_text("../api")
-    assert added_files() == []
+    added_files()
+    assert list((clone / "build/editable").iterdir()) == []
 
 
 def test_editable_wheel_is_built_although_its_link_is_refused(clone, added_files, monkeypatch):
@@ -59,7 +60,8 @@ def test_editable_wheel_is_built_although_its_link_is_refused(clone, added_files
 
     (clone / "majula/api").mkdir()
     monkeypatch.setattr(os, "symlink", refuse)
-    assert added_files() == []
+    added_files()
+    assert list((clone / "build/editable").iterdir()) == []
 
 
 def test_folder_for_type_checkers_is_found_in_every_locale(clone, added_files):
@@ -69,6 +71,16 @@ def test_folder_for_type_checkers_is_found_in_every_locale(clone, added_files):
     code = "import site, sys; site.addsitedir('.'); print(ascii(sys.path[-1]))"
     found = subprocess.check_output([sys.executable, "-S", "-c", code], text=True)
     assert content.isascii() and found.strip() == ascii(str(clone / "build/editable"))
+
+
+def test_script_beside_a_folder_majula_imports_the_package_and_nothing_else_of_the_clone(clone, added_files, tmp_path):
+    (content,) = added_files()
+    (tmp_path / "added.pth").write_bytes(content)
+    (tmp_path / "majula").mkdir()
+    shown = "ascii(majula.__path__), importlib.util.find_spec('api')"
+    code = f"import importlib.util, site; site.addsitedir('.'); importlib.invalidate_caches(); import majula; print({shown})"
+    found = subprocess.check_output([sys.executable, "-ES", "-c", code], cwd=tmp_path, text=True)
+    assert found.strip() == f"{[str(clone / 'majula')]!a} None"
 
 
 def test_hosted_workflow_runs_the_lines_of_the_readme():
