@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+from importlib.util import find_spec
 
 from tests.faults_matrix import MATRIX
 from tests.named import REPOSITORY
@@ -30,6 +31,9 @@ def main(arguments: list[str]) -> int:
         return 2 if arguments else 0
     if sys.platform != "linux":
         print("These tests harm single processes of a node, so they need Linux.")
+        return 2
+    if find_spec("pytest") is None:
+        print("These tests need the test tools: run `pip install -e '.[test]'` in the clone.")
         return 2
     actor, *options = arguments
     os.chdir(REPOSITORY)

@@ -1,6 +1,6 @@
 # A node in the middle of the line: it passes on what is not for it, sealed.
 node_id: d
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18134

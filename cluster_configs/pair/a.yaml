@@ -1,6 +1,6 @@
 # Takes links; the other node of the pair dials it.
 node_id: a
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18111

@@ -1,6 +1,6 @@
 # Dials the other node of the pair.
 node_id: b
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18112

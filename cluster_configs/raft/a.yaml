@@ -1,6 +1,6 @@
 # One of three nodes that agree on the keys and values of the group `orders`: any one may fail.
 node_id: a
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18181

@@ -1,6 +1,6 @@
 # Has no channel and no address: it links to every node that the signaling server lists.
 node_id: a
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18201

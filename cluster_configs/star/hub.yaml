@@ -1,6 +1,6 @@
 # The middle of the star: all traffic between leaves passes it.
 node_id: hub
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18141

@@ -1,6 +1,6 @@
 # A leaf: it knows the hub alone and reaches every other leaf through it.
 node_id: leaf3
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18144

@@ -1,6 +1,6 @@
 # One of three nodes, each linked to both others: any link may fail.
 node_id: c
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18123

@@ -1,6 +1,6 @@
 # One site has two nodes; this one takes the link from the other site.
 node_id: east1
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18151

@@ -1,6 +1,6 @@
 # Reaches the other site through east1.
 node_id: east2
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18152

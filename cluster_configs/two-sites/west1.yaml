@@ -1,6 +1,6 @@
 # The other site; this node holds the link over the distance.
 node_id: west1
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18153

@@ -1,6 +1,6 @@
 # Reaches the other site through west1.
 node_id: west2
-token: file:mesh.token  # made at the first start of this example
+token: file:mesh.token  # made at the first start; for a copy of this file, write 32 random letters there
 
 majula_servers:
   - port: 18154

@@ -45,7 +45,11 @@ def prepare_example(file: Path) -> Path | None:
     if folder.name in _WITH_SECRET:
         if document.get("token") != f"file:{_SECRET_FILE}" or os.path.lexists(_SECRET_FILE):
             return None
-        make_secret(directory / _SECRET_FILE)
+        try:
+            make_secret(directory / _SECRET_FILE)
+        except NodeExit as error:
+            advice = f"start all nodes in a directory of yours, with 32 random letters in its file {_SECRET_FILE}"
+            raise NodeExit(error.code, f"{error.reason}; {advice}") from error
     elif _has_keys(document, Path.cwd()):
         return None
     elif not _has_keys(document, directory):

@@ -93,4 +93,5 @@ def test_example_that_needs_cluster_up_gives_that_command(clone, capsys, name, n
 
 def test_secret_that_cannot_be_written_is_named(clone, capsys):
     (clone / "majula-clusters").touch()
-    assert "mesh.token cannot be used" in refusal_of(clone / "cluster_configs/pair/a.yaml", capsys)
+    refusal = refusal_of(clone / "cluster_configs/pair/a.yaml", capsys)
+    assert "mesh.token cannot be used" in refusal and "in a directory of yours" in refusal
