@@ -72,8 +72,8 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Forks(_ROOT / "forks"))
     else:
         config.pluginmanager.register(Selection())
-    if extra := os.environ.pop("CHECK_SKIPS", ""):  # workers, and runs that a test starts, must not inherit it
-        config.pluginmanager.register(SkipCheck(extra))
+    if os.environ.pop("CHECK_SKIPS", ""):  # workers, and runs that a test starts, must not inherit it
+        config.pluginmanager.register(SkipCheck())
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:

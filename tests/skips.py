@@ -1,7 +1,7 @@
 """In CI, a skip fails the run unless its reason is listed here.
 
-`.ci/run` sets `CHECK_SKIPS` to the extra that is installed, `test` or `dev`. Without that variable every skip is allowed.
-A missing program is never listed: `.ci/run` installs it.
+`.ci/run` sets `CHECK_SKIPS`. Without that variable every skip is allowed.
+A missing program is never listed: `.ci/run` installs it. A unit test that needs the extra `dev` must be marked `slow`.
 """
 
 from __future__ import annotations
@@ -29,15 +29,11 @@ ALLOWED = (
 )
 """How the allowed reasons begin."""
 
-ALLOWED_WITHOUT_DEV = ("kcp belongs to the extra `dev`", "import-linter belongs to the extra `dev`")
-"""`.ci/run` runs these tests again after it has installed that extra."""
-
 
 class SkipCheck:
     """A pytest plugin for the main process, which also gets the reports of xdist's workers."""
 
-    def __init__(self, extra: str) -> None:
-        self._allowed = ALLOWED + ALLOWED_WITHOUT_DEV if extra == "test" else ALLOWED
+    def __init__(self) -> None:
         self._unlisted: dict[str, str] = {}
 
     def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
@@ -45,7 +41,7 @@ class SkipCheck:
             return
         _path, _line, message = report.longrepr
         reason = message.removeprefix("Skipped: ")
-        if not reason.startswith(self._allowed):
+        if not reason.startswith(ALLOWED):
             self._unlisted[report.nodeid] = reason
 
     pytest_collectreport = pytest_runtest_logreport

@@ -148,7 +148,7 @@ def test_python_is_of_that_system_and_imports_a_clone_without_links(system: str,
 
 
 def test_bare_pytest_collects_what_applies_and_the_unit_tests_of_the_system_pass(system: str, clone: Path, tmp_path, monkeypatch):
-    monkeypatch.setenv("CHECK_SKIPS", "test")  # see tests/skips.py
+    monkeypatch.setenv("CHECK_SKIPS", "1")  # see tests/skips.py
     _, (_, _, command) = readme_lines(is_windows=is_windows(system))
     others = [f"tests/unit/{path.name}" for path in (clone / "tests/unit").iterdir() if path.name != "system"]
     only_system = [f"--deselect={name}" for name in ("tests/systems", *others)]

@@ -18,12 +18,12 @@ MODULES = {
 
 
 @pytest.mark.parametrize(
-    ("extra", "workers", "unlisted"), [("", 0, []), ("test", 0, ["marked"]), ("dev", 1, ["marked", "module"])]
+    ("is_checked", "workers", "unlisted"), [("", 0, []), ("1", 0, ["marked", "module"]), ("1", 1, ["marked", "module"])]
 )
-def test_unlisted_skip_fails_the_run_only_in_ci(tmp_path, extra, workers, unlisted):
+def test_unlisted_skip_fails_the_run_only_in_ci(tmp_path, is_checked, workers, unlisted):
     for name, text in MODULES.items():
         (tmp_path / f"test_{name}.py").write_text(f"import pytest\n{text}\n")
-    variables = {"CHECK_SKIPS": extra, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(Path(__file__).parents[2])}
+    variables = {"CHECK_SKIPS": is_checked, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(Path(__file__).parents[2])}
     command = [sys.executable, "-m", "pytest", "-p", "xdist.plugin", "-p", "tests.conftest", f"-n{workers}"]
     done = subprocess.run(command, cwd=tmp_path, env=os.environ | variables, capture_output=True, text=True, check=False)
     assert sorted(re.findall(r"UNLISTED SKIP test_(\w+)", done.stdout)) == unlisted

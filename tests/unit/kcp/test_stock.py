@@ -10,12 +10,11 @@ from tests.netns.path import Impairment, Path
 
 pytestmark = pytest.mark.slow
 
-kcp = pytest.importorskip("kcp", reason="kcp belongs to the extra `dev`")
-
 
 @pytest.mark.parametrize("reads_from_ms", [0, 2_000], ids=["reading", "window closes"])
 @pytest.mark.parametrize("harm", [0.0, 0.1])
 def test_bytes_arrive_whole_both_ways(harm, reads_from_ms):
+    kcp = pytest.importorskip("kcp", reason="kcp belongs to the extra `dev`")
     ours = Conversation(7, 0.0)
     stock = kcp.KCP(7, max_transmission=DATAGRAM_BYTES, update_interval=10, no_congestion_control=True)
     there, back = Path("there"), Path("back")
