@@ -61,6 +61,12 @@ async def connection(servers):
         yield opened
 
 
+@pytest.fixture(autouse=True)
+def long_wait_of_forwarders(monkeypatch):
+    """The end of a waiting fetch must not be what clears a problem or moves a message."""
+    monkeypatch.setattr("majula.actors.store.forward._WAIT_S", 600)
+
+
 @pytest.fixture
 def name():
     return f"s{next(_numbers)}"

@@ -470,4 +470,5 @@ async def test_message_beyond_the_bytes_of_a_pull_comes_again_at_a_node_that_doe
     await node.append([*jobs(1, bytes(20_000)), *jobs(1)])
     await settle(node, (await take(node, 2))[1:], "done")
     async with asyncio.timeout(PATIENCE_S):
-        assert [one.sequence for one in await fetch(await start_node(ack_s=0.3, attempts=0), limit_bytes=10_000)] == [1]
+        other = await start_node(ack_s=0.3, attempts=0)
+        assert [one.sequence for one in await fetch(other, limit_bytes=10_000, wait_s=600)] == [1]

@@ -84,7 +84,7 @@ class Stage(AsyncExitStack):
 
     def node(self, name="a", *, parent=None, environment=None, prefix=(), **settings) -> Node:
         """A node that is not started yet. settings: the keys of its file."""
-        settings = {"processes": "compact", **settings, "mesh": {"dead_after_s": 60, **settings.get("mesh", {})}}
+        settings = {"processes": "compact", **settings, "mesh": {"dead_after_s": 600, **settings.get("mesh", {})}}
         extra = "\n".join(f"{key}: {json.dumps(value, default=str)}" for key, value in settings.items())
         options = {"environment": environment, "prefix": prefix, "module": "tests.cluster.findings_node"}
         node = Node((parent or self.folder) / name, node_id=name, extra=extra, **options)

@@ -22,9 +22,9 @@ Dial = tuple[str, str]
 PAIR: tuple[Dial, ...] = (("b", "a"),)
 LINE: tuple[Dial, ...] = (("b", "a"), ("c", "b"))
 TRIANGLE: tuple[Dial, ...] = (("b", "a"), ("c", "a"), ("c", "b"))
-PATIENT = "mesh: {dead_after_s: 60}"
+PATIENT = "mesh: {dead_after_s: 600}"
 """For meshes whose links end by what a test does alone: a busy machine may hold up a process for longer than the default."""
-APART = "mesh: {links_in: process, dead_after_s: 60}"
+APART = "mesh: {links_in: process, dead_after_s: 600}"
 """As `PATIENT`, for tests in which a link or the tunnel actor dies while the others live."""
 BOTH_LAYOUTS = ("gateway", "process")
 """Values of `mesh.links_in` for tests of faults."""

@@ -229,7 +229,7 @@ async def test_node_whose_log_and_directories_stall_serves_revokes_and_stops(sta
     to_log = ["sh", "-c", 'exec "$@" >>"$0" 2>&1', str(log)]
     home = Node(stage.folder / "h", node_id="h", prefix=to_log, module="tests.cluster.impatient_node")
     server = [{"type": "server", "listen_addr": f"127.0.0.1:{link}"}]
-    add_settings(home, processes=processes, mesh={"dead_after_s": 60}, channels=server, **both)
+    add_settings(home, processes=processes, mesh={"dead_after_s": 600}, channels=server, **both)
     laptop = stage.node("laptop", channels=[{"type": "client", "remote_addr": f"127.0.0.1:{link}"}], **both)
     move_to(disk, home, with_run_dir=with_run_dir)
     await home.start()

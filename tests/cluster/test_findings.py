@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from majula import findings
@@ -56,7 +58,8 @@ async def test_findings_come_with_their_cause_and_go_with_their_cure(scene, tmp_
         before_cure = before_cause if STARTED in scene.without else await channels.last_event()
 
         assert await anext(acts, "over") == "over"
-        await until_shown(())
+        async with asyncio.timeout(90):  # after `_FAILURES_SHOWN_S`, 120 s, the findings of a store end without a cure
+            await until_shown(())
         await until_reported(ENDED, before_cure)
 
 

@@ -98,7 +98,7 @@ class Machine(Node):
             "run_dir": str(self.run_dir),
             "log": {"format": "json"},
             "majula_servers": [{"port": self.ports[0]}, {"port": self.ports[1], "auth": "token"}],
-            "mesh": {"auth": "authority", "dead_after_s": 60},
+            "mesh": {"auth": "authority", "dead_after_s": 600},
             "tunnel": {"expose": [{"address": "127.0.0.1", "ports": ["1024-65535"]}]},
             "files": [{"path": str(self.folder / "files"), "write": True}],
             **self._settings,

@@ -25,7 +25,7 @@ _FILE = "tests/cluster/test_mesh_processes.py"
 @pytest_asyncio.fixture(scope="module", loop_scope="module", params=BOTH_LAYOUTS)
 async def rig(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
     """a - b - c: whatever a and c say to each other passes b."""
-    more = {"*": f"mesh: {{links_in: {request.param}, dead_after_s: 60}}"}
+    more = {"*": f"mesh: {{links_in: {request.param}, dead_after_s: 600}}"}
     async with MeshRig(tmp_path_factory.mktemp("processes"), LINE, relays=[AB], more=more) as started:
         yield started
 

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def line(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
     folder = tmp_path_factory.mktemp("traffic")
-    async with MeshRig(folder, LINE, gateways=2, more={"*": "mesh: {links_in: gateway, dead_after_s: 60}"}) as mesh:
+    async with MeshRig(folder, LINE, gateways=2, more={"*": "mesh: {links_in: gateway, dead_after_s: 600}"}) as mesh:
         yield mesh
 
 

@@ -37,7 +37,6 @@ from majula.testing.processes import children, is_alive
 from tests import small_disk
 from tests.cluster.node_rig import free_ports, record_recovery
 from tests.cluster.proxy_rig import ProxyRig, Service, until
-from tests.patience import PATIENCE_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
 
@@ -114,7 +113,8 @@ async def test_silent_websocket_is_cut_after_the_idle_timeout_of_its_proxy(rig):
     async with program(Path(sys.executable).with_name("majula"), *command.split(), MAJULA_ADDRESS=rig.node.address()) as majula:
         assert await majula.wait() == 0
     async with rig.websocket("shop") as patient, rig.websocket("brief") as brief:
-        assert (await brief.receive(PATIENCE_S)).type in (aiohttp.WSMsgType.CLOSED, aiohttp.WSMsgType.ERROR)
+        # nginx's own `proxy_read_timeout` is 60 s.
+        assert (await brief.receive(45)).type in (aiohttp.WSMsgType.CLOSED, aiohttp.WSMsgType.ERROR)
         assert await echoes(patient)
 
 

@@ -12,17 +12,20 @@ import pytest
 import pytest_asyncio
 
 from majula.testing.processes import free_ports
+from majula.tunnel.remote_listeners import LEASE_S, REPEAT_S
 from tests.cluster.mesh_rig import PAIR, MeshRig
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+BEFORE_LEASE_ENDS_S = LEASE_S - REPEAT_S  # later, the end of its lease closes a port anyway
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def mesh(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRig]:
     # Apart, because the rule must return after the death of a tunnel actor although no link goes down.
     more = {
-        "a": "mesh: {remote_policy: [{nodes: [b], allow: ['tunnel:b']}], dead_after_s: 60, links_in: process}",
+        "a": "mesh: {remote_policy: [{nodes: [b], allow: ['tunnel:b']}], dead_after_s: 600, links_in: process}",
         "b": "mesh: {links_in: process}",
     }
     async with MeshRig(tmp_path_factory.mktemp("mesh"), PAIR, relays=PAIR, more=more) as found:
@@ -72,6 +75,7 @@ async def test_port_closes_with_the_last_rule(mesh: MeshRig) -> None:
         assert "does not expose" in await client.check_tunnel("only")
         while not await is_open(port):
             await asyncio.sleep(0.05)
+    async with asyncio.timeout(BEFORE_LEASE_ENDS_S):
         await client.remove_tunnel("only")
         while await is_open(port):
             await asyncio.sleep(0.05)
@@ -86,6 +90,7 @@ async def test_service_is_reached_through_the_other_node_until_its_tunnel_is_rem
         (line,) = await client.tunnels()
         assert (line.at, line.state, line.error) == ("a", "listening", "")
         assert (line.opened, line.sent_bytes, line.received_bytes) == (1, 5, 5)
+    async with asyncio.timeout(BEFORE_LEASE_ENDS_S):
         await client.remove_tunnel("lines")
         with pytest.raises(ConnectionRefusedError):
             while True:  # the other node is told, not waited for

@@ -36,7 +36,7 @@ class Machines:
         self.stack = AsyncExitStack()
 
     def make(self, name, dials, **settings):
-        settings["mesh"] = {"dead_after_s": 60} | settings.get("mesh", {})
+        settings["mesh"] = {"dead_after_s": 600} | settings.get("mesh", {})
         channels = [{"type": "server", "listen_addr": f"127.0.0.1:{self.ports[name]}"}]
         channels += [{"type": "client", "remote_addr": f"127.0.0.1:{self.ports[to]}", "peer_id": to} for to in dials]
         extra = "\n".join(f"{key}: {json.dumps(value)}" for key, value in (settings | {"channels": channels}).items())
@@ -203,6 +203,7 @@ async def test_forgotten_key_stays_forgotten_while_others_still_announce_it(mach
     await machines.start(laptop)
     await until_reached(home, "vps", "laptop")
     await until_reached(vps, "home", "laptop")
+    assert not home.said("node.left")  # after `AWAY_S`, the former epoch is forgotten anyway
 
 
 async def answering_key(node, other):

@@ -19,7 +19,7 @@ from tests.cluster.signaling_rig import SignalingRig, until_way
 from tests.patience import PATIENCE_S
 
 PEERS = with_ways({}, {"b": (bytes(32), ("192.0.2.1", 1))}, 0)
-COMPACT = "processes: compact\nmesh: {dead_after_s: 60, auto_connect: traffic}"
+COMPACT = "processes: compact\nmesh: {dead_after_s: 600, auto_connect: traffic}"
 
 
 async def test_written_addresses_are_read_again(tmp_path):

@@ -38,9 +38,10 @@ async def mesh(tmp_path_factory, port):
     shared = tmp_path_factory.mktemp("shared")
     async with await asyncio.start_server(repeat, "127.0.0.1", 0) as server:
         target = server.sockets[0].getsockname()[1]
+        rule = f"{{name: lines, listen: '127.0.0.1:{port}', node: b, target: '127.0.0.1:{target}'}}"
         more = {
             "*": PATIENT,
-            "a": f"tunnel: {{rules: [{{name: lines, listen: '127.0.0.1:{port}', node: b, target: '127.0.0.1:{target}'}}]}}",
+            "a": f"tunnel: {{no_path_s: 600, rules: [{rule}]}}",
             "b": f"tunnel: {{expose: [{{address: 127.0.0.1, ports: [{target}]}}]}}\nfiles: [{{path: '{shared}', write: true}}]",
         }
         async with MeshRig(tmp_path_factory.mktemp("mesh"), more=more, module=faulty_node.MODULE) as started:
@@ -143,4 +144,5 @@ async def test_after_three_deaths_of_the_process_each_role_has_its_own(mesh):
             await node.kill("tunnel")
             await until_restarted(node, roles, after=lines)
     assert len({await node.pid(role) for role in roles}) == 2
+    assert not node.said("child.quarantined")  # after `retry_s`, roles return from a quarantine too
     await mesh.until_linked()

@@ -19,6 +19,8 @@ from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.compact
 
+LONGEST_WAIT_S = 60
+BEFORE_WAIT_ENDS_S = LONGEST_WAIT_S - 5  # after its `wait_s`, a fetch returns nothing anyway
 ENGINES = ("sqlite", "nats")
 STORES = {
     "order": {},
@@ -191,7 +193,8 @@ async def test_full_queue_refuses_until_messages_are_done(client, engine):
         await store.append("t", bytes(9_000))
     assert codes(await line_when(client, store, lambda line: line.messages == 2)) == ["queue_full"]
     await store.settle("c", await take(store, 2))
-    await line_when(client, store, lambda line: line.messages == 0 and not line.findings)
+    async with asyncio.timeout(90):  # after `_FAILURES_SHOWN_S`, 120 s, the finding ends anyway
+        await line_when(client, store, lambda line: line.messages == 0 and not line.findings)
     assert await store.append("t", bytes(9_000)) == 3
 
 
@@ -269,7 +272,7 @@ async def test_jobs_of_a_silent_worker_come_alone_and_only_silence_alone_kills(c
         for how in words:
             await settle(client, store, [one], how)
     await settle(client, store, [one], "alone")
-    waiting = asyncio.create_task(fetch(client, store, worker="w", wait_s=60))
+    waiting = asyncio.create_task(asyncio.wait_for(fetch(client, store, worker="w", wait_s=LONGEST_WAIT_S), BEFORE_WAIT_ENDS_S))
     (letter,) = await take(client.store(f"suspects-{engine}-dead"), 1)
     await settle(client, store, [], "done", worker="w")
     assert (letter.payload, "fell silent" in letter.headers["Majula-Error"], await waiting) == ("poison", True, [])
@@ -287,8 +290,8 @@ async def test_message_that_dies_again_in_a_replay_gets_another_dead_letter(clie
 async def test_call_of_a_worker_ends_its_fetch_also_if_it_overtakes_that(client, engine):
     store = client.store(f"called-{engine}")
     await settle(client, store, [], "done", worker="early")
-    async with asyncio.timeout(PATIENCE_S):
-        assert await fetch(client, store, worker="early", wait_s=60) == []
+    async with asyncio.timeout(BEFORE_WAIT_ENDS_S):
+        assert await fetch(client, store, worker="early", wait_s=LONGEST_WAIT_S) == []
 
 
 async def test_peek_shows_messages_with_their_time_and_takes_none(client, engine):

@@ -127,8 +127,8 @@ async def world(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPat
     own = f"expose: [{{address: 127.0.0.1, ports: ['{targets['own']}'], nodes: [a]}}]"
     more = {
         "*": getattr(request, "param", PATIENT),
-        "a": f"tunnel:\n  connections: {LIMIT}\n  {own}\n  rules:{rules}",
-        "b": f"tunnel: {{expose: [{{address: 127.0.0.1, ports: [{exposed}], nodes: [a]}}]}}",
+        "a": f"tunnel:\n  connections: {LIMIT}\n  no_path_s: 600\n  {own}\n  rules:{rules}",
+        "b": f"tunnel: {{no_path_s: 600, expose: [{{address: 127.0.0.1, ports: [{exposed}], nodes: [a]}}]}}",
     }
     server = await serve_files(folder, targets["web"])
     try:

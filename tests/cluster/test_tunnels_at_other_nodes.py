@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 POLICY = """\
 mesh:
-  dead_after_s: 60
+  dead_after_s: 600
   remote_policy:
     - {nodes: [house], allow: ["tunnel:house", "observe:*"]}
 """

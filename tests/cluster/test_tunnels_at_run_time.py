@@ -247,9 +247,11 @@ async def test_datagrams_to_an_unknown_node_are_reported(node: Node, client: maj
 
 
 async def test_temporary_tunnel_ends_when_no_client_holds_it_open(client: majula.Client, service: int) -> None:
+    # The default of `for_s` would close the port too.
+    default_end = asyncio.get_running_loop().time() + TunnelOpenRequest("a", str(service)).for_s
     opened = await client.ask(OPEN, TunnelOpenRequest("a", str(service), for_s=0.1))
     host, _, port = opened.listen.partition(":")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout_at(default_end):
         with pytest.raises(ConnectionRefusedError):
             while True:
                 with contextlib.suppress(ConnectionResetError):  # it was waiting when the port closed
@@ -275,13 +277,15 @@ async def test_command_that_is_terminated_closes_its_port(node: Node, client: ma
     assert address not in {line.listen for line in await client.tunnels()}
 
 
-async def test_command_says_at_once_that_its_service_cannot_be_reached(node: Node) -> None:
+async def test_command_says_at_once_that_its_service_cannot_be_reached(node: Node, client: majula.Client) -> None:
+    await client.change_config({"tunnel": {"no_path_s": 600}})
     command = await start_command(node, "nobody:5432")
     assert command.stderr is not None
     async with asyncio.timeout(PATIENCE_S):
         assert b"no path leads to a node 'nobody'" in await command.stderr.readline()
         command.terminate()
         await command.wait()
+    await client.change_config({"tunnel": {"no_path_s": None}})
 
 
 async def test_command_that_keeps_its_port_says_it_too(node: Node, client: majula.Client) -> None:

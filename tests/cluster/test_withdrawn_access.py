@@ -21,7 +21,7 @@ DENIAL = {"mesh": {"remote_policy": [{"nodes": ["*"], "deny": ["*:*"]}]}}
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def mesh():
-    async with Mesh(2, extra="mesh: {dead_after_s: 30}\ntunnel: {connections: 4}") as found:
+    async with Mesh(2, extra="mesh: {dead_after_s: 600}\ntunnel: {connections: 4}") as found:
         yield found
 
 

@@ -342,7 +342,7 @@ async def test_lock_passes_to_the_next_holder_and_fences_off_the_former(mesh: Me
     def follow() -> str:
         with (
             majula.sync.connect(mesh.nodes["a"].address()) as client,
-            client.raft("orders").lock("door", base_overtime_ms=60_000) as second,
+            client.raft("orders").lock("door", base_overtime_ms=600_000) as second,
         ):
             with pytest.raises(Conflict, match="does not record this duty"):
                 client.raft("orders").put("door", "late", duty=first)
@@ -350,7 +350,7 @@ async def test_lock_passes_to_the_next_holder_and_fences_off_the_former(mesh: Me
             return second.token
 
     async with asyncio.timeout(PATIENCE_S):
-        async with group.lock("door", base_overtime_ms=60_000) as first:
+        async with group.lock("door", base_overtime_ms=600_000) as first:
             following = asyncio.create_task(asyncio.to_thread(follow))
             assert (await command(mesh, "put", "orders", "door", "first", "--duty", first.group, first.token)).exit_code == 0
         assert await following > first.token

@@ -67,7 +67,7 @@ async def nodes(entry, tmp_path_factory):
     both = f"token: '{secrets.token_hex(32)}'\nprocesses: compact\n"
     at_near = (
         f"channels: [{{type: server, listen_addr: '127.0.0.1:{link}', tcp: {{tls: 'off'}}}}]\n"
-        "stores: [{name: jobs, attempts: 2}, {name: events, kind: log}]\n"
+        "stores: [{name: jobs, attempts: 2, ack_s: 600}, {name: events, kind: log}]\n"
         f"raft: [{{group: settings, peers: [near], dbpath: '{tmp_path_factory.mktemp('raft')}/settings'}}]"
     )
     at_far = f"channels: [{{type: client, remote_addr: '127.0.0.1:{link}', peer_id: near, tcp: {{tls: 'off'}}}}]"

@@ -10,7 +10,6 @@ from majula import errors
 from majula.testing import free_ports
 from tests.cluster.relay import Relay
 from tests.javascript.runtimes import PACKAGE, everywhere, new_node_js, payloads
-from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -170,7 +169,7 @@ async def test_a_process_of_node_js_ends_by_itself(nodes, program):
         command = [new_node_js(), "--input-type=module", "--eval", _AROUND.format(program=PROGRAMS[program])]
         process = await asyncio.create_subprocess_exec(*command, cwd=PACKAGE, env=os.environ | given, stdout=subprocess.PIPE)
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(30):  # a timer of `HOLD_MS`, `ACK_MS` or `DRAIN_MS` that is left ends after that
                 while (line := await process.stdout.readline()) == b"cut\n":
                     relay.cut()
                 assert (line, await process.wait()) == (b"done\n", 0)

@@ -133,7 +133,8 @@ async def test_a_silent_connection_is_noticed_and_replaced_while_the_gateway_sti
     await js.connect([through(relay), nodes.near.url()], pingMs=100, clientId=name)
     relay.freeze()
     assert "pings" in (await js.until_state("disconnected"))["reason"]
-    await js.until_state("connected")
+    async with asyncio.timeout(45):  # after `silent_s`, 60 s, the gateway frees the id anyway
+        await js.until_state("connected")
 
 
 async def test_a_frozen_runtime_reconnects_if_its_connection_has_died_meanwhile(relay, js, py, name):
