@@ -54,7 +54,7 @@ def test_pages_load_what_is_served_and_nothing_else() -> None:
     loaded = {found for page in PAGE_FOLDERS for found in re.findall(r'(?:src|href)="([^"]+)"', OURS[page])}
     loaded |= {path.rpartition("/")[0] + found for path, text in OURS.items() for found in re.findall(r'from "\.(.+)"', text)}
     loaded |= {found for text in OURS.values() for found in re.findall(r'import\("(.+)"\)', text)}
-    assert loaded == set(PAGE_FILES) - HTML_PATHS | {"/majula/openapi.json"}
+    assert loaded == set(PAGE_FILES) - HTML_PATHS | {"/majula/openapi.json", "/majula/console"}
 
 
 def test_views_name_declared_operations() -> None:
