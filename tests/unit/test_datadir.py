@@ -98,6 +98,7 @@ def is_read_as_before(file: Path, data: bytes) -> bool:
     return load_file(file, bytes.strip, or_copy=False) == CHECKSUM.sub(b"", data).strip()
 
 
+@pytest.mark.slow
 def test_cut_off_file_is_named(file: Path, tmp_path: Path) -> None:
     data = file.read_bytes()
     for length in range(1, len(data), 5):
@@ -105,6 +106,7 @@ def test_cut_off_file_is_named(file: Path, tmp_path: Path) -> None:
         assert find_damage(tmp_path) or is_read_as_before(file, data), length
 
 
+@pytest.mark.slow
 def test_flipped_bit_is_noticed(file: Path, tmp_path: Path) -> None:
     data = file.read_bytes()
     content = bytearray(data)

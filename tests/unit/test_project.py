@@ -281,6 +281,7 @@ def test_only_the_package_system_asks_which_system_this_is() -> None:
     assert [f"{path.relative_to(ROOT)}:{line}" for path in files for line in questions_for_the_system(path)] == []
 
 
+@pytest.mark.slow
 def test_commands_and_hints_use_the_terminal_of_the_system() -> None:
     """On Windows `isatty` is true for NUL, and cmd does not know the quotes of `shlex`."""
     exempt = {"majula.runner.service"}
@@ -363,6 +364,7 @@ def _allowances() -> list[str]:
     return [line.strip() for line in lines if " -> " in line]
 
 
+@pytest.mark.slow
 def test_every_core_is_pure() -> None:
     assert {module_name(path): found for path in core_files() if (found := impure(path))} == {}
 

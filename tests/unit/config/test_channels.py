@@ -97,6 +97,7 @@ def test_name_that_is_not_there_is_told_with_those_that_are(request_: ChannelCha
         change_of(request_, text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("request_", "problems"),
     [

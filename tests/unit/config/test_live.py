@@ -365,6 +365,7 @@ def test_restarted_actor_goes_on_with_the_newest_revision(place: Place) -> None:
     assert set(again.changed()) == {"gateway:18080"} and again.condition().restart == ("log.format",)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("head", [b"", b"{", b'{"source":"\xff"}', b"[" * 5000])
 def test_revision_that_a_bad_disk_has_spoilt_is_passed_over(place: Place, head: bytes) -> None:
     place.change({"limits": {"connections": 200}})

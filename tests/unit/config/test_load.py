@@ -491,6 +491,7 @@ def test_gateway_that_is_insecure_is_warned_of(files: Files) -> None:
     assert files.warnings(text) == ["2:86: the gateway on 0.0.0.0:1 is insecure: tokens and messages are not encrypted"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "token",
     [
@@ -609,6 +610,7 @@ def test_random_token_of_128_bits_is_not_warned_of(files: Files, token: str) -> 
     assert len(files.warnings(f"node_id: n\ntoken: '{token}'")) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("token", ["31337313373133731337", "0x31337", "31337", "[31337]", "{a: 31337}", "[[31337.]]"])
 def test_token_is_never_shown(files: Files, token: str) -> None:
     assert files.problems(f"node_id: n\ntoken: {token}") and "31337" not in str(files.problems(f"node_id: n\ntoken: {token}"))

@@ -35,6 +35,7 @@ def test_server_keeps_the_ports_of_its_former_address():
     assert tcp_listeners(moved(OLD, NEW)) == sorted((host, port) for host in listening_hosts("::") for port in ports)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", [OLD, "192.0.2.1:18443", "127.0.0.1:18443"])
 def test_new_name_with_the_same_port_needs_no_further_socket(old):
     assert tcp_listeners(moved(old, "new.example:18443")) == tcp_listeners(read(machine_file.as_public(FIRST, OLD)))
@@ -55,6 +56,7 @@ def test_only_a_change_that_keeps_the_former_address_and_moves_the_channel_is_ac
     assert not strands_members(read(text), read(edited(text, {"public": {"address": OLD.upper()}})))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("written", "former"), [(OLD, OLD), (OLD.upper(), OLD), ("[2001:DB8:0::1]:1000", "[2001:db8::1]:1000")])
 def test_member_gets_the_file_of_one_that_joins_at_the_new_address(written, former):
     text = machine_file.as_member(FIRST, written)

@@ -57,6 +57,7 @@ def test_withdrawal_holds_through_a_reload_and_is_stored_when_there_is_room(plac
     assert (again.revision, again.config, place.live.unstored) == (2, withdrawn, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wanted",
     [

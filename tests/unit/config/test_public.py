@@ -6,6 +6,7 @@ from majula.config.children import listening_of
 from majula.errors import ConfigError
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("section", "host", "port"),
     [
@@ -24,6 +25,7 @@ def test_public_node_listens_on_three_ports(files, monkeypatch, section, host, p
     assert found == {(kind, one, number) for one in hosts for kind, number in (("tcp", port), ("udp", port), ("udp", port + 1))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "problem"),
     [

@@ -62,6 +62,7 @@ def test_file_that_is_behind_takes_other_changes_and_another_order(tmp_path: Pat
     assert member(tmp_path, ("n1",)).change({"drain_s": 1, "raft": {"g": {"peers": ["n2", "n1"]}}}).is_new
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("voters", [("n1", "n2", "n3"), ("n2",)])
 def test_bringing_the_file_up_to_date_restarts_nothing(tmp_path: Path, voters: tuple[str, ...]) -> None:
     place = member(tmp_path, voters)

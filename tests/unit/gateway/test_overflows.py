@@ -103,6 +103,7 @@ def test_beyond_the_budget_the_caller_that_does_not_read_loses_results_alone() -
     assert (len(seen), set(seen), frozen.was_ended) == (60, {"result", "provider_lost"}, False)
 
 
+@pytest.mark.slow
 def test_results_wait_for_a_congested_lane_and_small_ones_pass() -> None:
     mesh = Mesh(2)
     serves, caller, other = provider(mesh["b"], "p"), mesh["a"].client("c"), mesh["a"].client("other")

@@ -84,6 +84,7 @@ def test_refused_publication_in_the_middle_of_a_chunk_stops_nothing_else() -> No
     assert [header.code for header in writer.headers() if isinstance(header, Error)] == ["permission_denied"] * 2
 
 
+@pytest.mark.slow
 def test_remembered_headers_are_bounded_and_still_right() -> None:
     found = client("publish:a.>")
     for number in range(3_000):

@@ -170,6 +170,7 @@ def test_refused_plain_request_leaves_no_session() -> None:
     assert not node.switches[0].sessions
 
 
+@pytest.mark.slow
 def test_addresses_that_have_been_seen_are_bounded() -> None:
     rates = Rates(GatewayLimits(messages_per_s=1))
     for number in range(40_000):

@@ -291,6 +291,7 @@ def test_one_client_cannot_take_all_the_room_of_the_senders() -> None:
     assert messages(bob) == [1]
 
 
+@pytest.mark.slow
 def test_headers_take_room_of_the_senders_as_messages_do() -> None:
     node = Node()
     eve = seed(node, "eve")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from majula.api.http import reference
 from majula.errors import BY_CODE, CallerError, MajulaError, NotNow, OwnError, PeerError
 
@@ -15,6 +17,7 @@ def test_the_document_is_what_the_tree_says() -> None:
     assert DOCUMENT.read_text("utf-8") == reference.errors(), "run: make docs"
 
 
+@pytest.mark.slow
 def test_the_reference_of_paths_is_what_is_declared() -> None:
     there = (DOCUMENT.parent / "http.md").read_text("utf-8")
     assert there == reference.paths(), "run: make docs"

@@ -232,6 +232,7 @@ async def test_a_session_that_nobody_uses_ends(
         assert not served.gateway.switch.session_of("idle") and served.gateway.switch.session_of("used")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("idle_s", [0, -1, 601, 1e300])
 async def test_an_idle_time_out_of_bounds_is_refused(web: aiohttp.ClientSession, idle_s: float) -> None:
     async with web.post(BASE, json={"idle_s": idle_s}) as response:

@@ -404,6 +404,7 @@ async def test_head_is_get_without_the_body(web: aiohttp.ClientSession) -> None:
             assert head.headers["Content-Length"] == whole.headers["Content-Length"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/majula/pub?topic=t", "/majula/sub?topic=t", "/majula/v1/topics/t/messages"])
 async def test_head_neither_changes_anything_nor_opens_a_stream(web: aiohttp.ClientSession, path: str) -> None:
     async with web.head(path) as response:
@@ -630,6 +631,7 @@ def test_the_base_path_is_the_documented_one() -> None:
     assert (routes.BASE, routes.OUTER) == ("/majula", "/majula/v1")
 
 
+@pytest.mark.slow
 async def test_a_fault_in_a_connection_ends_that_connection_alone(
     served: Served, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -146,6 +146,7 @@ def test_connection_to_an_earlier_version_is_never_quiet():
     assert wire.packets_in(10.0) > 55
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(st.floats(0.0, 0.9), st.lists(st.tuples(st.integers(0, 1), st.floats(0.0, 9.0)), max_size=6))
 def test_live_connection_survives_traffic_that_comes_and_goes_also_with_a_long_round_trip(delay_s, frames):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from majula.nats.order import LATE, REMEMBERED, Numbering, Order
 
 
@@ -12,6 +14,7 @@ def test_gaps_are_counted_and_late_or_repeated_messages_found_for_each_topic():
     assert [order.missed_before("b", number) for number in b] == [0] * 5
 
 
+@pytest.mark.slow
 def test_topic_that_the_exporter_has_forgotten_is_not_taken_for_late():
     numbering, order = Numbering("x"), Order()
     first = numbering.next("a")

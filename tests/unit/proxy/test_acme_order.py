@@ -23,6 +23,7 @@ async def answer(request):
     return web.Response(text="<html>", status=200 if request.path == "/page" else 404)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "ca_file", "reason", "hours"),
     [

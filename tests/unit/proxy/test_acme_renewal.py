@@ -206,6 +206,7 @@ async def test_proof_stays_while_the_authority_may_ask_for_it(manager):
     assert await asyncio.to_thread(proofs) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", POLLED)
 async def test_short_pause_delays_the_next_poll(manager, step):
     manager.authority.once[step] = (200, "7")

@@ -53,5 +53,6 @@ assert ended() is None
 """
 
 
+@pytest.mark.slow
 def test_what_the_process_held_at_one_snapshot_is_collected_at_the_next(tmp_path):
     subprocess.run([sys.executable, "-c", ENDED_CONNECTION, tmp_path], check=True)

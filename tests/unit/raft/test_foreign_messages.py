@@ -54,6 +54,7 @@ def any_message(random: Random, group: Group) -> AnyMessage:
     return random.choice(messages)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_no_message_raises(seed: int) -> None:
     random = Random(seed)

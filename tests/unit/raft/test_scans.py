@@ -16,6 +16,7 @@ from majula.raft.values import check_page
 from tests.unit.raft.test_state import WRITES, filled, write
 
 
+@pytest.mark.slow
 @given(WRITES)
 def test_each_open_scan_sees_the_rows_of_its_revision(writes: list[tuple[list[Put | Delete], bool]]) -> None:
     state = filled("k1", "k2", "k3")

@@ -24,6 +24,7 @@ def writing(**sync_s):
     return group
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sync_s", [0.3, 3.0, 1e6])
 def test_leader_whose_disk_crawls_or_hangs_hands_over_once(sync_s):
     leader = writing(a=sync_s).leader()

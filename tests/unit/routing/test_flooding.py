@@ -232,6 +232,7 @@ def test_greeting_whose_answer_is_lost_is_answered_again_also_by_who_has_nothing
     assert positions(wires.sides["c"]) == positions(wires.sides["a"])
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.booleans(), max_size=40))
 def test_whatever_is_lost_neighbours_become_level(lost: list[bool]) -> None:

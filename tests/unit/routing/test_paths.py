@@ -61,6 +61,7 @@ LONG = 20
 CHANGE = st.tuples(st.sampled_from([(far, near) for far in range(LONG) for near in range(far)]), st.integers(0, 4))
 
 
+@pytest.mark.slow
 @settings(max_examples=50)
 @given(st.lists(st.lists(CHANGE, min_size=1, max_size=20), min_size=1, max_size=4))
 def test_branches_found_anew_are_those_of_the_whole_tree_found_anew(steps: list[list[tuple[tuple[int, int], int]]]) -> None:

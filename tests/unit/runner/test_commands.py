@@ -70,6 +70,7 @@ def test_check_leaves_nothing_behind(folder: Path) -> None:
     assert [path.name for path in folder.iterdir()] == ["n.yaml"]
 
 
+@pytest.mark.slow
 def test_first_file_starts_a_node_of_the_same_name_from_anywhere(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert run("init", "sub/majula.yaml") == OK
     path = folder / "sub" / "majula.yaml"
@@ -81,6 +82,7 @@ def test_first_file_starts_a_node_of_the_same_name_from_anywhere(folder: Path, m
     assert path.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.slow
 def test_first_token_is_shown_once_and_may_do_everything(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run("init", "majula.yaml") == OK
     secret = next(line for line in capsys.readouterr().out.splitlines() if line.startswith("mjl_"))
@@ -90,6 +92,7 @@ def test_first_token_is_shown_once_and_may_do_everything(folder: Path, capsys: p
     assert not any(secret.encode() in path.read_bytes() for path in folder.rglob("*") if path.is_file())
 
 
+@pytest.mark.slow
 def test_first_file_has_the_port_and_the_name_that_are_given(folder: Path) -> None:
     assert run("init", "majula.yaml", "--port=18099", "--node-id=garage") == OK
     config = load_node_config(folder / "majula.yaml").config

@@ -61,6 +61,7 @@ sys.exit("majula: the reason")
     assert reasons(tmp_path / "log") == ["first", "of the child", *map(str, range(500)), "majula: the reason"]
 
 
+@pytest.mark.slow
 def test_killed_writer_is_replaced(tmp_path):
     program = """
 async def main():

@@ -134,6 +134,7 @@ def test_event_of_an_actor_is_a_line_of_its_name_with_its_fields(pipe: tuple[int
     assert (line["event"], line["client_id"], line["waiting_bytes"], line["reason"]) == ("client.slow", "c1", 7, "")
 
 
+@pytest.mark.slow
 def test_storm_of_errors_costs_a_hundred_lines_a_second_and_then_says_how_many_were_left_out() -> None:
     reading, writing = os.pipe()
     fcntl.fcntl(writing, F_SETPIPE_SZ, 1 << 20)
@@ -176,6 +177,7 @@ def test_two_writers_on_one_full_pipe_lose_lines_and_never_wait(pipe: tuple[int,
     assert not fcntl.fcntl(pipe[1], fcntl.F_GETFL) & os.O_NONBLOCK
 
 
+@pytest.mark.slow
 def test_what_python_would_print_is_a_line_of_the_log() -> None:
     program = """
 import warnings

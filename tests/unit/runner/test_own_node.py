@@ -40,6 +40,7 @@ def test_way_back_undoes_only_edits_that_wait_for_the_restart(first_text, later,
     assert node._text_in_force(background.status_of(node.config)) == texts[kept]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "finding",
     [findings.AUDIT_NOT_STORED("it waits", subject=findings.REVOCATIONS), findings.REMOVALS_NOT_STORED("it waits")],

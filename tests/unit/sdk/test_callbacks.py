@@ -67,6 +67,7 @@ FAILING = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("callback", "name"), FAILING)
 async def test_a_failing_callback_gets_every_message_and_its_sender_the_result(
     callback: Callable[..., Any], name: str, gateway: FakeGateway, clients: Clients

@@ -28,6 +28,7 @@ def session_of(served: Served, client: Client) -> HttpSession:
     return session.connection
 
 
+@pytest.mark.slow
 async def test_a_stream_that_breaks_is_taken_up_again_and_nothing_is_lost_or_doubled(served: Served) -> None:
     told: list[str] = []
     async with connect(f"http://127.0.0.1:{served.port}", on_state=lambda state: told.append(state.name)) as client:

@@ -71,6 +71,7 @@ _values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(["a", "b"]), _values), max_size=10))
 def test_what_is_published_reaches_the_gateway_in_order(messages: list[tuple[str, Any]]) -> None:
     frames = [

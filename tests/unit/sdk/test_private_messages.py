@@ -78,6 +78,7 @@ async def test_async_callback_handles_one_message_after_the_other(clients: Clien
     assert got == list(range(50))
 
 
+@pytest.mark.slow
 async def test_exception_of_a_callback_does_not_end_the_messages(clients: Clients) -> None:
     ann, bob = await clients.connect(client_id="ann"), await clients.connect(client_id="bob")
     got: list[int] = []

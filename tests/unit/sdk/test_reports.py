@@ -27,6 +27,7 @@ async def test_messages_published_before_the_connection_are_sent_once_it_stands(
     assert found == ["early", bytes(100_000), "late"]
 
 
+@pytest.mark.slow
 async def test_a_dropped_client_that_was_never_connected_says_how_many_messages_it_lost(
     gateway: FakeGateway, caplog: pytest.LogCaptureFixture
 ) -> None:

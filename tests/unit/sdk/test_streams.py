@@ -409,6 +409,7 @@ def generated_user():
     yield plain_user()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("handler", "is_sync"),
     [

@@ -193,6 +193,7 @@ async def test_nobody_at_the_address_is_told_at_once_to_a_program_that_does_not_
         await connect("http://127.0.0.1:1" if way == "http" else "ws://127.0.0.1:1", timeout_s=3_600, wait=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("scheme", "cause"),
     [

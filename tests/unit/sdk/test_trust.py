@@ -56,6 +56,7 @@ async def encrypted(tmp_path: Path) -> AsyncIterator[Encrypted]:
 # --- the gateway's certificate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["ca_file", "pin"])
 async def test_a_gateway_that_proves_itself_is_talked_to(encrypted: Encrypted, by: str) -> None:
     trust = Trust(**{by: getattr(encrypted, by)})
@@ -67,6 +68,7 @@ async def test_a_gateway_that_proves_itself_is_talked_to(encrypted: Encrypted, b
             break
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trust", [Trust(), Trust(pin="00" * 32)], ids=["unknown authority", "another pin"])
 async def test_a_gateway_that_does_not_is_told_nothing(encrypted: Encrypted, trust: Trust) -> None:
     with pytest.raises(Unauthorized, match="certificate"):

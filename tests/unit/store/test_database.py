@@ -217,6 +217,7 @@ def test_full_disk_refuses_appends_lets_consumers_go_on_and_loses_nothing(open_s
         assert (store.append(b"a"), store.database.problem) == ([confirmed[-1] + 1], "")
 
 
+@pytest.mark.slow
 def test_queue_that_has_filled_its_disk_takes_messages_again_when_it_was_emptied(open_store, tmp_path):
     with mounted(tmp_path / "disk", kib=16_384) as disk:
         store, confirmed = open_store(disk), []

@@ -130,6 +130,7 @@ def test_marks_and_receipts_differ_after_a_restore_and_stay_after_a_crash(opened
     assert drain(store) == [b"new"]
 
 
+@pytest.mark.slow
 def test_backup_has_its_first_moment_while_the_store_goes_on(opened, tmp_path):
     store = opened()
     saved = [b"%d" % number + bytes(5_000) for number in range(1_000)]
@@ -148,6 +149,7 @@ def test_backup_has_its_first_moment_while_the_store_goes_on(opened, tmp_path):
     assert Path(f"{store.path}-wal").stat().st_size <= 8 << 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["another", "idle", "restart", "disk"])
 def test_backup_that_has_ended_gives_no_further_part(opened, tmp_path, cause):
     with mounted(tmp_path / "disk", kib=32_768) as disk:

@@ -56,6 +56,7 @@ def test_delayed_message_is_old_from_when_it_is_due(opened):
     assert [*ages, store.ask(Tables.contents).oldest_s] == [0, 20, 20]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["queue", "log"])
 def test_retries_hold_up_no_new_message_however_many_wait(opened, kind):
     store = opened(kind=kind)
@@ -69,6 +70,7 @@ def test_retries_hold_up_no_new_message_however_many_wait(opened, kind):
     assert (line.backlog, line.unsettled, line.most_unsettled) == (3_001, 3_001, 4_000)
 
 
+@pytest.mark.slow
 def test_work_of_a_request_does_not_depend_on_what_waits(opened, monkeypatch):
     steps, connect = [], sqlite3.connect
 

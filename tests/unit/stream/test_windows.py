@@ -50,6 +50,7 @@ class Path(Pair):
                     event.stream.consume(len(event.data), self.now)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rate", "rtt_s"), [(125e3, 0.02), (2.5e6, 0.03), (60e6, 0.1), (5e6, 0.6), (200e6, 0.01)])
 def test_one_stream_fills_the_path_and_no_link(rate, rtt_s):
     path = Path(rate, rtt_s)

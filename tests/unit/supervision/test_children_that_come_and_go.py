@@ -187,6 +187,7 @@ def test_bad_spec_is_refused_by_name() -> None:
         have(world(), spec("link:b", shutdown_s=-1.0))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sets(st.sampled_from("abcd")), st.sampled_from(["", "kill", "wait"])), max_size=12))
 def test_after_any_changes_and_deaths_those_run_that_are_wanted(rounds: list[tuple[set[str], str]]) -> None:
     found = world()

@@ -35,6 +35,7 @@ async def run(program: Callable[[], None]) -> None:
     await asyncio.to_thread(program)
 
 
+@pytest.mark.slow
 async def test_what_is_published_is_iterated_over(gateway: FakeGateway) -> None:
     def program() -> None:
         with majula.sync.connect(gateway.address) as client, client.subscribe("t") as subscription:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from majula.messages.telemetry import ClientFigure, ClientFigures
 from majula.routing.operations import ClientsRequest
 from majula.telemetry.clients import ClientStatistics
@@ -67,6 +69,7 @@ def test_client_that_is_not_told_of_again_does_nothing_any_more() -> None:
     assert statistics.answer(ALL, 9.0).clients[0].received_per_s == 0.0
 
 
+@pytest.mark.slow
 def test_pages_say_how_many_there_are() -> None:
     statistics = ClientStatistics("n1")
     statistics.update(GATEWAY, told(*(client(number, client_id=f"c{number:04}") for number in range(3_000))), 0.0)

@@ -26,6 +26,7 @@ def rebuilt(history: StatisticsHistory) -> dict[str, int | float]:
     return found
 
 
+@pytest.mark.slow
 @given(st.lists(st.dictionaries(st.sampled_from("abc"), st.integers(0, 3), min_size=3, max_size=3), min_size=1, max_size=40))
 def test_figures_are_rebuilt_from_the_base_and_what_changed(samples: list[dict[str, int]]) -> None:
     history = StatisticsHistory(seconds=5, limit_bytes=200)

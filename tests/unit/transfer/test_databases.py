@@ -38,6 +38,7 @@ def is_locked(path):
     return b"database is locked" in subprocess.run([sys.executable, "-ISc", code, path], capture_output=True).stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dry_run", [False, True])
 def test_folder_is_sent_without_an_open_database_and_its_log(ends, opened, dry_run):
     with opened(ends.source):

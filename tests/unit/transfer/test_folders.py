@@ -219,6 +219,7 @@ def test_dry_run_does_not_cut_the_partial_file_of_another_source(ends):
     assert picture(ends.target) == before
 
 
+@pytest.mark.slow
 def test_no_list_of_a_sender_changes_anything_outside(ends):
     chance, before, accepted = random.Random(1), picture(ends.outside), 0
     names = [b"a", b"b"] * 6 + [b"secret", b"..", b".", b"", b"\0"]
@@ -422,6 +423,7 @@ PATTERNS = r"""*.log /x.log build build/ /build c/x.log b/*.log b/**.log **/x.lo
 [^b]uild [[:digit:]] \[x] .* é.* uild"""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", PATTERNS.split())
 def test_pattern_excludes_what_rsync_excludes(ends, pattern):
     make(ends.source / "a", *PATHS)
@@ -524,6 +526,7 @@ def random_tree(chance, top, outside):
         folder.chmod(chance.choice([0o700, 0o755, 0o1777]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 300))])
 def test_random_tree_with_random_interruptions_arrives_equal_and_nothing_outside_changes(ends, monkeypatch, seed):
     chance, reads_left, real = random.Random(seed), [0], MemoryPipe.read

@@ -402,6 +402,7 @@ async def one_that_does_not_read() -> AsyncIterator[tuple[Served, RawWebSocket, 
         yield small, slow, connection
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_read_is_told_what_it_lost() -> None:
     async with one_that_does_not_read() as (_, slow, connection):
         assert connection._transport is not None
