@@ -34,6 +34,7 @@ _PRELOADED = """
     actors.supervisor actors.config.actor actors.telemetry actors.router actors.topic_manager actors.rpc_broker
     actors.election_group actors.identity.actor actors.gateway.actor actors.link.actor actors.tunnel.actor actors.proxy.actor
     actors.transfer.actor actors.signaling.link actors.signaling.server actors.raft.actor actors.store.actor"""
+_LOADED_LATE = ("uvloop", "cryptography.hazmat.backends.openssl", "encodings.idna", "encodings.utf_8_sig")
 
 _READ_AT_START = re.compile(r"PYTHON(?!PATH$|UNBUFFERED$)|LD_|LC_ALL$|LANG$|TZ$|SSL_|THESP")
 """Variables that act when Python starts or imports."""
@@ -92,7 +93,7 @@ def _preload() -> None:
 
     with without_authorities():
         commands = [f"api.cli.{file.stem}" for file in (REPOSITORY / "api/cli").glob("[a-z]*.py")]
-        for name in (*(f"majula.{name}" for name in (*_PRELOADED.split(), *commands)), *TRANSPORTS):
+        for name in (*(f"majula.{name}" for name in (*_PRELOADED.split(), *commands)), *TRANSPORTS, *_LOADED_LATE):
             importlib.import_module(name.partition(":")[0])
     gc.freeze()
     gc.enable()
