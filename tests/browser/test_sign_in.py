@@ -16,7 +16,7 @@ from majula.testing import Node
 from tests.browser.shown import Shown
 from tests.patience import PATIENCE_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="package")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="package")]
 
 # The default of 20 s is for people; a busy machine may take longer.
 COMMAND = "from majula.api.cli import console, start; console.BROWSER_S = 60; start.main()"

@@ -32,7 +32,7 @@ from tests.cluster.node_rig import NodeRig
 from tests.cluster.relay import Direction
 from tests.cluster.stranger import greet, knock
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 BA, CB = ("b", "a"), ("c", "b")
 

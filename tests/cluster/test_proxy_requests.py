@@ -22,7 +22,11 @@ from majula.testing import Node
 from tests.cluster.node_rig import free_ports
 from tests.patience import PATIENCE_S
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
+pytestmark = [
+    pytest.mark.compact,
+    pytest.mark.asyncio(loop_scope="module"),
+    pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx"),
+]
 
 SERVERS = {
     "gunicorn": "echo_app:wsgi --bind fd://{} --threads 4 --limit-request-line 0 --limit-request-field_size 131072"

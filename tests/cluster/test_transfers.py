@@ -9,7 +9,7 @@ import pytest_asyncio
 from majula.transfer import operations as transfer
 from tests.cluster.mesh_rig import PAIR, PATIENT, MeshRig
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 
 @pytest.fixture(scope="module")

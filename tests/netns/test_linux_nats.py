@@ -12,6 +12,8 @@ from tests.netns.needs import missing
 from tests.netns.space import Space
 from tests.patience import PATIENCE_S, POLL_S
 
+pytestmark = pytest.mark.compact
+
 PUBLIC = """
 public: {address: 10.28.0.2}
 channels: [{type: server, listen_addr: "0.0.0.0:18444"}]

@@ -11,7 +11,7 @@ from tests.netns.internet import INTERFACE, open_internet
 from tests.netns.needs import missing
 from tests.netns.traversal import DIRECT, OTHERS, PAIRS, RELAYED, open_traversal
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 WHY_RELAYED = {
     "port-restricted / symmetric": "the NAT of b changes the port for each destination, and that of a filters by port",

@@ -6,10 +6,13 @@ import asyncio
 from pathlib import Path
 
 import aiohttp
+import pytest
 
 import majula
 from majula.errors import Conflict
 from tests.cluster.node_clients import GUARD_S, running_node
+
+pytestmark = pytest.mark.compact
 
 
 async def test_a15_label_of_a_plain_request_is_no_id_that_another_token_has_at_any_gateway(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from tests.cluster.mesh_rig import LINE, PATIENT, MeshRig
 from tests.conformance.clients.programs import program, running, until_open
 from tests.patience import PATIENCE_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
 SERVICES = ("ssh", "redis", "web")
 HOST = f"{getpass.getuser()}@127.0.0.1"
