@@ -25,6 +25,8 @@ import majula.actors
 import majula.api
 from tests.systems.linux_only import LINUX_ONLY, is_linux_only
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 FOLDERS = {"majula": ROOT / "majula", "majula.actors": ROOT / "actors", "majula.api": ROOT / "api"}
 CODE = (*FOLDERS.values(), ROOT / "tests", ROOT / "benchmarks")
@@ -120,7 +122,6 @@ def test_listed_packages_are_those_of_the_tree() -> None:
     assert settings()["packages"] == expected, f"[tool.setuptools] packages = {expected}"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_links", [True, False], ids=["with links", "links lost, as in a zip"])
 def test_built_package_holds_every_module_of_the_tree_and_needs_no_warning(tmp_path: Path, has_links: bool) -> None:
     ignore = shutil.ignore_patterns(*NOT_SOURCES)
@@ -152,7 +153,6 @@ def imported_modules(path: Path) -> Iterator[str]:
             yield node.module
 
 
-@pytest.mark.slow
 def test_every_package_that_the_source_imports_is_declared() -> None:
     """One that only comes with another package may go, or change, with any release of that."""
 
@@ -200,7 +200,6 @@ def test_every_module_has_a_docstring() -> None:
     assert [str(path.relative_to(ROOT)) for path in bare] == []
 
 
-@pytest.mark.slow
 def test_no_file_outgrows_its_subject() -> None:
     texts = {str(path.relative_to(ROOT)): path.read_text() for path in sources(*CODE)}
     lines = {name: text.count("\n") for name, text in texts.items() if "\n# Written by `" not in text[:200]}  # not generated
@@ -241,7 +240,6 @@ def test_architecture_shows_the_layers_of_the_contract() -> None:
     assert shown == [line.strip("()").split(" | ") for line in lines]
 
 
-@pytest.mark.slow
 def test_layer_contracts_hold() -> None:
     pytest.importorskip("importlinter", reason="import-linter belongs to the extra `dev`")
     command = [sys.executable, "-c", "from importlinter.cli import lint_imports_command; lint_imports_command()", "--no-cache"]
@@ -273,7 +271,6 @@ def questions_for_the_system(path: Path) -> Iterator[int]:
                 yield node.lineno
 
 
-@pytest.mark.slow
 def test_only_the_package_system_asks_which_system_this_is() -> None:
     files = [
         path for path in (*sources(*FOLDERS.values()), *ROOT.glob("*.py")) if not path.is_relative_to(ROOT / "majula/system")
@@ -281,7 +278,6 @@ def test_only_the_package_system_asks_which_system_this_is() -> None:
     assert [f"{path.relative_to(ROOT)}:{line}" for path in files for line in questions_for_the_system(path)] == []
 
 
-@pytest.mark.slow
 def test_commands_and_hints_use_the_terminal_of_the_system() -> None:
     """On Windows `isatty` is true for NUL, and cmd does not know the quotes of `shlex`."""
     exempt = {"majula.runner.service"}
@@ -364,7 +360,6 @@ def _allowances() -> list[str]:
     return [line.strip() for line in lines if " -> " in line]
 
 
-@pytest.mark.slow
 def test_every_core_is_pure() -> None:
     assert {module_name(path): found for path in core_files() if (found := impure(path))} == {}
 
@@ -389,7 +384,6 @@ def test_impure_core_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, t
     assert len(impure(path)) == 1
 
 
-@pytest.mark.slow
 def test_every_allowance_is_still_needed() -> None:
     for line in _allowances():
         source, target = line.split(" -> ")
@@ -400,7 +394,6 @@ def test_every_allowance_is_still_needed() -> None:
         assert target in {name.split(".")[0] for name in names}, f"{line}: not needed any more"
 
 
-@pytest.mark.slow
 def test_every_folder_of_tests_is_a_package() -> None:
     """Else a module in it is imported by two names, and its messages are two classes with one tag."""
     folders = {path.parent for path in (ROOT / "tests").rglob("*.py")}

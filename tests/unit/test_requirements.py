@@ -17,6 +17,8 @@ from majula.system import extras
 from majula.system.terminal import command_line
 from tests.named import REPOSITORY
 
+pytestmark = pytest.mark.slow
+
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text(encoding="utf-8"))["project"]
 
 FROM_A_REGISTRY = re.compile(

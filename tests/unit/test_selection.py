@@ -1,6 +1,10 @@
 """The list of the tests that Windows and macOS leave out."""
 
+import pytest
+
 from tests.systems.selection import LEFT_OUT, TESTS
+
+pytestmark = pytest.mark.slow
 
 
 def exists(entry: str) -> bool:

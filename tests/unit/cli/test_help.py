@@ -53,6 +53,7 @@ def sections(text: str) -> dict[str, list[str]]:
     return dict(zip(parts[::2], names, strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", ["", *COMMANDS])
 def test_help_is_in_plain_words_and_has_the_connection_apart(words: str) -> None:
     text = help_of(words, columns=1_000)

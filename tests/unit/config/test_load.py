@@ -354,6 +354,7 @@ def test_all_problems_are_named_at_once_with_their_places(files: Files) -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "problem"),
     [

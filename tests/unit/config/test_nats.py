@@ -15,6 +15,7 @@ def load(files, **keys):
     return files.load("node_id: n\nnats: " + json.dumps({"servers": ["nats://127.0.0.1"], "site": "a", **keys}))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "problem"),
     [

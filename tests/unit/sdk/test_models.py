@@ -242,6 +242,7 @@ def carried(value: object, way: str) -> tuple[Any, bytes]:
 each_way = pytest.mark.parametrize("way", ["msgpack", "json", "http"])
 
 
+@pytest.mark.slow
 @each_way
 @pytest.mark.parametrize(("kind", "value"), VALUES, ids=[getattr(kind, "__name__", "union") for kind, _ in VALUES])
 def test_a_model_comes_back_as_it_was_sent(kind, value, way):

@@ -99,6 +99,7 @@ def test_what_a_method_takes_has_the_names_of_the_declaration() -> None:
         assert declared <= set(taken)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", ASKED, ids=lambda operation: operation.name)
 async def test_a_method_asks_its_operation_and_raises_the_refusal(
     operation: Operation, gateway: FakeGateway, clients: Clients
@@ -120,6 +121,7 @@ OF_A_NODE = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", OF_A_NODE, ids=lambda operation: operation.name)
 async def test_a_method_names_the_node_that_is_to_answer(operation: Operation, gateway: FakeGateway, clients: Clients) -> None:
     gateway.answers[Request] = lambda _session, header: [
