@@ -7,7 +7,7 @@ neither the clone nor the URL that Majula came from, and it replaces no code of 
 from __future__ import annotations
 
 import sys
-from importlib.util import find_spec
+from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Final, Literal
 
@@ -40,7 +40,7 @@ def _installer(environment: Path) -> list[str]:
     """The words that install into this environment, whether or not the user's shell has activated it."""
     if (environment / "pipx_metadata.json").exists():
         return ["pipx", "runpip", environment.name, "install"]  # `inject` would resolve each requirement alone
-    if find_spec("pip") is not None:
+    if PathFinder.find_spec("pip") is not None:  # if the hook of setuptools is asked for pip, `import setuptools` fails later
         return [sys.executable, "-m", "pip", "install"]
     if _is_made_by_uv(environment):
         return ["uv", "pip", "install", "--python", sys.executable]

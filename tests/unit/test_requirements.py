@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import sys
 import tomllib
 from importlib import metadata
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from packaging.requirements import Requirement
@@ -80,10 +82,15 @@ def test_advice_fits_the_environment(
         (environment / name).write_text(text)
     monkeypatch.setattr(sys, "prefix", str(environment))
     monkeypatch.setattr(sys, "executable", PYTHON)
-    monkeypatch.setattr(extras, "find_spec", {"pip": object() if has_pip else None}.get)
+    monkeypatch.setattr(extras, "PathFinder", SimpleNamespace(find_spec={"pip": object() if has_pip else None}.get))
     advice = extras.advice_to_install("nats")
     assert advice.split("`")[1] == command_line([*installer, *extras.REQUIREMENTS["nats"]])
     assert ("an update removes it" in advice) == ("uv-receipt.toml" in files)
+
+
+def test_program_can_import_setuptools_after_an_advice() -> None:
+    code = "from majula.system import extras; extras.advice_to_install('otel'); import setuptools"
+    assert subprocess.call([sys.executable, "-c", code]) == 0
 
 
 def test_advice_for_acme_keeps_the_cryptography_that_the_node_has_loaded(monkeypatch: pytest.MonkeyPatch) -> None:
