@@ -79,6 +79,8 @@ def main(arguments: list[str] | None = None) -> None:
         if needs_spare_root() and os.access(spare_root(files.user_id()).parent, os.W_OK):
             os.environ["MAJULA_RUN_ROOT"] = str(spare_root(files.user_id()))
         file = Path(given[0]) if given else None
+        if file is not None and os.path.isdir(file):
+            raise NodeExit(BAD_CONFIG, f"{file} is a folder: name one of its files, or run all by `majula cluster up FOLDER`")
         if file is not None and (directory := prepare_example(file)):
             file = file.resolve()
             os.chdir(directory)

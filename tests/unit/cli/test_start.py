@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from majula.system.programs import child_command
+from tests.named import REPOSITORY
 
 pytestmark = pytest.mark.slow
 
@@ -28,10 +29,10 @@ runpy.run_module({program!r}, run_name="__main__")
 """
 
 
-@pytest.mark.parametrize(("program", "name"), [("majula.api.cli.start", "click"), ("majula.runner", "majula.runner.plan")])
-def test_ctrl_c_while_a_program_is_loaded_ends_it_without_a_traceback(program: str, name: str) -> None:
-    code = INTERRUPTED.format(program=program, name=name)
-    ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+@pytest.mark.parametrize("program", ["majula.api.cli.start", "majula.runner", "run_node", "run_signaling"])
+def test_ctrl_c_while_a_program_is_loaded_ends_it_without_a_traceback(program: str) -> None:
+    code = INTERRUPTED.format(program=program, name="click" if program in START else "majula.runner.plan")
+    ended = subprocess.run([sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True)
     assert (ended.returncode, ended.stdout, ended.stderr) == (-signal.SIGINT, "", "")
 
 

@@ -95,3 +95,7 @@ def test_secret_that_cannot_be_written_is_named(clone, capsys):
     (clone / "majula-clusters").touch()
     refusal = refusal_of(clone / "cluster_configs/pair/a.yaml", capsys)
     assert "mesh.token cannot be used" in refusal and "in a directory of yours" in refusal
+
+
+def test_folder_in_place_of_a_file_leads_to_cluster_up(clone, capsys):
+    assert "`majula cluster up FOLDER`" in refusal_of(clone / "cluster_configs/pair", capsys)
