@@ -79,6 +79,7 @@ class NodeRig(Node):
         is_whole_tree = role in ("admin", "supervisor:root")
         await self.until_said("tree.died" if is_whole_tree else "child.died", "" if is_whole_tree else role, after=lines)
         await self.wait_ready()
+        assert not self.said("child.quarantined", after=lines)  # after `retry_s`, roles return from a quarantine too
         return time.monotonic() - began
 
 

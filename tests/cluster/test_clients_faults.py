@@ -136,6 +136,7 @@ async def outcome(request: pytest.FixtureRequest, node: NodeRig) -> Outcome:
                 await until_noticed(node, role, pid, lines)
             await node.wait_ready()
             serving_s = time.monotonic() - began_at
+            assert not node.said("child.quarantined", after=lines)  # after `retry_s`, roles return from a quarantine too
             await load.goes_on()
             gate.set()
             (ended,) = await asyncio.gather(open_call, return_exceptions=True)

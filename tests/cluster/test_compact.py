@@ -34,6 +34,7 @@ async def restart_together(node, role, expected, number=signal.SIGKILL):
     for name in expected:
         await node.until_said("child.started", name, after=lines)
     await node.wait_ready()
+    assert not node.said("child.quarantined", after=lines)  # after `retry_s`, roles return from a quarantine too
     assert {event["role"] for event in node.said("child.started", after=lines)} == expected
 
 

@@ -70,7 +70,7 @@ async def test_holder_that_leaves_hands_over_at_once(mesh, backed_by):
         await until_states(one, name, ["on_duty", "standby"])
         assert duty.is_valid
     assert not duty.is_valid
-    assert await second > duty.token
+    assert await asyncio.wait_for(second, 25) > duty.token  # after 30 s, a candidate asks again anyway
 
 
 @pytest.mark.parametrize("backed_by", ["", "orders"])

@@ -90,6 +90,7 @@ async def test_role_is_replaced_and_the_node_works_again(mesh, tmp_path, name, f
     order_fault(node.run_dir, role, fault)
     await node.until(lambda: any(event["incarnation"] > before for event in started(node, role, lines)))
     await node.wait_ready()
+    assert not node.said("child.quarantined", after=lines)  # after `retry_s`, roles return from a quarantine too
     reasons = " ".join(event["reason"] + event.get("traceback", "") for event in node.events[lines:])
     assert any(word in reasons for word in {"raise": [REASON], "kill": ["SIGKILL", "died"], "hang": ["hung"]}[fault])
     assert await until_it_works(mesh, tmp_path, 2) == (1, [2])

@@ -30,6 +30,7 @@ async def replace(node, role, fault):
     await getattr(node, fault)(role)
     await node.until_said("child.died", role, after=lines)
     await node.wait_ready()
+    assert not node.said("child.quarantined", after=lines)  # after `retry_s`, roles return from a quarantine too
 
 
 async def until(ask):

@@ -47,6 +47,7 @@ async def test_role_without_memory_ends_and_is_started_again(tmp_path: Path, req
             await asyncio.gather(feeding, return_exceptions=True)
         began = time.monotonic()
         await node.wait_ready()
+        assert not node.said("child.quarantined", after=lines)  # after `retry_s`, roles return from a quarantine too
         await load.goes_on()
         record_recovery("gateway", "out of memory", time.monotonic() - began, request.node.nodeid)
 

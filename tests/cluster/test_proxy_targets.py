@@ -191,7 +191,8 @@ async def test_nginx_closes_an_idle_connection_before_the_service_would(rig):
         assert "keepalive_timeout 1s" in (await rig.ask(CONFIG)).text
         async with visitor(rig.http, "idle.test") as (reader, _):
             assert await status(reader) == "200"
-            await until(service.writers["/"].is_closing)
+            async with asyncio.timeout(45):  # nginx's own `keepalive_timeout` is 60 s
+                await until(service.writers["/"].is_closing)
 
 
 async def test_withdrawn_service_loses_what_nginx_carried_and_others_keep_theirs(rig):

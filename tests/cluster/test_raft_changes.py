@@ -222,9 +222,9 @@ async def test_member_with_other_keys_ends_its_watches_and_is_not_added_again(tm
         await mesh.until_linked()
         await (await mesh.client("b")).ask(CONFIGURE, ConfigureRequest(GROUP, ("a",)))
         status = await group.status("b", lambda status: bool(status.leader) and status.problem_kind != "no_copy")
-        watch = ChangesRequest(GROUP, status.at, wait_s=30, local=True)
+        watch = ChangesRequest(GROUP, status.at, wait_s=60, local=True)
         with pytest.raises(Unavailable, match="differ"):
-            await (await mesh.client("b")).ask(CHANGES, watch, node="b", timeout_s=PATIENCE_S)
+            await (await mesh.client("b")).ask(CHANGES, watch, node="b", timeout_s=55)  # after `wait_s`, it ends anyway
 
         await orders.remove_member("b")
         assert "differ" in await run(mesh.nodes["b"], "majula raft configure orders a", fails=True)

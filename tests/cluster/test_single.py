@@ -46,6 +46,7 @@ async def fail(node, role, fault, event):
     order_fault(node.run_dir, role, fault)
     said = await node.until_said(event, after=lines)
     await node.wait_ready()
+    assert not node.said("child.quarantined", after=lines)  # after `retry_s`, roles return from a quarantine too
     return said
 
 

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from majula.actors.tunnel.linger import LINGER_S
 from majula.testing.processes import free_ports, send
 from tests.cluster.mesh_rig import APART, PAIR, PATIENT, MeshRig
 from tests.cluster.node_rig import record_recovery
@@ -252,7 +253,7 @@ async def test_answer_that_was_written_before_a_reset_outlasts_a_lost_link(world
                 received += more
             assert received == answer
             with pytest.raises(ConnectionResetError):
-                await loop.sock_recv(program, 1)
+                await asyncio.wait_for(loop.sock_recv(program, 1), LINGER_S - 5)  # later, the reset comes anyway
 
 
 async def test_service_that_is_not_exposed_is_refused_by_its_node(world: World) -> None:

@@ -67,6 +67,9 @@ class World(NamedTuple):
         async with asyncio.timeout(PATIENCE_S):
             while await self.alive(name):
                 await asyncio.sleep(0.05)
+        # `_LEFT_S` after the end of its session, a path is unmapped anyway.
+        ends = [(entry.detail.get("name"), entry.detail.get("reason")) for entry in await self.owner.audit()]
+        assert (f"/{name}", "its client has left") not in ends
 
     async def deny(self, *scopes: str) -> None:
         await self.owner.change_config({"mesh": {"remote_policy": [{"nodes": ["*"], "allow": ["*:*"], "deny": scopes}]}})

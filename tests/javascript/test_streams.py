@@ -15,6 +15,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="package")
 SIZES = [1 << 20, 3, 200_000, 200_000, 700_000, 0, 1 << 20]
 """Items that travel alone, also as the first and the last, between items that fill a batch."""
 
+BEFORE_HOLD_ENDS_S = 25  # after `HOLD_MS` or `HOLD_S`, a stream that nobody holds is closed anyway
+
 OFFER_COUNTER = """
     const counter = { yielded: 0, closed: gate() };
     await client.register(name, function* () {
@@ -42,7 +44,7 @@ class Counter:
             self.closed.set()
 
     async def until_closed(self):
-        await asyncio.wait_for(self.closed.wait(), 30)
+        await asyncio.wait_for(self.closed.wait(), BEFORE_HOLD_ENDS_S)
 
 
 @everywhere
@@ -158,7 +160,7 @@ async def test_leaving_the_loop_closes_a_javascript_generator_that_is_not_far_ah
     async with aclosing(py.stream(name)) as items:
         assert [await anext(items) for _ in range(3)] == [0, 1, 2]
         await js.run("for (let turn = 0; turn < 20; turn++) await client.flush()")
-    assert await js.run("await counter.closed; return counter.yielded") < 200
+    assert await asyncio.wait_for(js.run("await counter.closed; return counter.yielded"), BEFORE_HOLD_ENDS_S) < 200
 
 
 async def test_a_signal_closes_the_generator_also_while_nobody_reads(js, py, name):
@@ -208,7 +210,7 @@ async def test_the_signal_of_a_generator_that_waits_aborts_when_its_reader_leave
     """)
     async with aclosing(py.stream(name)) as items:
         await anext(items)
-    assert await js.run("return closed")
+    assert await asyncio.wait_for(js.run("return closed"), BEFORE_HOLD_ENDS_S)
 
 
 async def test_large_items_keep_their_place_in_both_directions(js, py, name):

@@ -52,6 +52,11 @@ def add_ipv6(router, host, network):
     host.run("ip", "-batch", "-", stdin=f"addr add fd28:{network}::2/64 dev up0\nroute add default via fd28:{network}::1\n")
 
 
+async def until_direct(client, peer):
+    async with asyncio.timeout(30):  # later, the routers forget a spoiled search, and another one may succeed
+        return await until_way(client, peer, "direct")
+
+
 @asynccontextmanager
 async def linked_by_ipv6(folder, more):
     """The nodes a and b, which reach their server by IPv6. Yields the router between all, their own, and them."""
@@ -73,7 +78,7 @@ async def linked_by_ipv6(folder, more):
             await nodes[-1].until_said("signaling.registered")
         client = await nodes[0].connect()
         await client.connect_to_node("b")
-        assert (await until_way(client, "b", "direct")).address.startswith("10.28.2.2:")
+        assert (await until_direct(client, "b")).address.startswith("10.28.2.2:")
         yield internet, routers, nodes
 
 
@@ -102,7 +107,7 @@ async def test_traffic_gets_a_direct_link_and_takes_the_channels_while_that_is_r
         await until_next_hop(laptop, "home", "vps")
 
         await laptop.send("home", 1, node="home")
-        assert (await until_way(laptop, "home", "direct")).address.startswith("10.28.1.2:")
+        assert (await until_direct(laptop, "home")).address.startswith("10.28.1.2:")
         await until_next_hop(laptop, "home", "home")
 
         internet.run("nft", DROP_UDP)
@@ -120,7 +125,8 @@ async def test_nodes_that_reach_the_server_by_ipv6_link_by_ipv4_and_notice_when_
 
         before = len(a.events)
         internet.run("nft", DROP_TCP)
-        await a.until_said("signaling.unreachable", after=before)
+        async with asyncio.timeout(25):  # pings at the default of `heartbeat_interval_s`, 30 s, would notice it too
+            await a.until_said("signaling.unreachable", after=before)
         assert a.said("signaling.unreachable")[-1]["reason"] == "it does not answer"
         await client.ping("b")
 
