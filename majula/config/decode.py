@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from difflib import get_close_matches
+from functools import cache
 from typing import Any, TypeVar
 
 from msgspec import Struct, inspect
@@ -20,6 +21,8 @@ Path = tuple[str | int, ...]
 """Path of a value: keys of the file and list positions, ``("majula_servers", 0, "port")``."""
 
 S = TypeVar("S", bound=Struct)
+
+_type_info: Callable[[type], inspect.Type] = cache(inspect.type_info)  # of the few schemas; it takes longer than a whole file
 
 
 class Places:
@@ -70,7 +73,7 @@ def decode(
     kind: type[S], tree: Located, problems: Problems, places: Places, checks: Mapping[type, Check], *, locate: Locate = str
 ) -> S | None:
     """The tree as the struct `kind` of a schema; else as `decode_node`."""
-    found = _Walk(problems, places, checks, locate).convert(inspect.type_info(kind), tree, ())
+    found = _Walk(problems, places, checks, locate).convert(_type_info(kind), tree, ())
     return found if isinstance(found, kind) else None
 
 
