@@ -60,6 +60,9 @@ BOUNDED = (
     "withdrawal.Withdrawals._tokens",  # the revoked ones in `TokenRegistry._records`, as of the last change
     "settings.OwnPort",  # three roles hold `TunnelSettings`, and share them at times
     "settings.TunnelSettings.own_ports",
+    # Of one session, which may linger. `sessions.HttpSession` and `packages.Packages` count the sessions.
+    "sessions.HttpSession._kept",  # `_KEPT_EVENTS`
+    "packages.Packages._methods",  # one entry for each method
     "majula.actors.nats.topics._check_subject",  # 4,096
     "majula.*.is_shut_out",  # 1,024
     # A machine that is switched off stays a member: `register.NODES`, `register.INVITES`, `mesh.max_nodes`.
