@@ -65,5 +65,6 @@ if __name__ == "__main__":
     replace(capture, _PROBLEM_S=2.0)
     replace(health, LOSS_SHOWN_S=2.0, _STALLED_S=1.0)
     replace(FailureStreak, LASTING_S=1.0)
+    replace(FailureStreak.__init__, __defaults__=(600.0,))  # a cure must end the failures, and not their age
     replace(writing, PartialFile=FileOnBadDisk)
     main()
