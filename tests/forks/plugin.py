@@ -53,8 +53,14 @@ class Forks:
         spawn = Node._spawn
 
         async def fork_or_spawn(node: Node):
-            forked = None if node._prefix else await Fork.start([node._module, str(node.config)], node._environment)
-            return forked or await spawn(node)
+            match node._prefix:
+                case []:
+                    environment = node._environment
+                case ["nsenter", "--target", pid, "--net", "--"]:
+                    environment = node._environment | {stand_in.NETWORK: pid}
+                case _:
+                    return await spawn(node)
+            return await Fork.start([node._module, str(node.config)], environment) or await spawn(node)
 
         self._patch.setattr(Node, "_spawn", fork_or_spawn)
 

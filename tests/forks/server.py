@@ -22,10 +22,12 @@ import tempfile
 import threading
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import setproctitle
 
 from tests.forks import MAJULA, stand_in, write_program
+from tests.netns.space import enter
 
 REPOSITORY = Path(__file__).parents[2]
 
@@ -33,8 +35,9 @@ _PRELOADED = """
     runner.__main__ runner.commands runner.forked_node runner.single runner.machine runner.backup runner.restore api.sdk.client
     actors.supervisor actors.config.actor actors.telemetry actors.router actors.topic_manager actors.rpc_broker
     actors.election_group actors.identity.actor actors.gateway.actor actors.link.actor actors.tunnel.actor actors.proxy.actor
-    actors.transfer.actor actors.signaling.link actors.signaling.server actors.raft.actor actors.store.actor"""
-_LOADED_LATE = ("uvloop", "cryptography.hazmat.backends.openssl", "encodings.idna", "encodings.utf_8_sig")
+    actors.transfer.actor actors.signaling.link actors.signaling.server actors.raft.actor actors.store.actor actors.stores
+    actors.nats.actor actors.store.jetstream"""
+_LOADED_LATE = ("uvloop", "cryptography.hazmat.backends.openssl", "encodings.idna", "encodings.utf_8_sig", "ruamel.yaml")
 
 _READ_AT_START = re.compile(r"PYTHON(?!PATH$|UNBUFFERED$)|LD_|LC_ALL$|LANG$|TZ$|SSL_|THESP")
 """Variables that act when Python starts or imports."""
@@ -95,8 +98,23 @@ def _preload() -> None:
         commands = [f"api.cli.{file.stem}" for file in (REPOSITORY / "api/cli").glob("[a-z]*.py")]
         for name in (*(f"majula.{name}" for name in (*_PRELOADED.split(), *commands)), *TRANSPORTS, *_LOADED_LATE):
             importlib.import_module(name.partition(":")[0])
+    _fill_caches()
     gc.freeze()
     gc.enable()
+
+
+def _fill_caches() -> None:
+    """Do once what each node would: read the types of the configuration and of messages, and compile the patterns of routes."""
+    from aiohttp import web  # noqa: PLC0415
+
+    from majula.api.http.routes import make_routes  # noqa: PLC0415
+    from majula.config import NodeConfig  # noqa: PLC0415
+    from majula.config.decode import _type_info  # noqa: PLC0415
+    from majula.messages.base import _codec  # noqa: PLC0415
+
+    _type_info(NodeConfig)
+    _codec.rebuilt()
+    web.Application().add_routes(make_routes(Mock()))
 
 
 def _keep(connection: socket.socket) -> None:
@@ -106,6 +124,8 @@ def _keep(connection: socket.socket) -> None:
     words, environment = marshal.loads(request)
     if not _can_stand_for(caller, environment):
         return
+    if holder := environment.pop(stand_in.NETWORK, None):
+        enter(int(holder))
     is_detached = os.getsid(caller) == caller
     os.chdir(f"/proc/{caller}/cwd")
     os.umask(int(_status(caller)["Umask"], 8))

@@ -15,6 +15,9 @@ COMMAND = (sys.executable, "-IS", __file__)
 SERVER = "TESTS_FORK_SERVER"
 """The variable with the path of the server's socket. Without it, all starts are real."""
 
+NETWORK = "TESTS_FORK_NETWORK"
+"""The variable with the pid of a process whose network namespace the fork shall enter."""
+
 MOST_BYTES = 1 << 17
 """The longest request. The server answers with the pid of the fork, and later with its exit code; or not at all, to refuse."""
 
