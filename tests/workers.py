@@ -1,4 +1,4 @@
-"""How the workers of a run share the tests: the order of the files, and the work of collecting."""
+"""How the workers of a run share the tests: the order of the files, the work of collecting them, and the garbage collector."""
 
 from __future__ import annotations
 
@@ -32,6 +32,11 @@ LONG_FILES = (
     "tests/cluster/test_raft_faults.py",
     "tests/conformance/clients/test_generated.py",
     "tests/documents/test_guides.py",
+    "tests/installed/test_packages.py",
+    "tests/cluster/test_raft_changes.py",
+    "tests/cluster/test_ssh.py",
+    "tests/cluster/test_mesh_processes.py",
+    "tests/cluster/test_moving.py",
     "tests/cluster/test_renewal.py",
     "tests/cluster/test_daily_jobs.py",
     "tests/netns/test_linux_nats.py",
@@ -53,6 +58,9 @@ class Workers:
 
     def pytest_configure(self, config: pytest.Config) -> None:
         config.option.loadscopereorder = False  # xdist would begin with the files that have most tests
+        patch = pytest.MonkeyPatch()
+        patch.setattr(gc, "unfreeze", lambda: None)  # a Raft group that ends in this process would undo each `freeze` below
+        config.add_cleanup(patch.undo)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_collection(self) -> Generator[None, object, object]:
@@ -63,6 +71,13 @@ class Workers:
         finally:
             gc.freeze()
             gc.enable()
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_teardown(self, item: pytest.Item, nextitem: pytest.Item | None) -> None:
+        """Nor at what outlives a file. In each actor that a test forks, a look would copy all those pages."""
+        if nextitem is not None and nextitem.path != item.path:
+            gc.collect()
+            gc.freeze()
 
     @pytest.hookimpl(wrapper=True)
     def pytest_make_collect_report(self, collector: pytest.Collector) -> Generator[None, object, object]:
