@@ -82,7 +82,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     cores = os.cpu_count() or 1
     if not folders:
         return 0
-    return min(cores, 8) if all(name.startswith("tests/unit") for name in folders) else 2 * cores + 1
+    return min(cores, 8) if all(name.startswith("tests/unit") for name in folders) else 2 * cores
 
 
 def pytest_unconfigure() -> None:

@@ -89,6 +89,7 @@ async def until_metric(node: NodeRig, name: str, is_wanted: Callable[[float], bo
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.compact
 async def test_group_grows_and_shrinks_under_writes_also_where_admin_is_not_granted(tmp_path: Path) -> None:
     group, mesh = linked(tmp_path, "abc", {"a": PATIENT, "b": TRUSTING, "c": PATIENT})
     async with mesh:
@@ -140,6 +141,7 @@ async def test_group_grows_and_shrinks_under_writes_also_where_admin_is_not_gran
             await load.goes_on()
 
 
+@pytest.mark.compact
 async def test_problems_show_at_other_members_and_a_wrong_or_empty_copy_is_not_read(tmp_path: Path) -> None:
     group, mesh = linked(tmp_path, "abc", {"a": PATIENT, "b": TRUSTING, "c": PATIENT})
     mesh.run_with("a", HANGING_DISK, REPOSITORY)
@@ -209,6 +211,7 @@ def plant_key(dbpath: Path) -> None:
         store.commit(None, replace(changed, summary=summary, rows=(*changed.rows, row)))
 
 
+@pytest.mark.compact
 async def test_member_with_other_keys_ends_its_watches_and_is_not_added_again(tmp_path: Path) -> None:
     group, mesh = linked(tmp_path, "ab", {"a": PATIENT, "b": TRUSTING})
     async with mesh:
