@@ -144,7 +144,7 @@ def test_copy_of_a_joined_machine_is_told_so_and_joins_by_the_cure_in_its_findin
         vps.run(f"majula up --compact --public {public_address()} --name vps --port $PORT")
         home.run(f"{JOIN} --compact", vps.invite("home"))
         for folder in ("config", "data"):
-            shutil.copytree(home.folder / folder, twin.folder / folder)
+            shutil.copytree(home.folder / folder, twin.folder / folder, ignore=shutil.ignore_patterns(".*"))
         twin.file.write_text(twin.file.read_text().replace(str(home.folder), str(twin.folder)))
 
         assert "home is not linked: another machine with the same key at 127.0.0.1" in twin.run("majula up --port $PORT")

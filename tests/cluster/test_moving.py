@@ -168,7 +168,8 @@ def test_restored_server_does_not_call_its_members_back(tmp_path_factory: pytest
     with ExitStack() as stack:
         mesh = Mesh(tmp_path_factory, stack)
         vps, new = mesh.vps, mesh.first.replace("127.0.0.1", "localhost")
-        text, backup = vps.file.read_bytes(), shutil.copytree(vps.data_dir, vps.folder / "backup")
+        text = vps.file.read_bytes()
+        backup = shutil.copytree(vps.data_dir, vps.folder / "backup", ignore=shutil.ignore_patterns(".*"))
         mesh.move(new, capsys)
         background.stop(vps.data_dir)
         shutil.rmtree(vps.data_dir)
