@@ -373,6 +373,8 @@ def _new_loop() -> asyncio.AbstractEventLoop:
     try:
         uvloop = importlib.import_module("uvloop")
     except (ImportError, RuntimeError):  # the latter: it cannot be imported once the main thread has ended
-        return asyncio.new_event_loop()
+        # Made in the main thread, the loop of Windows would take the program's `signal.set_wakeup_fd`, and leave it closed.
+        with Pool("majula new loop", threads=1) as pool:
+            return pool.submit(asyncio.new_event_loop).result()
     loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
     return loop

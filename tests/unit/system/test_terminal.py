@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import sys
 from subprocess import DEVNULL, PIPE
 
 import pytest
 
+from majula.api.sync.thread import LoopThread
 from majula.system import NAME, terminal
 
 BEGUN = "import sys\nfrom majula.api.cli.start import *\nbegin()\n"
@@ -69,6 +71,14 @@ def test_loop_hears_a_signal_to_stop(number: int) -> None:
     finally:
         loop.close()
         signal.signal(number, former)
+
+
+def test_blocking_client_leaves_the_program_its_socket_for_signals() -> None:
+    with socket.socket() as own:
+        own.setblocking(False)
+        former = signal.set_wakeup_fd(own.fileno())
+        LoopThread("client", threads=1).stop()
+        assert signal.set_wakeup_fd(former) == own.fileno()
 
 
 def test_hint_is_quoted_for_the_shell_of_the_system() -> None:
