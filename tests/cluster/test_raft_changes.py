@@ -89,7 +89,6 @@ async def until_metric(node: NodeRig, name: str, is_wanted: Callable[[float], bo
             await asyncio.sleep(0.05)
 
 
-@pytest.mark.compact
 async def test_group_grows_and_shrinks_under_writes_also_where_admin_is_not_granted(tmp_path: Path) -> None:
     group, mesh = linked(tmp_path, "abc", {"a": PATIENT, "b": TRUSTING, "c": PATIENT})
     async with mesh:
