@@ -36,6 +36,21 @@ def test_ctrl_c_while_a_program_is_loaded_ends_it_without_a_traceback(program: s
     assert (ended.returncode, ended.stdout, ended.stderr) == (-signal.SIGINT, "", "")
 
 
+ONLY_LOADED = """
+import runpy, sys, majula.config
+load = majula.config.load_node_config
+majula.config.load_node_config = lambda file, **options: sys.exit(type(load(file, **options).config).__name__)
+runpy.run_module({program!r}, run_name="__main__")
+"""
+
+
+@pytest.mark.parametrize(("program", "kind"), [("run_node", "NodeConfig"), ("run_signaling", "ServerNode")])
+def test_script_without_a_file_takes_the_defaults_of_its_kind(program: str, kind: str) -> None:
+    code = ONLY_LOADED.format(program=program)
+    ended = subprocess.run([sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True)
+    assert ended.stderr.strip() == kind
+
+
 @pytest.mark.parametrize(
     ("words", "streams", "code", "printed"),
     [
