@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from majula.errors import InvalidRequest, MajulaError, TooLarge
+from majula.errors import InvalidRequest, MajulaError, NoProvider, TooLarge
 from majula.store import records
 from majula.store.engine import BURY_AGAIN_S, Delivery, Engine, Record
 from majula.store.health import APPENDS, StoreHealth
@@ -135,12 +135,12 @@ class StoreFunctions:
                 dead.append(delivery)
             else:
                 alive.append(delivery if record is delivery.record else msgspec.structs.replace(delivery, record=record))
-        messages = records.answer_of(alive, self._message_bytes)
+        messages = records.answer_of(alive, self._message_bytes, self._settings.attempts)
         if alive and not messages:
             cause = f"no worker can get it: it has more than the {self._message_bytes} bytes of `limits.message_bytes`"
             dead.append(msgspec.structs.replace(alive[0], attempt=0, cause_of_death=cause))
         if foreign:
-            await self._engine.settle(consumer, foreign, "done", 0.0)
+            await self._engine.settle(consumer, foreign, "drop", 0.0)
         if dead:
             await self._give_up(consumer, dead)
         return messages
@@ -157,6 +157,8 @@ class StoreFunctions:
         return messages
 
     async def settle(self, request: SettleRequest) -> None:
+        if request.how == "give_up" and self._settings.name.endswith(DEAD):
+            raise InvalidRequest(f"the messages of {self._settings.name} are dead letters already")
         if calls := self._fetching.get(request.worker):
             calls.set()
         elif request.worker:
@@ -174,7 +176,10 @@ class StoreFunctions:
             try:
                 await self.bury(consumer, delivery)
             except MajulaError as error:
-                return f"dead letters wait, because {self._settings.name}{DEAD} does not take them: {error.message}"
+                letters = self._settings.name + DEAD
+                if isinstance(error, NoProvider) and not self._settings.attempts:
+                    return f"dead letters wait, because `attempts: 0` makes no {letters}: run `majula store create {letters}`"
+                return f"dead letters wait, because {letters} does not take them: {error.message}"
             return ""
 
         problems = await asyncio.gather(*map(problem_of, deliveries))
@@ -182,7 +187,7 @@ class StoreFunctions:
         buried = [delivery.receipt for delivery, problem in zip(deliveries, problems, strict=True) if not problem]
         kept = [delivery.receipt for delivery, problem in zip(deliveries, problems, strict=True) if problem]
         if buried:
-            await self._engine.settle(consumer, buried, "done", 0.0)
+            await self._engine.settle(consumer, buried, "drop", 0.0)
         if kept:
             await self._engine.settle(consumer, kept, "retry", BURY_AGAIN_S)
 

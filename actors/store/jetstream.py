@@ -12,6 +12,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -23,9 +24,9 @@ from majula.actors.store.stream import Stream
 from majula.errors import InvalidRequest, MajulaError, Overloaded, Unavailable
 from majula.store import nats_messages, streams
 from majula.store.attempts import WAITING, Attempts
-from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, Contents, Delivery, Record
+from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, RECONNECT_S, Contents, Delivery, Record, Settling
 from majula.store.nats_attempts import ConsumerAttempts, Receipt
-from majula.store.operations import MOST_CONSUMERS, BackupAnswer, How, Start
+from majula.store.operations import MOST_CONSUMERS, BackupAnswer, Return, Start
 from majula.store.settings import StoreSettings
 
 if TYPE_CHECKING:
@@ -69,6 +70,7 @@ class JetStreamEngine:
         self._attempts: dict[str, ConsumerAttempts] = {}
         self._started_mark = self._doubted_mark = time.time_ns()
         self._continuity: object = None
+        self._reports_until = -inf  # of the workers whose leases have ended while this node or the servers were away
         self._handing_back: set[asyncio.Task[None]] = set()
 
     @property
@@ -124,10 +126,12 @@ class JetStreamEngine:
         continuity = (self._connection.client().ended, self.loss)
         if continuity != self._continuity:
             self._continuity = continuity
+            self._reports_until = time.monotonic() + RECONNECT_S
             self._doubt_receipts()
 
     def _table_of(self, consumer: str) -> ConsumerAttempts:
-        table = self._attempts.pop(consumer, None) or ConsumerAttempts(self._settings.attempts, self._started_mark)
+        crashed_mark = self._started_mark if self._stream.memory.has_crashed else 0
+        table = self._attempts.pop(consumer, None) or ConsumerAttempts(self._settings.attempts, crashed_mark)
         self._attempts[consumer] = table
         if len(self._attempts) > MOST_CONSUMERS:  # some were forgotten at other nodes
             del self._attempts[next(iter(self._attempts))]
@@ -165,7 +169,9 @@ class JetStreamEngine:
                 messages, status = await self._pull(consumer, 1, limit_bytes, _SHORTEST_PULL_S, worker_calls)
             if messages:
                 self._flowing.add(consumer)
-                return await self._deliver(consumer, messages, limit_bytes, announces=worker_calls is not None)
+                if deliveries := await self._deliver(consumer, messages, limit_bytes, announces=worker_calls is not None):
+                    return deliveries
+                continue  # all are withheld
             self._flowing.discard(consumer)
             table.nothing_is_due()
             if worker_calls is not None and worker_calls.is_set():
@@ -210,6 +216,7 @@ class JetStreamEngine:
             raise
 
     def _arrived(self, consumer: str, messages: Sequence[Msg], limit_bytes: int) -> list[_Arrival]:
+        """The messages of a pull, without those that a worker may still have. Those go back for a later time."""
         table = self._table_of(consumer)
         arrived = []
         for message in messages:
@@ -218,6 +225,9 @@ class JetStreamEngine:
                 raise Unavailable(f"the stream {self._name} delivered a message with the unknown receipt {message.reply[:256]!r}")
             if receipt.number == 1:  # the server sends what is due again first
                 table.nothing_is_due()
+            elif left_s := table.withhold(receipt, time.monotonic(), self._awaits_report_until(receipt)):
+                self._spawn(self._send_back(consumer, [receipt], left_s))
+                continue
             record = nats_messages.record_of(self._name, message.subject, message.headers or {}, message.data, receipt.mark)
             size_bytes = nats_messages.size_of(record)
             pulled_bytes = _size(message)
@@ -226,6 +236,11 @@ class JetStreamEngine:
             former, cause = table.arrived(receipt, max(size_bytes, pulled_bytes))
             arrived.append(_Arrival(receipt, self._delivery_of(consumer, receipt, record, former, cause), size_bytes))
         return arrived
+
+    def _awaits_report_until(self, receipt: Receipt) -> float:
+        """-inf: the message is too young for a lease that has ended in the last downtime."""
+        is_old = receipt.mark < self._doubted_mark and receipt.mark < time.time_ns() - streams.nanoseconds(self._settings.ack_s)
+        return self._reports_until if is_old else -inf
 
     async def _deliver(self, consumer: str, messages: Sequence[Msg], limit_bytes: int, *, announces: bool) -> list[Delivery]:
         """The messages of a pull that may go together. The others are handed back."""
@@ -250,7 +265,8 @@ class JetStreamEngine:
             self._spawn(self._hand_back(consumer, [receipt for receipt, _ in kept]))
             raise
         table = self._table_of(consumer)
-        return [replace(delivery, attempt=table.given(receipt, announces=announces)) for receipt, delivery in kept]
+        given = [(delivery, table.given(receipt, announces=announces)) for receipt, delivery in kept]
+        return [replace(delivery, attempt=attempts.count, failures=attempts.failures) for delivery, attempts in given]
 
     def _delivery_of(self, consumer: str, receipt: Receipt, record: Record, attempts: Attempts, cause: str) -> Delivery:
         known = self._api.consumers.get(consumer)
@@ -261,8 +277,11 @@ class JetStreamEngine:
     async def _hand_back(self, consumer: str, receipts: Sequence[Receipt]) -> None:
         for receipt in receipts:
             self._table_of(consumer).handed_back(receipt)
+        await self._send_back(consumer, receipts, 0.0)
+
+    async def _send_back(self, consumer: str, receipts: Sequence[Receipt], delay_s: float) -> None:
         with suppress(Unavailable):  # they come again after `ack_s`, uncounted all the same
-            await self._acknowledge(consumer, receipts, _retry_after(0.0))
+            await self._acknowledge(consumer, receipts, _retry_after(delay_s))
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(coroutine, name=f"hand back {self._name}")
@@ -271,7 +290,9 @@ class JetStreamEngine:
 
     # --- settle
 
-    async def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float, error: str = "") -> list[Delivery]:
+    async def settle(
+        self, consumer: str, receipts: Sequence[str], how: Settling, delay_s: float, error: str = ""
+    ) -> list[Delivery]:
         parsed = []
         for subject in dict.fromkeys(receipts):
             # A receipt is a subject. Unchecked, it would let a caller publish anywhere as this node's NATS user.
@@ -284,30 +305,39 @@ class JetStreamEngine:
             return []
         table = self._table_of(consumer)
         valid = await self._of_present_messages(table, parsed)
-        if how == "retry":
-            return await self._retry(consumer, valid, delay_s, error)
-        if how != "done":  # after a retry, it would replace the delay by `ack_s`
+        if how in ("retry", "postpone", "give_up"):
+            return await self._return(consumer, valid, how, delay_s, error)
+        if how == "done":
+            valid = [receipt for receipt in valid if not table.was_returned(receipt)]
+        elif how != "drop":  # after a retry, a sign of life would replace the delay by `ack_s`
             valid = [receipt for receipt in valid if (attempts := table.attempts_of(receipt)) and attempts.stage != WAITING]
-        await self._acknowledge(consumer, valid, b"+ACK" if how == "done" else b"+WPI")
+            now = time.monotonic()
+            for receipt in valid:
+                table.renew(receipt, now + self._settings.ack_s, is_after_downtime=now < self._awaits_report_until(receipt))
+        await self._acknowledge(consumer, valid, b"+ACK" if how in ("done", "drop") else b"+WPI")
         for receipt in valid:
             table.settled(receipt, how)
         return []
 
-    async def _retry(self, consumer: str, receipts: Sequence[Receipt], delay_s: float, error: str) -> list[Delivery]:
+    async def _return(
+        self, consumer: str, receipts: Sequence[Receipt], how: Return, delay_s: float, error: str
+    ) -> list[Delivery]:
         table = self._table_of(consumer)
         limit = self._settings.attempts
         exhausted = {}  # the attempts of the messages for which this was the last one
         for receipt in receipts:
             attempts = table.attempts_of(receipt)
             if attempts and attempts.stage != WAITING:
-                failed = attempts.failed(error, limit)
+                failed = attempts.returned(receipt.number, how, error, limit)
                 if failed.cause_of_death(limit):
                     exhausted[receipt] = failed
         records = await self._records_to_bury(consumer, list(exhausted))
         # The table changes after those requests, which may fail, and before the server can deliver a message again.
-        receipts = [receipt for receipt in receipts if table.attempts_of(receipt)]
+        # The delay of a first verdict stands; but a dead letter that was refused gets a new one.
+        present = {receipt: attempts for receipt in receipts if (attempts := table.attempts_of(receipt))}
+        receipts = [receipt for receipt, attempts in present.items() if attempts.stage != WAITING or attempts.error]
         for receipt in receipts:
-            table.settled(receipt, "retry", error)
+            table.settled(receipt, how, error)
 
         living = [receipt for receipt in receipts if receipt not in exhausted]
         dead_without_record = [receipt for receipt in receipts if receipt in exhausted and receipt not in records]

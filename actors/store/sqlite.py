@@ -7,14 +7,15 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
+from math import inf
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
 from majula.errors import MajulaError, Overloaded, Unavailable
 from majula.store.database import Database, Request
-from majula.store.engine import Contents, Delivery, Record
-from majula.store.operations import BackupAnswer, How, Start
+from majula.store.engine import Contents, Delivery, Record, Settling
+from majula.store.operations import BackupAnswer, Start
 from majula.store.settings import StoreSettings
 from majula.store.tables import Tables
 from majula.system import clock
@@ -22,6 +23,7 @@ from majula.system import clock
 T = TypeVar("T")
 
 _TIDY_S: Final = 1.0
+_AWAY_S: Final = 3 * _TIDY_S  # without a commit for so long, the store was stopped, frozen or failing
 _STALLED_S: Final = 10.0
 # What may wait for the disk.
 _WAITING_BYTES: Final = 64 << 20
@@ -61,6 +63,7 @@ class SqliteEngine:
         """Set and replaced after each commit that has changed something."""
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._busy_since: float | None = None
+        self._committed_at = -inf
         self._salvages = 0
         self.purges = 0
         """Steps of purges so far. Whoever keeps fetched messages learns by it that they may be unwanted."""
@@ -104,10 +107,17 @@ class SqliteEngine:
 
     def _commit(self, requests: list[Request], tidies: bool) -> list[Any]:
         """In the thread."""
-        if not tidies:
-            return self._database.commit(requests, clock.now(), time.time())
-        self._database.tidy(clock.now())
-        return self._database.commit([Tables.expire, *requests], clock.now(), time.time())[1:]
+        chores: list[Request] = []
+        if tidies:
+            self._database.tidy(clock.now())
+            chores.append(Tables.expire)
+        now = clock.now()
+        if now - self._committed_at > _AWAY_S:
+            chores.append(Tables.renew_leases)
+        results = self._database.commit([*chores, *requests], now, time.time())
+        if chores and not isinstance(results[0], MajulaError):
+            self._committed_at = now
+        return results[len(chores) :]
 
     async def _between_commits(self, function: Callable[[float, float], T]) -> T:
         """Call it in the thread, with the steady clock and the wall clock."""
@@ -172,7 +182,9 @@ class SqliteEngine:
         finally:
             turn.release()
 
-    async def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float, error: str = "") -> list[Delivery]:
+    async def settle(
+        self, consumer: str, receipts: Sequence[str], how: Settling, delay_s: float, error: str = ""
+    ) -> list[Delivery]:
         return await self._ask(lambda tables: tables.settle(consumer, receipts, how, delay_s, error), sum(map(len, receipts)))
 
     async def reclaim(self, consumer: str) -> None:

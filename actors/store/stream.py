@@ -157,7 +157,7 @@ class Stream:
     async def close(self) -> None:
         self._watching.cancel()
         await asyncio.wait([self._watching])
-        await self.memory.save()
+        await self.memory.close()
 
     # --- the stream
 

@@ -29,6 +29,7 @@ class _Known(msgspec.Struct, frozen=True):
     last_sequence: int = 0
     loss: str = ""
     version: int = 1
+    is_running: bool = False
 
 
 class StreamMemory:
@@ -36,6 +37,7 @@ class StreamMemory:
 
     Attributes:
         last_sequence: the highest that the stream is known to have reached.
+        has_crashed: the store's last run at this node has not ended in good order.
         problem: why the file is not up to date; empty: it is.
     """
 
@@ -45,6 +47,7 @@ class StreamMemory:
         self._stored_at = -inf
         self._writing = asyncio.Lock()
         self.last_sequence = 0
+        self.has_crashed = False
         self.problem = ""
 
     @property
@@ -59,6 +62,7 @@ class StreamMemory:
         except (ConfigError, OSError):
             self._known = _Known(loss=f"{self._path.name} cannot be read, so messages may have been lost unnoticed")
         self.last_sequence = self._known.last_sequence
+        self.has_crashed = self._known.is_running
 
     async def compare(self, stream: Mapping[str, Any], reached: int) -> None:
         """Note an answer to `STREAM.INFO`. reached: `last_sequence` before the request."""
@@ -70,7 +74,7 @@ class StreamMemory:
             loss = f"its stream has lost the messages {last + 1} to {reached}"
         self.last_sequence = last if loss else max(last, self.last_sequence)
         loss = f"{loss} (noticed {rfc3339(time.time())})" if loss else self.loss
-        self._known = replace(self._known, identity=identity, loss=loss)
+        self._known = replace(self._known, identity=identity, loss=loss, is_running=True)
         if self._known != self._stored or time.monotonic() - self._stored_at > _SEQUENCE_S:
             await self.save()
 
@@ -85,6 +89,10 @@ class StreamMemory:
             if self.loss == loss:  # else a further one was noticed meanwhile
                 self._known = replace(self._known, loss="")
         return loss
+
+    async def close(self) -> None:
+        self._known = replace(self._known, is_running=False)
+        await self.save()
 
     async def save(self) -> None:
         """A store works without this file, so a failure is only a `problem`."""

@@ -1,8 +1,8 @@
 """Which deliveries of a message count against it. The rules are the same on all engines.
 
-A delivery ends in one of three ways: the message is done, its handler fails, or its worker falls silent. Silence proves nothing:
-another job may have killed the worker, or the message may never have reached it. So such a message is a *suspect*, and is
-repeated alone. Only a failure, or silence while it ran alone, makes it a dead letter.
+A delivery ends with its worker's first verdict, or in silence. Silence proves nothing: another job may have killed the worker, or
+the message may never have reached it. After its second silence a message is a *suspect*, and is repeated alone. Only a failure,
+or silence while it ran alone, makes it a dead letter.
 """
 
 from __future__ import annotations
@@ -10,6 +10,9 @@ from __future__ import annotations
 from typing import Final, Literal
 
 import msgspec
+from msgspec.structs import replace
+
+from majula.store.operations import Return
 
 SILENT: Final = "its worker fell silent after this message was repeated on its own: it died, hung or lost its connection"
 NO_REASON: Final = "its worker asked for a retry, and gave no reason"
@@ -17,9 +20,11 @@ NO_REASON: Final = "its worker asked for a retry, and gave no reason"
 MOST_EXCUSED: Final = 30
 """More silences are no chance, also if no worker has said that it ran the message alone."""
 
+_RETURNS_KEPT: Final = 8
+
 Stage = Literal[0, 1, 2]
 WAITING: Final = 0
-"""It was never delivered, or its handler has failed."""
+"""It was never delivered, or its worker has returned it."""
 OUT: Final = 1
 """A worker has it, perhaps beside others."""
 ALONE: Final = 2
@@ -27,29 +32,40 @@ ALONE: Final = 2
 
 
 class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The deliveries of one message to one consumer."""
+    """The deliveries of one message to one consumer. A `limit` is the store's `attempts`; 0: there is none."""
 
     count: int = 0
     stage: Stage = WAITING
     excused: int = 0
     """Deliveries that ended in a silence which may have had another cause."""
     error: str = ""
-    """Of the last failure. Only a message that is given up keeps it."""
+    """Why the message is given up; empty: it is not."""
+    postponed: int = 0
+    """Deliveries that their workers returned without a failure."""
+    returns: tuple[int, ...] = ()
+    """The numbers of the latest deliveries that their workers returned."""
 
     @property
     def is_suspect(self) -> bool:
         """For a message that is due again."""
-        return self.stage != WAITING
+        return self.stage == ALONE or (self.stage == OUT and self.excused > 0)
+
+    @property
+    def failures(self) -> int:
+        """For a message that a worker has: the earlier deliveries that count against it."""
+        return self.count - 1 - self.excused - self.postponed
 
     def cause_of_death(self, limit: int) -> str:
-        """For a message that is due again: why it is a dead letter; empty: it is none. limit: 0: there is none."""
-        if limit and self.stage == ALONE and self.count >= limit:  # so the earlier silences were its own, too
+        """For a message that is due again: why it is a dead letter; empty: it is none."""
+        if limit and self.stage == ALONE and self.count - self.postponed >= limit:  # so the earlier silences were its own, too
             return SILENT
         if limit and self.stage == OUT and self.excused >= MOST_EXCUSED:
             return f"its workers fell silent {self.excused + 1} times; it may kill them before its handler begins"
-        if limit and self.stage == WAITING and self.count - self.excused >= limit:
-            return self.error or NO_REASON
-        return ""
+        return self.error
+
+    def was_returned(self, number: int) -> bool:
+        """Whether this delivery cannot be `done` any more. One that is too old to tell cannot: a repetition loses nothing."""
+        return number in self.returns or (len(self.returns) == _RETURNS_KEPT and number < self.returns[0])
 
     def delivered(self, *, announces: bool) -> Attempts:
         """announces: the worker will say when it runs a suspect alone. Any other is taken to begin it at once."""
@@ -57,17 +73,30 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         excused = self.excused
         if self.stage == OUT:  # its last worker fell silent, perhaps because of another message
             excused += 1
-        return Attempts(self.count + 1, stage, excused)
+        return Attempts(self.count + 1, stage, excused, "", self.postponed, self.returns)
 
     def announced(self, *, is_alone: bool) -> Attempts:
         """Its worker says whether it runs it alone now."""
-        return Attempts(self.count, ALONE if is_alone else OUT, self.excused)
+        return replace(self, stage=ALONE if is_alone else OUT)
 
-    def failed(self, error: str, limit: int) -> Attempts:
-        """Its worker asks for a retry."""
-        is_last = 0 < limit <= self.count - self.excused
-        return Attempts(self.count, WAITING, self.excused, (error or self.error) if is_last else "")
+    def returned(self, number: int, how: Return, error: str, limit: int) -> Attempts:
+        """Its worker returns the delivery with this number. A second verdict changes nothing."""
+        if self.stage == WAITING:
+            return self
+        waiting = replace(self, stage=WAITING, returns=(*self.returns, number)[-_RETURNS_KEPT:])
+        if how == "postpone":
+            return replace(waiting, postponed=self.postponed + 1)
+        if how == "give_up":
+            return waiting.given_up(error or "its worker gave it up, and gave no reason")
+        if is_last_attempt(self.failures, limit):
+            return waiting.given_up(error or NO_REASON)
+        return waiting
 
     def given_up(self, cause: str) -> Attempts:
         """It stays like this until its dead letter is stored."""
-        return Attempts(self.count, WAITING, 0, cause)
+        return replace(self, stage=WAITING, error=cause)
+
+
+def is_last_attempt(failures: int, limit: int) -> bool:
+    """Whether one more failure makes a dead letter."""
+    return 0 < limit <= failures + 1

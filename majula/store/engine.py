@@ -9,7 +9,7 @@ from __future__ import annotations
 from asyncio import Event
 from collections.abc import Sequence
 from math import inf
-from typing import Final, Protocol
+from typing import Final, Literal, Protocol
 
 import msgspec
 
@@ -20,6 +20,11 @@ BURY_AGAIN_S: Final = 5.0
 """The pause after a dead letter could not be stored."""
 DEAD_BYTES: Final = 8 << 20
 """Of the messages that one `settle` returns, besides the first."""
+RECONNECT_S: Final = 10.0
+"""When a store is back, its living workers have reported within this time."""
+
+Settling = Literal[How, "drop"]
+"""`drop` is the store's own `done`, as for a message whose dead letter is stored. It holds whatever a worker has said."""
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -53,6 +58,8 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
     """Not empty: no worker gets it, and it is to become a dead letter."""
     life: str = ""
     """Of a dead one. After a restore or a replay a message can die again, and that is no repetition of its first dead letter."""
+    failures: int = 0
+    """Earlier deliveries that count against it."""
 
 
 class Contents(msgspec.Struct, frozen=True):
@@ -106,11 +113,13 @@ class Engine(Protocol):
             LimitReached: the store has `MOST_CONSUMERS`.
         """
 
-    async def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float, error: str = "") -> list[Delivery]:
+    async def settle(
+        self, consumer: str, receipts: Sequence[str], how: Settling, delay_s: float, error: str = ""
+    ) -> list[Delivery]:
         """See `SettleRequest`. A receipt of a message that is done already, or from before a restore, is ignored.
 
         Returns:
-            Messages whose last attempt has failed with this `retry`. Unless they are done by then, a fetch returns them again
+            Messages that this verdict gives up. Unless they are dropped by then, a fetch returns them again
             after `BURY_AGAIN_S`. So it does at once with those that are left out here, beyond `DEAD_BYTES`.
         Raises:
             InvalidRequest: a receipt is not one of this store and consumer.

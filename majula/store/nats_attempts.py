@@ -1,7 +1,10 @@
 """The attempts of messages in JetStream, as far as one node knows them.
 
 The servers count deliveries and nothing else. So a node remembers what became of those that went through it. Any other delivery
-counts as a failure, but never as the last one: the message then runs once more, as a suspect.
+counts as a failure, but never as the last one; or as a postponement, if the node has seen one of that message.
+
+The servers also let leases end while no worker can reach them. So a node that is back withholds such messages from its pulls,
+until their workers have had time to report.
 """
 
 from __future__ import annotations
@@ -11,12 +14,14 @@ from math import inf
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from majula.store.attempts import ALONE, OUT, WAITING, Attempts
-from majula.store.operations import MOST_UNSETTLED, How
+from majula.store.engine import Settling
+from majula.store.operations import MOST_UNSETTLED
 
 MOST_UNEXPLAINED: Final = 10
-"""Deliveries beyond `attempts` of a message that a node meets for the first time since its start."""
+"""Deliveries beyond `attempts` of a message that a node meets for the first time since its crash."""
 
 _REMEMBERED: Final = 2 * MOST_UNSETTLED  # some are finished at other nodes
 
@@ -44,6 +49,8 @@ class _Known(msgspec.Struct, gc=False):
     size_bytes: int = 0
     is_doubted: bool = False
     """Another message may have its sequence by now."""
+    leased_until: float = -inf
+    """Of a lease that has lasted over a downtime. The servers may take it for ended, whatever its worker says."""
 
 
 class ConsumerAttempts:
@@ -51,12 +58,12 @@ class ConsumerAttempts:
 
     Args:
         limit: the store's `attempts`.
-        started_mark: the time of this node's start, as in a receipt.
+        crashed_mark: the time of this node's start after a crash, as in a receipt; 0: it has not crashed.
     """
 
-    def __init__(self, limit: int, started_mark: int) -> None:
+    def __init__(self, limit: int, crashed_mark: int) -> None:
         self._limit = limit
-        self._started_mark = started_mark
+        self._crashed_mark = crashed_mark
         self._known: dict[int, _Known] = {}  # by sequence; the least recently used is first
         self._done: dict[int, Receipt] = {}
         self._due_suspects: set[int] = set()
@@ -83,6 +90,23 @@ class ConsumerAttempts:
         """A pull was empty, or has brought a new message. So other nodes have taken the suspects that were handed back."""
         self._due_suspects.clear()
 
+    def withhold(self, receipt: Receipt, now: float, reports_until: float) -> float:
+        """A pull has brought a message again. Returns for how many seconds it stays with its former worker; 0: it has `arrived`.
+
+        Args:
+            reports_until: workers whose leases have ended in a downtime report by then.
+        """
+        known = self._use(receipt)
+        left_s = max(known.leased_until, reports_until) - now
+        if left_s <= 0 or self._may_kill_nodes(known, receipt):
+            return 0.0
+        if not known.seen:
+            known.attempts = Attempts(receipt.number - 1, OUT)
+        elif known.attempts.stage == WAITING:
+            return 0.0
+        known.seen = receipt.number
+        return left_s
+
     def arrived(self, receipt: Receipt, size_bytes: int) -> tuple[Attempts, str]:
         """A pull has brought a message. Returns its former attempts, and its cause of death, if any.
 
@@ -95,13 +119,12 @@ class ConsumerAttempts:
             del self._known[receipt.sequence]
         known = self._use(receipt)
         known.size_bytes = size_bytes
-        is_first_meeting = not known.seen and receipt.mark < self._started_mark
         cause = known.attempts.cause_of_death(self._limit)
         if not cause:
             self._catch_up(known, receipt.number)
-        if is_first_meeting and self._limit and known.attempts.count >= self._limit + MOST_UNEXPLAINED:
+        if self._may_kill_nodes(known, receipt):
             cause = (
-                f"it was delivered {known.attempts.count} times before this node started or at other nodes, and never finished; "
+                f"it was delivered {known.attempts.count} times before this node crashed or at other nodes, and never finished; "
                 "it may kill its node"
             )
         if cause:
@@ -109,13 +132,14 @@ class ConsumerAttempts:
         known.seen = receipt.number
         return known.attempts, cause
 
-    def given(self, receipt: Receipt, *, announces: bool) -> int:
-        """A message that has arrived leaves the engine. Returns its `attempt`. announces: see `Attempts.delivered`."""
+    def given(self, receipt: Receipt, *, announces: bool) -> Attempts:
+        """A message that has arrived leaves the engine. announces: see `Attempts.delivered`."""
         known = self._use(receipt)
         known.held = known.seen = receipt.number
+        known.leased_until = -inf
         if not known.attempts.cause_of_death(self._limit):
             known.attempts = known.attempts.delivered(announces=announces)
-        return known.attempts.count
+        return known.attempts
 
     def handed_back(self, receipt: Receipt) -> None:
         """A message that has arrived is due again at once."""
@@ -149,9 +173,20 @@ class ConsumerAttempts:
             known.held = known.seen = receipt.number
         return known.attempts if receipt.number >= known.held else None
 
-    def settled(self, receipt: Receipt, how: How, error: str = "") -> None:
+    def was_returned(self, receipt: Receipt) -> bool:
+        """Whether the worker of this delivery has given another verdict than `done`."""
+        known = self._known.get(receipt.sequence)
+        return known is not None and known.mark == receipt.mark and known.attempts.was_returned(receipt.number)
+
+    def renew(self, receipt: Receipt, until: float, *, is_after_downtime: bool) -> None:
+        """Its worker is alive. Without a downtime the servers keep the lease, as its verdict may go through another node."""
+        known = self._use(receipt)
+        if is_after_downtime or known.leased_until > -inf:
+            known.leased_until = until
+
+    def settled(self, receipt: Receipt, how: Settling, error: str = "") -> None:
         """Note what a worker says. Only `done` counts also from one that was overtaken."""
-        if how == "done":
+        if how in ("done", "drop"):
             self._known.pop(receipt.sequence, None)
             self._due_suspects.discard(receipt.sequence)
             self._done[receipt.sequence] = receipt
@@ -159,9 +194,12 @@ class ConsumerAttempts:
                 del self._done[next(iter(self._done))]
             return
         attempts = self.attempts_of(receipt)
-        if attempts is not None and attempts.stage != WAITING and how != "working":
-            after = attempts.failed(error, self._limit) if how == "retry" else attempts.announced(is_alone=how == "alone")
-            self._use(receipt).attempts = after
+        if attempts is None or attempts.stage == WAITING or how == "working":
+            return
+        if how in ("alone", "beside"):
+            self._use(receipt).attempts = attempts.announced(is_alone=how == "alone")
+        else:
+            self._use(receipt).attempts = attempts.returned(receipt.number, how, error, self._limit)
 
     def finished_up_to(self, sequence: int) -> None:
         """The server says that no message up to this one is unsettled."""
@@ -178,17 +216,19 @@ class ConsumerAttempts:
             del self._known[next(iter(self._known))]
         return known
 
+    def _may_kill_nodes(self, known: _Known, receipt: Receipt) -> bool:
+        is_first_meeting = not known.seen and receipt.mark < self._crashed_mark
+        return is_first_meeting and 0 < self._limit < receipt.number - MOST_UNEXPLAINED
+
     def _catch_up(self, known: _Known, number: int) -> None:
         """Count the deliveries before this one that did not go through this node."""
         missed = number - 1 - known.seen
         if missed <= 0:
             return
         before = known.attempts
-        count = before.count + missed
         known.held = number - 1
-        if before.stage == OUT:
-            known.attempts = Attempts(count, OUT, before.excused)
-        elif before.stage == ALONE or 0 < self._limit <= count - before.excused + 1:
-            known.attempts = Attempts(count, OUT, before.excused - 1)  # a suspect, of which `delivered` then excuses nothing
-        else:
-            known.attempts = Attempts(count, WAITING, before.excused)
+        known.attempts = replace(before, count=before.count + missed)
+        if before.stage == ALONE:  # it stays a suspect, and `delivered` then excuses nothing
+            known.attempts = replace(known.attempts, stage=OUT, excused=before.excused - 1)
+        elif before.postponed:
+            known.attempts = replace(known.attempts, postponed=before.postponed + missed)

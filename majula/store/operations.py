@@ -32,6 +32,8 @@ DUPLICATES_S: Final = 120.0
 """For so long after its message was stored, an id is not stored again."""
 LONGEST_DELAY_S: Final = 366 * 86_400.0
 """Of an append."""
+LONGEST_RETRY_S: Final = 86_400
+"""The longest delay of a `settle`."""
 ERROR_CHARACTERS: Final = 1_000
 """Of the error that a dead letter keeps."""
 
@@ -40,7 +42,9 @@ NAME: Final = f"^[A-Za-z0-9_-]{{1,64}}{END}"
 
 Verb = Literal["append", "fetch", "settle", "forget"]
 Kind = Literal["queue", "log"]
-How = Literal["done", "retry", "working", "alone", "beside"]
+Return = Literal["retry", "postpone", "give_up"]
+"""The verdicts on a message that is not done."""
+How = Literal["done", Return, "working", "alone", "beside"]
 Name = Annotated[str, msgspec.Meta(pattern=NAME)]
 SequenceNumber = Annotated[int, msgspec.Meta(ge=1, le=1 << 53)]
 Start = Literal["first", "new"] | SequenceNumber
@@ -112,9 +116,11 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     """A message for a consumer.
 
     sequence: its number in the store. attempt: 1 at its first delivery to this consumer. receipt: for `settle`. payload: its
-    value, unless it has `data`. data: its bytes, if it is no value; base64 in JSON. stored_at: seconds since 1970. alone: its
-    last worker fell silent, so it may have killed that one; the answer has no other message, and the worker should run no other
-    beside it. due_at: in a `peek`, when a delayed message is first delivered; else 0. A `peek` has no attempts and receipts.
+    value, unless it has `data`. data: its bytes, if it is no value; base64 in JSON. stored_at: seconds since 1970. alone: two
+    of its workers fell silent, so it may have killed them; the answer has no other message, and the worker should run no other
+    beside it. due_at: in a `peek`, when a delayed message is first delivered; else 0. failures: earlier deliveries that count
+    against it; a node of version 0.3 does not say. is_last_attempt: a `retry` would make it a dead letter. A `peek` has no
+    attempts and receipts.
     """
 
     sequence: int
@@ -128,6 +134,8 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     stored_at: float = 0.0
     alone: bool = False
     due_at: float = 0.0
+    failures: int | None = None
+    is_last_attempt: bool = False
 
 
 class FetchAnswer(msgspec.Struct, frozen=True):
@@ -138,15 +146,20 @@ class FetchAnswer(msgspec.Struct, frozen=True):
 
 
 class SettleRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """receipts: of fetched messages. how: `done`: never deliver them again; `retry`: deliver them again after `delay_s`;
-    `working`: their `ack_s` starts anew; `alone`: likewise, and the worker now runs this message and no other, so its silence
-    would count as a failure; `beside`: likewise, and `alone` no longer holds. error: with `retry`, why they failed; a dead letter
-    keeps it. worker: its fetch, if one waits, returns now. The result is null."""
+    """receipts: of fetched messages. how: a verdict, or a sign of life. error: why they failed; a dead letter keeps it. worker:
+    its fetch, if one waits, returns now. The result is null.
+
+    The first verdict on a delivery stands. `done`: never deliver it again; `retry`: it has failed, deliver it again after
+    `delay_s`; `postpone`: the same without a failure; `give_up`: make it a dead letter now.
+
+    With a sign of life, `ack_s` starts anew. `working`: only that; `alone`: the worker now runs this message and no other, so its
+    silence would count as a failure; `beside`: `alone` no longer holds.
+    """
 
     consumer: Name
     receipts: Annotated[list[str], msgspec.Meta(max_length=MOST_UNSETTLED)]
     how: How = "done"
-    delay_s: Annotated[float, msgspec.Meta(ge=0, le=86_400)] = 0.0
+    delay_s: Annotated[float, msgspec.Meta(ge=0, le=LONGEST_RETRY_S)] = 0.0
     error: str = ""
     worker: Worker = ""
 

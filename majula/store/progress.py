@@ -6,7 +6,7 @@ from math import inf
 
 import msgspec
 
-from majula.store.attempts import OUT, Attempts
+from majula.store.attempts import OUT, WAITING, Attempts
 from majula.store.operations import MOST_UNSETTLED
 
 
@@ -44,6 +44,16 @@ class Progress(msgspec.Struct, array_like=True):
     def lapsed(self, now: float) -> list[int]:
         """The sequences whose workers are silent."""
         return [sequence for sequence, lease in self.leases.items() if lease.due_at <= now]
+
+    def renew(self, valid_at: float, due_at: float) -> bool:
+        """Let the leases that workers held at `valid_at` last until `due_at`. False: there are none."""
+        renewed = {
+            sequence: msgspec.structs.replace(lease, due_at=due_at)
+            for sequence, lease in self.leases.items()
+            if lease.due_at > valid_at and lease.attempts.stage != WAITING
+        }
+        self.leases |= renewed
+        return bool(renewed)
 
     def next_due_at(self) -> float:
         """When the next lease ends; inf: there is none."""

@@ -10,6 +10,7 @@ import msgspec
 
 from majula.errors import InvalidRequest, TooLarge
 from majula.nats.subjects import check_subject
+from majula.store.attempts import is_last_attempt
 from majula.store.engine import Delivery, Record
 from majula.store.operations import DEAD, ERROR_CHARACTERS, FetchedMessage, NewMessage
 from majula.wire.headers import JSON, RAW, Encoding
@@ -92,23 +93,22 @@ def as_seen_by(consumer: str, record: Record) -> Record | None:
     return msgspec.structs.replace(record, headers=headers or None)
 
 
-def fetched(delivery: Delivery) -> FetchedMessage:
-    """A delivery, as `fetch` returns it."""
+def fetched(delivery: Delivery, attempts: int = 0) -> FetchedMessage:
+    """A delivery, as `fetch` returns it. attempts: the store's limit."""
     record = delivery.record
     message = message_of(record.topic, record.encoding, record.data, record.headers, record.id)
     content = message.topic, message.payload, message.data, message.headers, message.id
     due_at = delivery.stored_at + record.delay_s if record.delay_s and not delivery.attempt else 0.0
-    return FetchedMessage(
-        delivery.sequence, delivery.attempt, delivery.receipt, *content, delivery.stored_at, delivery.is_suspect, due_at
-    )
+    history = delivery.stored_at, delivery.is_suspect, due_at, delivery.failures, is_last_attempt(delivery.failures, attempts)
+    return FetchedMessage(delivery.sequence, delivery.attempt, delivery.receipt, *content, *history)
 
 
-def answer_of(deliveries: Sequence[Delivery], message_bytes: int) -> list[FetchedMessage]:
+def answer_of(deliveries: Sequence[Delivery], message_bytes: int, attempts: int = 0) -> list[FetchedMessage]:
     """The first deliveries that fit into the answer of a fetch together. Empty: the first one is too large.
 
     Engines keep to their `limit_bytes`, except with the first message. But JSON of other NATS clients may grow as msgpack.
     """
-    messages = [fetched(delivery) for delivery in deliveries]
+    messages = [fetched(delivery, attempts) for delivery in deliveries]
     has_json = any(delivery.record.encoding == JSON for delivery in deliveries)
     unchecked = messages if has_json else messages[:1]
     left_bytes = message_bytes + STORE_ENVELOPE_BYTES - 32

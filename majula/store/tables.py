@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from majula.errors import Conflict, InvalidRequest, LimitReached, TooLarge
 from majula.sqlite_file import placed_crc
 from majula.store.attempts import WAITING, Attempts
-from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, Contents, Delivery, Record
+from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, RECONNECT_S, Contents, Delivery, Record, Settling
 from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row
-from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, How, Start
+from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, Start
 from majula.store.progress import Lease, Progress
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.waiting import DELAYED, Waiting
@@ -169,6 +169,7 @@ class Tables:
             record = _decode_record(data)
             history: Attempts | int = 1
             attempt = 1
+            failures = 0
             is_suspect = False
             cause = ""
             if former is None:
@@ -179,12 +180,14 @@ class Tables:
                 cause = former.attempts.cause_of_death(self._settings.attempts if is_worker else 0)
                 history = former.attempts.given_up(cause) if cause else former.attempts.delivered(announces=announces)
                 attempt = history.count
+                failures = history.failures
                 is_suspect = is_worker and former.attempts.is_suspect and not cause
             turn = former.turn if former and cause else new_turn  # so a repeated burial has the same `life`
             progress.leases[sequence] = Lease(history, due_at, record.mark, turn)
             receipt = f"{self.totals.file_id}.{consumer}.{sequence}.{attempt}.{record.mark:x}.{turn:x}"
             life = f"{turn:x}" if cause else ""
-            deliveries.append(Delivery(sequence, attempt, receipt, record, stored_at + self._offset_s, is_suspect, cause, life))
+            shown_at = stored_at + self._offset_s
+            deliveries.append(Delivery(sequence, attempt, receipt, record, shown_at, is_suspect, cause, life, failures))
             self._changed.add(consumer)
             if is_suspect:  # they come first, so no living message is before it
                 break
@@ -263,13 +266,13 @@ class Tables:
         self._changed.add(consumer)
         return progress
 
-    def settle(self, consumer: str, receipts: Sequence[str], how: How, delay_s: float, error: str = "") -> list[Delivery]:
+    def settle(self, consumer: str, receipts: Sequence[str], how: Settling, delay_s: float, error: str = "") -> list[Delivery]:
         claims = [self._read_receipt(consumer, receipt) for receipt in receipts]
         progress = self._consumers.get(consumer)
         if progress is None or not claims:
             return []
         self._changed.add(consumer)
-        if how == "retry":
+        if how in ("retry", "postpone", "give_up"):
             progress.drop_before(self._first())
         dead: list[Delivery] = []
         dead_bytes = 0
@@ -277,14 +280,16 @@ class Tables:
             lease = progress.leases.get(sequence) or (self._waiting.find(consumer, sequence) if progress.retries else None)
             if lease is None or lease.mark != mark:
                 continue
-            if how == "done":  # by whichever attempt
+            if how == "done" and not isinstance(lease.history, int) and lease.history.was_returned(attempt):
+                continue
+            if how in ("done", "drop"):  # also by a worker that has been silent for too long
                 self._release(consumer, sequence)
                 if self._settings.kind == "queue":
                     self._delete(sequence)
             elif (lease.attempts.count, lease.turn) != (attempt, turn):
                 continue  # a worker whose message has gone to another one has no say in it
-            elif how == "retry":
-                attempts = lease.attempts.failed(error, self._settings.attempts)
+            elif how in ("retry", "postpone", "give_up"):
+                attempts = lease.attempts.returned(attempt, how, error, self._settings.attempts)
                 pause_s = delay_s
                 if cause := attempts.cause_of_death(self._settings.attempts):
                     pause_s = 0.0
@@ -293,7 +298,8 @@ class Tables:
                         dead.append(replace(shown, attempt=attempt, receipt=receipt, cause_of_death=cause, life=f"{turn:x}"))
                         dead_bytes += len(dead[-1].record.data)
                         pause_s = max(BURY_AGAIN_S, min(progress.retries / _BURIALS_PER_S, _LONGEST_BURIAL_S))
-                self._postpone(consumer, sequence, replace(lease, history=attempts, due_at=self._now + pause_s))
+                if cause or lease.attempts.stage != WAITING:  # else the delay of the first verdict stands
+                    self._postpone(consumer, sequence, replace(lease, history=attempts, due_at=self._now + pause_s))
             elif sequence in progress.leases and lease.attempts.stage != WAITING:
                 history = lease.history if how == "working" else lease.attempts.announced(is_alone=how == "alone")
                 progress.leases[sequence] = replace(lease, history=history, due_at=self._now + self._settings.ack_s)
@@ -323,6 +329,14 @@ class Tables:
         """The message no longer has a lease, and no longer waits for a retry."""
         if self._consumers[consumer].leases.pop(sequence, None) is None:
             self._stop_waiting(consumer, sequence, sequence)
+
+    def renew_leases(self) -> None:
+        """After a time in which the store could not hear its workers. They may have to reconnect first."""
+        written_at = self.totals.clock
+        due_at = self._now + self._settings.ack_s + min(self._now - written_at, RECONNECT_S)
+        for name, progress in self._consumers.items():
+            if not self._is_forwarder(name) and progress.renew(written_at, due_at):
+                self._changed.add(name)
 
     def reclaim(self, consumer: str) -> None:
         """End the leases of a consumer whose only worker has restarted."""
