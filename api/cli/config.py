@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
-from functools import partial
 from pathlib import Path
-from time import monotonic
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import NoReturn
 
 import click
 
@@ -18,10 +15,7 @@ from majula.api.cli.output import print_table, printable
 from majula.api.cli.requests import NodeOptions, node_options, show
 from majula.api.cli.values import read_change
 from majula.config import operations as config_operations
-from majula.errors import Conflict, InvalidRequest, NotFound
-
-if TYPE_CHECKING:
-    import majula
+from majula.errors import InvalidRequest, NotFound
 
 DRY_RUN = click.option("--dry-run", is_flag=True, help="Print what would change, and change nothing.")
 """Option of every command that changes the configuration."""
@@ -134,33 +128,6 @@ def revisions(options: NodeOptions) -> None:
 def _print_revisions(answer: config_operations.RevisionsAnswer) -> None:
     rows = ((line.revision, line.at, line.who, line.source) for line in answer.revisions)
     print_table(("revision", "at", "who", "source"), rows)
-
-
-async def read_and_change(
-    client: majula.Client,
-    options: NodeOptions,
-    change_of: Callable[[dict[str, Any]], dict[str, Any]],
-    *,
-    defaults: bool,
-    dry_run: bool = False,
-) -> config_operations.ConfigChangeAnswer:
-    """Make a change that depends on the present configuration. If another change comes between, begin again, until `--timeout`.
-
-    Args:
-        change_of: gets the document, with or without `defaults`, and returns the keys to set.
-    """
-    deadline = monotonic() + options.timeout_s
-    ask = partial(client.ask, node=options.node, timeout_s=options.timeout_s)
-    while True:
-        shown = await ask(config_operations.SHOW, config_operations.ConfigShowRequest(defaults=defaults))
-        request = config_operations.ConfigChangeRequest(change_of(shown.document), revision=shown.revision, dry_run=dry_run)
-        try:
-            answer: config_operations.ConfigChangeAnswer = await ask(config_operations.CHANGE, request)
-        except Conflict as error:
-            if "revision" not in error.detail or monotonic() >= deadline:
-                raise
-        else:
-            return answer
 
 
 def show_changes(answer: config_operations.ConfigChangeAnswer, *, about: str = "") -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from majula.api.cli.config import print_warnings, read_and_change
+from majula.api.cli.config import print_warnings
 from majula.api.cli.exits import FAILED, TOO_LATE, unfinished
 from majula.api.cli.help_page import Command
 from majula.api.cli.output import printable
@@ -76,6 +76,8 @@ def enable(options: NodeOptions, http: str | None, https: str | None, acme_ca: s
 
 
 async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[str, Any]) -> None:
+    from majula.api.sdk.config_changes import read_and_change  # noqa: PLC0415  # the help needs no client
+
     def change_of(document: dict[str, Any]) -> dict[str, Any]:
         present = document.get("proxy")
         if present is None:
@@ -89,7 +91,7 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
         return {"proxy": change}
 
     async with connect(options) as client:
-        answer = await read_and_change(client, options, change_of, defaults=True)
+        answer = await read_and_change(client, change_of, node=options.node, timeout_s=options.timeout_s)
         print_warnings(answer.warnings)
         shown: config.ConfigDocument = await client.ask(
             config.SHOW, config.ConfigShowRequest(), node=options.node, timeout_s=options.timeout_s

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from majula.api.cli.config import DRY_RUN, read_and_change, show_changes
+from majula.api.cli.config import DRY_RUN, show_changes
 from majula.api.cli.exits import unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.numbers import Integer
@@ -22,7 +22,7 @@ from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, nod
 from majula.api.cli.traffic import HEADER, RAW, only
 from majula.api.cli.values import Duration, Size, naming_line, read_lines, read_pairs, read_value
 from majula.config import operations as config
-from majula.errors import Conflict, DeadlineExceeded, InvalidRequest, MajulaError, NotFound
+from majula.errors import DeadlineExceeded, InvalidRequest, MajulaError, NotFound
 from majula.operations import rfc3339
 from majula.store import operations as stores
 from majula.wire.values import encode_value, to_json_or_msgpack
@@ -71,22 +71,17 @@ def _name(text: str) -> str:
 @DRY_RUN
 @mesh_options
 def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> None:
-    """Add the store NAME to a node. The node's file is changed, too."""
-    settings["capture"] = list(settings["capture"]) or None  # a list, to compare equal with the entry in the node's document
-    entry = {"name": name} | {key: value for key, value in settings.items() if value is not None}
-    answer = asyncio.run(_create(options, entry, dry_run=dry_run))
-    print_answer(options, answer, partial(show_changes, about=f"store {name} "))
+    """Add the store NAME to a node. The node's file is changed, too.
 
+    If the store exists with the same settings, nothing changes. Other settings are a conflict.
+    """
+    from majula.api.sdk.store_operations import configure  # noqa: PLC0415  # the help needs no client
 
-async def _create(options: NodeOptions, entry: dict[str, Any], *, dry_run: bool) -> config.ConfigChangeAnswer:
-    def change_of(document: dict[str, Any]) -> dict[str, Any]:
-        entries = document.get("stores") or []
-        if any(other["name"] == entry["name"] and other != entry for other in entries):
-            raise Conflict(f"the store {entry['name']!r} exists with other settings; `majula config apply` changes them")
-        return {"stores": entries if entry in entries else [*entries, entry]}
+    async def run() -> config.ConfigChangeAnswer:
+        async with connect(options) as client:
+            return await configure(client, name, settings, node=options.node, timeout_s=options.timeout_s, dry_run=dry_run)
 
-    async with connect(options) as client:
-        return await read_and_change(client, options, change_of, defaults=False, dry_run=dry_run)
+    print_answer(options, asyncio.run(run()), partial(show_changes, about=f"store {name} "))
 
 
 @store.command("list")

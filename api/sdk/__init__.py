@@ -6,7 +6,8 @@
 - `raft_members`: the steps that found a Raft group or change its members. `raft_destroy`: those that take it down.
 - `raft_group`: keys and values of a Raft group, `client.raft(name)`. `election`: the duty in an election group.
 - `store`: messages on disk, `client.store(name)`. `consumer`: a worker that fetches and settles them.
-- `store_operations`: the steps of a retry of dead letters, and of a backup.
+- `store_operations`: the steps of a store's creation, of a retry of dead letters, and of a backup.
+- `config_changes`: read a node's configuration and change it, beside other clients.
 - `transfer`: progress and result of `client.upload` and `client.download`.
 - `requests`: operations that the node answers; `operations` has the rest of them, written by `make docs`.
 

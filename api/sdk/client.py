@@ -29,7 +29,7 @@ from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.state import State, StateCallback, Statistics
 from majula.api.sdk.store import Store
-from majula.api.sdk.store_operations import STEP_S, Retried, StoreBackup
+from majula.api.sdk.store_operations import CREATE_S, STEP_S, Retried, StoreBackup
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.topics import Topics
 from majula.api.sdk.transfer import Transfer, check_node_knows_options
@@ -447,6 +447,60 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             name: of the store, as the configuration of its node has it.
         """
         return Store(name, self, self._consumers, self._middleware)
+
+    async def create_store(
+        self,
+        name: str,
+        *,
+        kind: Literal["queue", "log"] | None = None,
+        engine: Literal["sqlite", "nats"] | None = None,
+        max_bytes: int | None = None,
+        max_age_s: float | None = None,
+        ack_s: float | None = None,
+        attempts: int | None = None,
+        replicas: int | None = None,
+        capture: Sequence[str] = (),
+        forward: str = "",
+        node: str = "",
+        timeout_s: float = CREATE_S,
+    ) -> Store:
+        """Add a store to the configuration of a node, and return it once it answers. It needs the scope `admin:config`.
+
+        If the node has the store with the same settings, nothing changes, so every worker may call this at its start. A setting
+        that is left out means its default. Workers on several machines give the same `node`, unless the engine is `nats`.
+
+        Args:
+            name: 1 to 59 letters, digits, _ and -.
+            kind: a `queue`, the default, deletes what is done; a `log` keeps it.
+            engine: `sqlite`, the default, or `nats` for JetStream.
+            max_bytes: beyond this size, a queue refuses messages, and a log drops its oldest. Default: 1 GiB.
+            max_age_s: older messages are deleted. Default: 0, never.
+            ack_s: a message is delivered again if its worker is silent for so long. Default: 30.
+            attempts: failures before a message is a dead letter; 0: no limit. Default: 5.
+            replicas: copies in JetStream. Default: 3.
+            capture: topics and patterns whose publications are stored too.
+            forward: the store in JetStream to which the messages move on; empty: none.
+            node: the node that offers the store; empty: this client's.
+            timeout_s: seconds to wait for each of its steps.
+        Raises:
+            Conflict: the store exists with other settings, or at another node.
+            InvalidRequest, ConfigError: a setting is invalid; nothing was changed.
+            NoProvider, Unavailable: the store does not answer in time, as while NATS is away. It stays in the configuration.
+        """
+        store = self.store(name)
+        settings = {
+            "kind": kind,
+            "engine": engine,
+            "max_bytes": max_bytes,
+            "max_age_s": max_age_s,
+            "ack_s": ack_s,
+            "attempts": attempts,
+            "replicas": replicas,
+            "capture": capture,
+            "forward": forward or None,
+        }
+        await store_operations.create(self, store, settings, node=node or self.node_id, timeout_s=timeout_s)
+        return store
 
     async def retry_dead_letters(
         self, name: str, sequences: Iterable[int] | None = None, *, node: str = "", timeout_s: float = STEP_S

@@ -1,27 +1,31 @@
-"""The operations of stores that take several requests: a retry of dead letters, and a backup into a file."""
+"""The operations of stores that take several requests: their creation, a retry of dead letters, and a backup into a file."""
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from majula.api.sdk.config_changes import read_and_change
 from majula.api.sdk.pool import Pool
-from majula.api.sdk.requests import ASK_S
-from majula.api.sdk.store import check_store_name
-from majula.errors import InvalidRequest, MajulaError
-from majula.operations import Operation
+from majula.api.sdk.requests import ASK_S, Requests
+from majula.api.sdk.store import Store, check_store_name
+from majula.errors import Conflict, InvalidRequest, MajulaError, PermissionDenied
+from majula.operations import ConfigChangeAnswer, Operation
+from majula.store import offers
 from majula.store import operations as stores
 from majula.store.operations import BackupAnswer, RefusedLetter, RetryAnswer
+from majula.store.settings import StoreSettings
 from majula.system import files
 
+CREATE_S = 30.0
 STEP_S = ASK_S + stores.WHOLE_STORE_S
 
 Ask = Callable[[Operation, msgspec.Struct], Awaitable[Any]]
@@ -42,6 +46,65 @@ class StoreBackup(msgspec.Struct, frozen=True):
     file: str
     bytes: int
     messages: int
+
+
+async def create(client: Requests, store: Store, settings: Mapping[str, object], *, node: str, timeout_s: float) -> None:
+    """See `Client.create_store`. node: its id, also if it is the client's own."""
+    wanted = _with_defaults(_entry(store.name, settings))
+    with suppress(PermissionDenied):
+        for offer in await client.services(function=stores.function_of(store.name, "append"), timeout_s=timeout_s):
+            if offers.conflict(wanted, node, [offer]):
+                raise Conflict(
+                    f"the node {offer.node} offers the store {store.name} already, and a second one would stop both: "
+                    f"use `client.store`, or give node={offer.node!r}"
+                )
+    await configure(client, store.name, settings, node=node, timeout_s=timeout_s)
+    # If the client may not peek, or the node is too old for that, the first request waits for the store instead.
+    with suppress(PermissionDenied, InvalidRequest):
+        await store.peek(limit=1, timeout_s=timeout_s)
+
+
+async def configure(
+    client: Requests, name: str, settings: Mapping[str, object], *, node: str, timeout_s: float, dry_run: bool = False
+) -> ConfigChangeAnswer:
+    """Add an entry to the `stores` of a node, unless it has an equal one. A setting that is None has its default.
+
+    Raises:
+        Conflict: the node has the store with other settings.
+    """
+    entry = _entry(name, settings)
+    wanted = _with_defaults(entry)
+
+    def change_of(document: dict[str, Any]) -> dict[str, Any]:
+        entries = {other["name"]: other for other in document.get("stores") or ()}
+        if name in entries:
+            _check_same(_with_defaults(entries[name]), wanted)
+            return {}
+        # A mapping leaves the other entries as they are written. The node recognizes a new one by its `kind`.
+        return {"stores": {name: entry | {"kind": wanted.kind}} if entries else [entry]}
+
+    return await read_and_change(client, change_of, node=node, timeout_s=timeout_s, dry_run=dry_run)
+
+
+def _entry(name: str, settings: Mapping[str, object]) -> dict[str, object]:
+    return {"name": name} | {key: value for key, value in settings.items() if value not in (None, ())}
+
+
+def _with_defaults(entry: Mapping[str, object]) -> StoreSettings:
+    try:
+        return msgspec.convert(entry, StoreSettings)
+    except msgspec.ValidationError as error:
+        raise InvalidRequest(f"a setting of the store {entry['name']} is invalid: {error}") from None
+
+
+def _check_same(present: StoreSettings, wanted: StoreSettings) -> None:
+    values = asdict(present)
+    differences = [f"{key} is {values[key]!r}, not {value!r}" for key, value in asdict(wanted).items() if value != values[key]]
+    if differences:
+        raise Conflict(
+            f"the store {present.name!r} exists with other settings ({'; '.join(differences)}); "
+            "`majula config apply` changes them"
+        )
 
 
 async def retry(ask: Ask, name: str, sequences: Iterable[int] | None) -> Retried:

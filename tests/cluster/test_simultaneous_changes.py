@@ -52,7 +52,7 @@ async def section(node, name):
 async def test_both_new_stores_exist(node, overtaken):
     code, said = await overtaken("store create jobs --timeout 60", [{"stores": [{"name": "mail"}]}])
     assert code == OK, said
-    assert await section(node, "stores") == [{"name": "mail"}, {"name": "jobs"}]
+    assert await section(node, "stores") == [{"name": "mail"}, {"name": "jobs", "kind": "queue"}]
 
 
 async def test_first_of_two_stores_with_one_name_stays(node, overtaken):
@@ -70,6 +70,6 @@ async def test_proxy_keeps_the_address_that_was_set_meanwhile(node, overtaken):
 
 
 async def test_command_that_is_always_overtaken_ends_at_its_timeout(overtaken, monkeypatch):
-    monkeypatch.setattr("majula.api.cli.config.monotonic", count(0, 25).__next__)
+    monkeypatch.setattr("majula.api.sdk.config_changes.monotonic", count(0, 25).__next__)
     code, said = await overtaken("store create late --timeout 60", [{"drain_s": seconds} for seconds in (11, 12, 13)])
     assert code == CONFLICT and "is at revision" in said
