@@ -50,10 +50,10 @@ from majula.supervision.events import (
     DrainChild,
     DrainRequested,
     Event,
-    GiveUp,
     Kill,
     PingChild,
     RolesReceived,
+    SendEscalation,
     SendReport,
     SendRoles,
     SendSettings,
@@ -232,7 +232,7 @@ class SupervisorActor(MajulaActor):
                     case SendReport(report=report):
                         if self._watcher:
                             self.send(self._watcher, report)
-                    case GiveUp(escalate=escalate):
+                    case SendEscalation(escalate=escalate):
                         self.send(self._parent, escalate)
                     case AllDrained():
                         self._drained.set()

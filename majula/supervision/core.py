@@ -46,10 +46,10 @@ from majula.supervision.events import (
     DrainRequested,
     Effect,
     Event,
-    GiveUp,
     Kill,
     PingChild,
     RolesReceived,
+    SendEscalation,
     SendReport,
     SendRoles,
     SendSettings,
@@ -461,7 +461,7 @@ class SupervisorCore:
             if not child.is_alive:
                 child.timer_at = inf
         self._effects.append(SendReport(Report(self._role, "child.escalated", escalate.offender, 0, 0, reason=escalate.reason)))
-        self._effects.append(GiveUp(escalate))
+        self._effects.append(SendEscalation(escalate))
 
     def _take_down(self, children: list[Child]) -> None:
         self._taking_down += [c for c in children if c.state in ("starting", "running") and c not in self._taking_down]

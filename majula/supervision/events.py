@@ -177,7 +177,7 @@ class SendReport(Struct, frozen=True):
     report: Report
 
 
-class GiveUp(Struct, frozen=True):
+class SendEscalation(Struct, frozen=True):
     """Effect: report to the parent (for the root, to the watcher) that a vital child has spent its budget."""
 
     escalate: Escalate
@@ -201,7 +201,7 @@ Effect = (
     | SendRoles
     | SendSubtree
     | SendReport
-    | GiveUp
+    | SendEscalation
     | AllDrained
     | AllStopped
 )

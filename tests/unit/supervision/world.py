@@ -19,9 +19,9 @@ from majula.supervision.events import (
     Create,
     DrainChild,
     Event,
-    GiveUp,
     Kill,
     PingChild,
+    SendEscalation,
     SendReport,
     SendRoles,
     SendSubtree,
@@ -147,7 +147,7 @@ class World:
                 self.roles = roles
             case SendSubtree(part=part):
                 self.subtrees.append(part)
-            case GiveUp(escalate=escalate):
+            case SendEscalation(escalate=escalate):
                 self.escalations.append(escalate)
             case AllDrained():
                 self.is_drained = True
