@@ -387,6 +387,12 @@ UNREAD_DELETED: Final = _declare(
     "A store has deleted messages for their size or age before they were consumed. It ends ten minutes after the last loss.",
     "Start the consumer or forget it, or raise `max_bytes` or `max_age_s`.",
 )
+DEAD_LETTERS: Final = _declare(
+    "dead_letters",
+    "warning",
+    "Jobs have failed for good, and wait in the store `NAME-dead`.",
+    "Mend the cause of their errors, then retry them. Or purge or consume them.",
+)
 DEAD_LETTERS_WAITING: Final = _declare(
     "dead_letters_waiting",
     "problem",

@@ -27,7 +27,7 @@ groups:
           description: Run `majula status` on the machine. It names the cause.
 
       - alert: MajulaWarningLasts
-        expr: majula_finding{level="warning"}
+        expr: majula_finding{level="warning", code!="dead_letters"}
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -110,3 +110,24 @@ groups:
         annotations:
           summary: "{{ $labels.role }} of {{ $labels.instance }} has deleted messages that were not consumed"
           description: Run `majula store list` for the backlog. Start or add consumers, or raise the store's limits of size and age.
+
+      # The five minutes are for a program that consumes the letters.
+      - alert: MajulaDeadLetters
+        expr: majula_finding{code="dead_letters"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.role }} of {{ $labels.instance }} has jobs that have failed for good"
+          description: >-
+            `majula store peek NAME-dead` shows their errors. Mend the cause and run `majula store retry NAME`, or delete them by
+            `majula store purge NAME-dead`.
+
+      # A delayed message ages from when it is due. A job also ages while it runs or waits for a retry, so raise the 900 seconds
+      # if yours may take longer.
+      - alert: MajulaBacklogOld
+        expr: majula_store_oldest_seconds{role!~".*-dead"} > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.role }} of {{ $labels.instance }} has a message that is not done after {{ $value | humanizeDuration }}"
+          description: Run `majula store list` for the consumer. Start or add its workers, or forget a consumer that will not return.

@@ -264,6 +264,7 @@ class StoreActor(MajulaActor):
     def findings(self) -> Iterator[Finding]:
         yield from self._faults()
         yield from self._functions.health.limits(self.loop.time())
+        yield from self._functions.health.dead_letters()
 
     def _faults(self) -> Iterator[Finding]:
         """Where the store does not work as configured."""

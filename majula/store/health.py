@@ -12,7 +12,7 @@ from majula.findings import Finding
 from majula.rates import FailureStreak
 from majula.store.engine import Contents
 from majula.store.file import Damaged
-from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine
+from majula.store.operations import DEAD, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine
 from majula.store.settings import StoreSettings
 
 LOSS_SHOWN_S = 600.0
@@ -109,6 +109,19 @@ class StoreHealth:
         if self.last_loss_at + LOSS_SHOWN_S > now:
             count = f"{self._contents.unread_deleted:,} so far"
             yield findings.UNREAD_DELETED(f"unread messages were deleted for {self._why_deleted()} ({count})")
+
+    def dead_letters(self) -> Iterator[Finding]:
+        """Those that wait in this store, if it is a store of dead letters."""
+        name = self._settings.name
+        count = self._contents.messages
+        if self._settings.kind == "log":  # it also keeps those that are consumed
+            count = max((consumer.backlog for consumer in self._contents.consumers), default=count)
+        if count and name.endswith(DEAD):
+            argument = f"-- {name}" if name.startswith("-") else name
+            yield findings.DEAD_LETTERS(
+                f"{count:,} dead letter{'' if count == 1 else 's'}: see `majula store peek {argument}`, "
+                f"then run `majula store retry {argument.removesuffix(DEAD)}` or `majula store purge {argument}`"
+            )
 
     def _is_stalled(self, consumer: str) -> bool:
         if consumer not in self._at_limit:

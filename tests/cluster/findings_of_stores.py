@@ -63,6 +63,7 @@ async def consumers_do_not_keep_up(stage):
 @scene(
     Expected(findings.DEAD_LETTERS_WAITING, "store:jobs", "jobs-dead does not take them"),
     Expected(findings.QUEUE_FULL, "store:jobs-dead", "the queue jobs-dead is full"),
+    Expected(findings.DEAD_LETTERS, "store:jobs-dead", "1 dead letter"),
     Expected(findings.CAPTURE_LOSING, "store:meters", "captured messages were lost: the queue meters is full"),
     Expected(findings.QUEUE_FULL, "store:meters", "the queue meters is full"),
 )

@@ -150,3 +150,23 @@ def test_loss_is_a_finding_for_ten_minutes():
     health.measured(Contents(unread_deleted=1_200, unread_deleted_ago_s=100), 1_000)
     assert texts(health, 1_499) == ["unread messages were deleted for `max_bytes` (1,200 so far)"]
     assert texts(health, 1_500) == []
+
+
+def letters_of(name, contents, kind="queue"):
+    health = StoreHealth(StoreSettings(name=name, kind=kind))
+    health.measured(contents, 0)
+    return [finding.text for finding in health.dead_letters()]
+
+
+def test_dead_letters_are_named_with_their_number_and_the_next_commands():
+    commands = "see `majula store peek jobs-dead`, then run `majula store retry jobs` or `majula store purge jobs-dead`"
+    assert letters_of("jobs-dead", Contents(messages=1_200)) == [f"1,200 dead letters: {commands}"]
+    assert "`majula store retry -- -x`" in letters_of("-x-dead", Contents(messages=1))[0]
+    assert letters_of("jobs-dead", Contents()) == letters_of("jobs", Contents(messages=1)) == []
+
+
+@pytest.mark.parametrize(("backlogs", "counts"), [((), ["5 dead letters"]), ((0, 1), ["1 dead letter"]), ((0,), [])])
+def test_log_of_dead_letters_counts_those_that_are_not_consumed(backlogs, counts):
+    consumers = tuple(ConsumerLine(f"c{backlog}", backlog, 0) for backlog in backlogs)
+    found = letters_of("jobs-dead", Contents(messages=5, consumers=consumers), kind="log")
+    assert [text.partition(":")[0] for text in found] == counts

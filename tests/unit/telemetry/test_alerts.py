@@ -32,6 +32,8 @@ PROBLEM = 'majula_finding{role="runner",code="share_gone",level="problem"}'
 WARNING = 'majula_finding{role="config",code="restart_needed",level="warning"}'
 RESTARTS = 'majula_role_restarts_total{role="router"}'
 DELETED = 'majula_store_unread_deleted_total{role="store:jobs"}'
+OLDEST = 'majula_store_oldest_seconds{role="store:jobs"}'
+LETTERS = 'majula_finding{role="store:jobs-dead",code="dead_letters",level="warning"}'
 
 HEALTHY = {
     "up": ONE,
@@ -39,6 +41,7 @@ HEALTHY = {
     "majula_node_up_seconds": "1000+60x40",
     RESTARTS: ZERO,
     DELETED: ZERO,
+    OLDEST: ZERO,
     of_gateway("calls_total"): "0+100x40",
     failed("no_provider"): ZERO,
     failed("cancelled"): ZERO,
@@ -105,6 +108,18 @@ FAULTS = [
             "MajulaUnreadMessagesDeleted", {"role": "store:jobs"}, "store:jobs of n1 has deleted messages that were not consumed"
         ),
     ),
+    (
+        {LETTERS: ONE, 'majula_store_oldest_seconds{role="store:jobs-dead"}': "0+60x40"},
+        Alert(
+            "MajulaDeadLetters",
+            {"role": "store:jobs-dead", "code": "dead_letters", "level": "warning"},
+            "store:jobs-dead of n1 has jobs that have failed for good",
+        ),
+    ),
+    (
+        {OLDEST: "0+60x40"},
+        Alert("MajulaBacklogOld", {"role": "store:jobs"}, "store:jobs of n1 has a message that is not done after 40m 0s"),
+    ),
 ]
 
 HARMLESS = {
@@ -119,6 +134,9 @@ HARMLESS = {
     "a provider restarts": {failed("no_provider"): "0x10 50 100x28"},
     "few calls fail": {failed("cancelled"): "0+2x40"},
     "the only call fails": {of_gateway("calls_total"): "0x10 1x29", failed("cancelled"): "0x10 1x29"},
+    "a program consumes dead letters": {LETTERS: "1x2 stale"},
+    "workers are away for a quarter of an hour": {OLDEST: "0+60x17 0x22"},
+    "messages are not due": {f'majula_store_{name}{{role="store:jobs"}}': ONE for name in ("backlog", "delayed")},
     "a node leaves": {of_gateway("mesh_dropped_messages_total"): "0x10 90x29"},
 }
 
