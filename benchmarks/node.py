@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import http.client
-import socket
 import subprocess
 import sys
 import time
@@ -13,6 +12,7 @@ from pathlib import Path
 
 import majula
 from benchmarks.scope import ROOT, Scope, wait_until
+from majula.testing.processes import free_ports
 
 _CONFIG = """\
 node_id: {name}
@@ -131,8 +131,5 @@ def is_ready(port: int) -> bool:
 
 
 def free_port() -> int:
-    """A TCP port on 127.0.0.1 that nobody uses now."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+    """A TCP port on 127.0.0.1 that nobody uses now. Other benchmarks and tests leave it free while its node restarts."""
+    return free_ports(1)[0]
