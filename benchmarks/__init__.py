@@ -26,6 +26,7 @@ Read in this order:
 - `raft`        a Raft group beside etcd and PySyncObj, with `raft_clients`; `raftfailover` kills its leader, `raftload` loads it.
 - `election`    how soon the next program is on duty, beside a lease of etcd; it kills `election_holder`.
 - `store`       a store on SQLite beside one nats-server that syncs, and fetches from a small and a large backlog.
+- `jobs`        a part of `store`: a deploy, a restart and a crash, while each `jobs_worker` writes to a `jobs_ledger`.
 - `jetstream`   a store on JetStream beside plain nats-py, and the pause after its leader's death.
 - `signaling`   a thousand simulated nodes on one signaling server.
 - `nats`        the bridge between two sites beside plain nats-py, and a node that calls 2,000 sites.

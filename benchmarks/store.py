@@ -3,7 +3,7 @@
 Each round appends messages of 128 bytes with ids, 64 at a time. The cost is the CPU time of this process and the node or server.
 The server syncs each message, as the store does; that needs nats-server 2.10 or newer in PATH. Then a queue is filled to 100,000
 and to 1,000,000 messages. At both sizes a consumer fetches and settles 100 at a time. Last, single messages are appended and
-fetched in turns at an empty queue, and at one with 1,000,000 delayed messages.
+fetched in turns at an empty queue, and at one with 1,000,000 delayed messages. The scenario of `benchmarks.jobs` follows.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ from shutil import which
 import msgspec
 
 import majula
-from benchmarks import machine, node, report, targets
+from benchmarks import jobs, machine, node, report, targets
 from benchmarks.jetstream import MAJULA, PLAIN, append_all
+from benchmarks.jobs_ledger import Figures
 from benchmarks.scope import Scope
 from benchmarks.turn import Part, Slices, TurnOrder
 
@@ -58,17 +59,30 @@ class StoreRun(msgspec.Struct, kw_only=True):
     backlogs: list[Backlog] = []
     beside_delayed_ms: dict[str, list[float]] = {}
     """Medians without delayed messages and with them, by request."""
+    events: dict[str, dict[str, Figures]] = {}
+    """Of `benchmarks.jobs`, by variant and event."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=3, help="default 3")
     parser.add_argument("--messages", type=int, default=3_200, help="of a round (default 3,200)")
+    parser.add_argument("--only", choices=("costs", "jobs"), help="one of the two parts (default: both)")
 
 
 def run(arguments: argparse.Namespace) -> None:
+    record = StoreRun(machine=machine.describe(), began=report.now(), syncs=_server_can_sync())
+    if arguments.only != "jobs":
+        _measure_costs(record, arguments)
+    if arguments.only != "costs":
+        record.events = jobs.measure_all(arguments.pin)
+    path = arguments.out or report.RESULTS / f"store-{record.began}.json"
+    report.write(record, path)
+    print(f"{render(record)}\nRecord: {path}")
+
+
+def _measure_costs(record: StoreRun, arguments: argparse.Namespace) -> None:
     from tests.nats_servers import NatsServers  # noqa: PLC0415 - it needs the extra `test`
 
-    record = StoreRun(machine=machine.describe(), began=report.now(), syncs=_server_can_sync())
     with Scope(pinned_cores=arguments.pin) as scope:
         more = {"jetstream": {"store_dir": str(scope.directory / "streams"), "sync_interval": "always"}} if record.syncs else {}
         started = node.start(scope, more="stores: [{name: bench, kind: log}, {name: backlog}, {name: plain}, {name: delayed}]\n")
@@ -77,9 +91,6 @@ def run(arguments: argparse.Namespace) -> None:
             majula.run(_compare(record, started.unix, servers.urls, [*pids, servers[0].pid], arguments))
         record.backlogs = majula.run(_fetch_from_backlogs(started.unix, pids, _BACKLOGS))
         majula.run(_work_beside_delayed(record, started.unix))
-    path = arguments.out or report.RESULTS / f"store-{record.began}.json"
-    report.write(record, path)
-    print(f"{render(record)}\nRecord: {path}")
 
 
 def take_turn(order: TurnOrder) -> Slices:
@@ -94,7 +105,14 @@ def take_turn(order: TurnOrder) -> Slices:
 
 
 def render(record: StoreRun) -> str:
-    """Medians, and their targets."""
+    """The parts that were measured, and their targets."""
+    parts = [_render_costs(record)] if record.cpu_us else []
+    if record.events:
+        parts.append(jobs.render(record.events))
+    return "\n".join(parts)
+
+
+def _render_costs(record: StoreRun) -> str:
     us = {system: statistics.median(found) for system, found in record.cpu_us.items()}
     plain = f"{PLAIN}, {'synced' if record.syncs else 'NOT synced'}"
     costs = [[plain, f"{us[PLAIN]:.0f}"], [MAJULA, f"{us[MAJULA]:.0f}"]]
