@@ -6,7 +6,6 @@ import asyncio
 import json
 import math
 import time
-from collections.abc import AsyncIterator
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -19,8 +18,8 @@ from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import can_ask, payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
-from majula.api.cli.traffic import HEADER, RAW, only
-from majula.api.cli.values import Duration, Size, naming_line, read_lines, read_pairs, read_value
+from majula.api.cli.traffic import HEADER, RAW, SKIP_BLANK
+from majula.api.cli.values import Duration, Size, naming_line, read_messages, read_pairs
 from majula.config import operations as config
 from majula.errors import DeadlineExceeded, InvalidRequest, MajulaError, NotFound
 from majula.operations import rfc3339
@@ -126,9 +125,10 @@ def _figures(line: stores.StoreLine) -> tuple[object, ...]:
 @click.argument("name", type=_name)
 @click.argument("topic")
 @click.argument("message", required=False)
-@click.option("--lines", is_flag=True, help="Append each line of standard input as a message.")
+@click.option("--lines", is_flag=True, help="Append each line of standard input as a message, also a blank one.")
+@SKIP_BLANK
 @click.option(
-    "--id", default="", metavar="ID", help="The same id is stored once within two minutes. With --lines: ID.1, ID.2 and so on."
+    "--id", default="", metavar="ID", help="The same id is stored once within two minutes. With --lines: ID.N for line N."
 )
 @click.option(
     "--delay",
@@ -147,6 +147,7 @@ def append(
     topic: str,
     message: str | None,
     lines: bool,
+    skip_blank: bool,
     id: str,
     delay_s: float,
     raw: bool,
@@ -156,19 +157,15 @@ def append(
 
     Valid JSON is stored as JSON, anything else as text. - reads standard input.
     """
-    if lines == (message is not None):
-        raise InvalidRequest("give a MESSAGE or --lines" if message is None else "give either a MESSAGE or --lines, not both")
-    payloads = read_lines(raw=raw) if message is None else only(read_value(message, raw=raw))
+    payloads = read_messages(message, lines=lines, raw=raw, skip_blank=skip_blank)
     pairs = read_pairs(headers)
 
-    async def run(payloads: AsyncIterator[object]) -> None:
+    async def run() -> None:
         async with connect(options) as client:
             target = client.store(name)
-            number = 0
-            async for payload in payloads:
-                number += 1
+            async for number, payload in payloads:
                 own_id = f"{id}.{number}" if id and lines else id
-                with naming_line(number if lines else 0):
+                with naming_line(number):
                     sequence = await target.append(
                         topic, payload, id=own_id, headers=pairs, delay_s=delay_s, timeout_s=_patience_s(options)
                     )
@@ -178,7 +175,7 @@ def append(
                     click.echo(sequence)
 
     with unfinished(lines):
-        asyncio.run(run(payloads))
+        asyncio.run(run())
 
 
 def _patience_s(options: NodeOptions) -> float:

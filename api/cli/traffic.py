@@ -17,7 +17,7 @@ from majula.api.cli.help_page import Command
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable
 from majula.api.cli.requests import Ending, NodeOptions, complete_node, connect, node_options
-from majula.api.cli.values import Duration, naming_line, read_arguments, read_lines, read_pairs, read_value
+from majula.api.cli.values import Duration, Messages, naming_line, read_arguments, read_messages, read_pairs, read_value
 from majula.api.streams import LONGEST_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NoRoute, Overloaded, PermissionDenied
 from majula.system.terminal import command_line, is_terminal
@@ -26,6 +26,11 @@ HEADER = click.option(
     "--header", "-H", "headers", multiple=True, metavar="NAME=VALUE", help="Header for the application. May be repeated."
 )
 RAW = click.option("--raw", is_flag=True, help="Send the bytes as they are, without looking for JSON.")
+SKIP_BLANK = click.option(
+    "--skip-blank",
+    is_flag=True,
+    help="With --lines: skip lines that are empty or only white space. The others keep their numbers.",
+)
 _CLIENT_ID = click.option(
     "--client-id", default="", metavar="ID", help="Client id to connect with. Default: made by the gateway."
 )
@@ -34,41 +39,40 @@ _CLIENT_ID = click.option(
 @click.command(cls=Command)
 @click.argument("topic")
 @click.argument("message", required=False)
-@click.option("--lines", is_flag=True, help="Publish each line of standard input as a message.")
+@click.option(
+    "--lines",
+    is_flag=True,
+    help="Publish each line of standard input as a message, also a blank one. "
+    "With --retain, an empty line deletes the retained value.",
+)
+@SKIP_BLANK
 @click.option("--retain", is_flag=True, help="Keep the message as the topic's last value. An empty message removes that value.")
 @RAW
 @HEADER
 @node_options
 def pub(
-    options: NodeOptions, *, topic: str, message: str | None, lines: bool, retain: bool, raw: bool, headers: tuple[str, ...]
+    options: NodeOptions,
+    *,
+    topic: str,
+    message: str | None,
+    lines: bool,
+    skip_blank: bool,
+    retain: bool,
+    raw: bool,
+    headers: tuple[str, ...],
 ) -> None:
     """Publish MESSAGE to TOPIC. Valid JSON is sent as JSON, anything else as text. - reads standard input."""
-    if lines == (message is not None):
-        raise InvalidRequest("give a MESSAGE or --lines" if message is None else "give either a MESSAGE or --lines, not both")
-    messages = read_lines(raw=raw) if message is None else only(read_value(message, raw=raw))
-    asyncio.run(_publish(options, topic, messages, are_lines=lines, retain=retain, headers=read_pairs(headers)))
+    messages = read_messages(message, lines=lines, raw=raw, skip_blank=skip_blank, retain=retain)
+    asyncio.run(_publish(options, topic, messages, retain=retain, headers=read_pairs(headers)))
 
 
-async def only(message: object) -> AsyncIterator[object]:
-    """One message in the form of `read_lines`."""
-    yield message
-
-
-async def _publish(
-    options: NodeOptions,
-    topic: str,
-    messages: AsyncIterator[object],
-    *,
-    are_lines: bool,
-    retain: bool,
-    headers: dict[str, str] | None,
-) -> None:
+async def _publish(options: NodeOptions, topic: str, messages: Messages, *, retain: bool, headers: dict[str, str] | None) -> None:
     sent = 0
     async with connect(options) as client:
-        async for message in messages:
+        async for number, message in messages:
             payload = b"" if message == "" and retain else message
             # Only the first waits for an acknowledgement: it reports a missing scope or an invalid topic, which concern all.
-            with naming_line(sent + 1 if are_lines else 0):
+            with naming_line(number):
                 await client.publish(topic, payload, retain=retain, ack=sent == 0, headers=headers)
             sent += 1
         await client.flush()

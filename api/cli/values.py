@@ -8,7 +8,7 @@ import math
 import re
 import select
 import sys
-from codecs import BOM_UTF16_LE
+from codecs import BOM_UTF8, BOM_UTF16_LE
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -25,6 +25,9 @@ _LINE_BYTES = 4_096
 # `[::1]:9000` is an address, not a list.
 _YAML = re.compile(r"(?!\[[^\[\]]*\]:[0-9]+$)\s*[\[{]|'.*'$|(?:True|TRUE|False|FALSE)$")
 _INTEGERS = range(-(1 << 63), 1 << 64)  # of MessagePack
+
+Messages = AsyncIterator[tuple[int, object]]
+"""Each message after the number of its line of standard input; 0: it is no line."""
 
 _unread = bytearray()
 """What `read_input` returns before the next bytes of standard input."""
@@ -72,14 +75,46 @@ def _float(text: str) -> float:
 _decode_json = json.JSONDecoder(parse_int=_integer, parse_float=_float, parse_constant=_float).decode
 
 
-async def read_lines(*, raw: bool) -> AsyncIterator[object]:
-    """Each line of standard input as a message."""
+def read_messages(message: str | None, *, lines: bool, raw: bool, skip_blank: bool, retain: bool = False) -> Messages:
+    """What a command with MESSAGE and `--lines` sends."""
+    if lines == (message is not None):
+        raise InvalidRequest("give a MESSAGE or --lines" if message is None else "give either a MESSAGE or --lines, not both")
+    if message is None:
+        return read_lines(raw=raw, skip_blank=skip_blank, retain=retain)
+    if skip_blank:
+        raise InvalidRequest("--skip-blank needs --lines")
+    return _only(read_value(message, raw=raw))
+
+
+async def _only(message: object) -> Messages:
+    yield 0, message
+
+
+async def read_lines(*, raw: bool, skip_blank: bool = False, retain: bool = False) -> Messages:
+    """Each line of standard input as a message.
+
+    Args:
+        skip_blank: leave out the lines that have only white space. Otherwise each effect of such a line gets one warning.
+        retain: an empty message will delete the retained value.
+    """
+    warned: set[str] = set()
     number = 0
     async for line in _lines():
         number += 1
         with naming_line(number):
+            if number == 1 and is_utf16(line) and (skip_blank or not raw):
+                raise InvalidRequest("standard input is UTF-16, which --lines cannot split; convert it to UTF-8")
             message = _value_of(line, raw=raw)
-        yield message
+        if not line.removeprefix(BOM_UTF8).strip():
+            if skip_blank:
+                continue
+            effect = "deletes the retained value" if retain and not message else "becomes a message"
+            if effect not in warned:
+                warned.add(effect)
+                click.echo(
+                    f"warning: line {number} is blank and {effect}, as will others like it; --skip-blank skips them", err=True
+                )
+        yield number, message
 
 
 @contextmanager

@@ -175,3 +175,32 @@ def test_error_names_its_line_of_standard_input(shell: Terminal, command: tuple[
         client.change_config({"stores": [{"name": "lines", "attempts": 0, "max_age_s": "7d"}]})
     code, _, error = shell.run(*command, "--lines", given=f"1\nNaN\n{'x' * (2 << 20)}\n4\n")
     assert code == 1 and error.startswith("Error: line 3: ") and "[too_large]" in error
+    _, _, error = shell.run(*command, "--lines", "--skip-blank", given=f"\n\n{'x' * (2 << 20)}\n")
+    assert error.startswith("Error: line 3: ")
+
+
+@pytest.mark.parametrize("command", [("pub", "lines"), ("store", "append", "lines", "job")])
+def test_skip_blank_needs_lines(shell: Terminal, command: tuple[str, ...]) -> None:
+    code, _, error = shell.run(*command, "", "--skip-blank")
+    assert code == 2 and "--skip-blank needs --lines" in error
+
+
+def test_blank_line_becomes_a_job_unless_it_is_skipped_and_the_others_have_the_same_ids(shell: Terminal) -> None:
+    command = ("store", "append", "blanks", "job", "--lines", "--id", "file")
+    with majula.sync.connect(shell.address) as client:
+        store = client.create_store("blanks", attempts=0)
+        assert shell.run(*command, "--skip-blank", given="a\n\nb\n") == (0, "1\n2\n", "")
+        code, output, error = shell.run(*command, given="a\n\nb\n")
+        assert (code, output) == (0, "1\n3\n2\n")
+        assert "line 2 is blank" in error and "--skip-blank" in error
+        assert [(job.id, job.payload) for job in store.peek()] == [("file.1", "a"), ("file.3", "b"), ("file.2", "")]
+
+
+def test_empty_line_deletes_the_retained_value_unless_it_is_skipped(shell: Terminal) -> None:
+    options = ("--lines", "--retain", "--json")
+    code, output, error = shell.run("pub", "blank.deleted", *options, given="1\n\n")
+    assert (code, json.loads(output)["published"]) == (0, 2)
+    assert "line 2 is blank and deletes the retained value" in error
+    code, output, error = shell.run("pub", "blank.kept", *options, "--skip-blank", given="1\n\n")
+    assert (code, json.loads(output)["published"], error) == (0, 1, "")
+    assert shell.run("sub", "blank.*", "--retained", "--count", "1")[1] == "blank.kept  1\n"

@@ -77,16 +77,17 @@ def test_standard_input_that_is_no_text_asks_for_raw(monkeypatch: pytest.MonkeyP
         ("21 \N{DEGREE SIGN}C\r\n".encode(), False, ["21 \N{DEGREE SIGN}C"]),
         (b'\xef\xbb\xbf{"a": 2}\n', False, [{"a": 2}]),
         (b"\xff\nnull\n-\n", True, [b"\xff", b"null", b"-"]),
+        (b"\xff\xfe\n", True, [b"\xff\xfe"]),
         (b"", False, []),
         (b"[" + b"1," * 100_000 + b"2]\n3", False, [[1] * 100_000 + [2], 3]),
     ],
-    ids=["null", "empty line, dash, no end", "Windows", "byte order mark", "raw", "nothing", "long line"],
+    ids=["null", "empty line, dash, no end", "Windows", "byte order mark", "raw", "raw like UTF-16", "nothing", "long line"],
 )
 async def test_every_line_of_standard_input_is_a_message(
     monkeypatch: pytest.MonkeyPatch, given: bytes, raw: bool, messages: list[object]
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(given)))
-    assert [message async for message in read_lines(raw=raw)] == messages
+    assert [line async for line in read_lines(raw=raw)] == list(enumerate(messages, 1))
 
 
 async def test_lines_are_read_from_a_pipe_that_another_program_made_non_blocking(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,7 +98,39 @@ async def test_lines_are_read_from_a_pipe_that_another_program_made_non_blocking
         first = asyncio.ensure_future(anext(lines))
         await asyncio.sleep(0)  # it waits for the pipe, or will
         sink.write("1\n")
-        assert await first == 1
+        assert await first == (1, 1)
+
+
+@pytest.mark.parametrize(("raw", "kept"), [(False, [(2, 0), (5, ""), (6, " a")]), (True, [(2, b"0"), (5, b'""'), (6, b" a")])])
+async def test_blank_lines_are_skipped_silently_and_the_others_keep_their_numbers(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], raw: bool, kept: list[object]
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b'\xef\xbb\xbf\r\n0\r\n\n \t\r\n""\n a\n\r')))
+    assert [line async for line in read_lines(raw=raw, skip_blank=True)] == kept
+    assert capsys.readouterr() == ("", "")
+
+
+@pytest.mark.parametrize("raw", [False, True])
+@pytest.mark.parametrize("retain", [False, True])
+async def test_each_effect_of_blank_lines_gets_one_warning(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], raw: bool, retain: bool
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"0\n \n\r\n" * 100)))
+    assert len([line async for line in read_lines(raw=raw, retain=retain)]) == 300
+    expected = ["warning: line 2 is blank and becomes a message"]
+    if retain:
+        expected.append("warning: line 3 is blank and deletes the retained value")
+    assert [line.partition(",")[0] for line in capsys.readouterr().err.splitlines()] == expected
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize(("raw", "skip_blank"), [(False, False), (False, True), (True, True)])
+async def test_lines_in_utf_16_are_refused_before_the_first_is_sent(
+    monkeypatch: pytest.MonkeyPatch, encoding: str, raw: bool, skip_blank: bool
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO("\ufeff\r\na\r\n".encode(encoding))))
+    with pytest.raises(InvalidRequest, match=r"^line 1: .*convert it to UTF-8"):
+        await anext(read_lines(raw=raw, skip_blank=skip_blank))
 
 
 @pytest.mark.parametrize(
