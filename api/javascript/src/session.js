@@ -25,6 +25,8 @@ const AGENT = "majula-js/0.3.0";
 const CONNECT_MS = 5000;
 const ATTEMPT_MS = 10_000; // for the token, the handshake and WELCOME. A healthy gateway answers in milliseconds
 const RETRY_FIRST_MS = 50;
+const EARLY_RETRIES = 100; // they outlast the reboot of a node, whose clients then return within a second
+const EARLY_RETRY_LIMIT_MS = 1000;
 const RETRY_LIMIT_MS = 5000;
 const STEADY_MS = 1000; // a connection that lasted so long resets the pauses; one that is closed at once does not
 const RENEWAL_MS = 10_000; // a function whose tokens are refused has so long to bring a valid one
@@ -423,7 +425,8 @@ export class Session {
       return;
     }
     if (performance.now() - this.#openedAt >= STEADY_MS) this.#failures = 0;
-    const pauseMs = Math.min(RETRY_LIMIT_MS, RETRY_FIRST_MS * 2 ** this.#failures);
+    const limitMs = this.#failures < EARLY_RETRIES ? EARLY_RETRY_LIMIT_MS : RETRY_LIMIT_MS;
+    const pauseMs = Math.min(limitMs, RETRY_FIRST_MS * 2 ** this.#failures);
     // Half of each pause is random, so that the clients of one gateway do not return together.
     const retryInMs = Math.round(pauseMs * (0.5 + Math.random() / 2) + this.#reconnectAfterMs * (1 + Math.random() / 2));
     this.#failures += 1;

@@ -12,15 +12,16 @@ function answerHttp(status, body) {
   fetch.mock.mockImplementation(async () => new Response(JSON.stringify(body), { status }));
 }
 
-test("the pauses between attempts grow to five seconds, and the client never gives up", async (t) => {
+test("the pauses between attempts grow to one second, after 100 attempts to five, and the client never gives up", async (t) => {
   const gateway = new FakeGateway(t);
   const client = await gateway.connect();
   gateway.isDown = true;
   gateway.socket.close();
   await gateway.pass(3_600_000, 5000);
   const pauses = gateway.states.filter(({ name }) => name === "disconnected").map(({ retryInMs }) => retryInMs);
-  assert.ok(pauses[0] <= 50 && pauses.slice(7).every((ms) => ms >= 2500 && ms <= 5000));
-  assert.ok(new Set(pauses.slice(7)).size > 100);
+  assert.ok(pauses[0] <= 50 && pauses.slice(5, 100).every((ms) => ms >= 500 && ms <= 1000));
+  assert.ok(pauses.slice(100).every((ms) => ms >= 2500 && ms <= 5000));
+  assert.ok(new Set(pauses.slice(100)).size > 100);
   gateway.isDown = false;
   await gateway.pass(5000);
   assert.equal(client.state.name, "connected");
