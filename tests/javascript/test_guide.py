@@ -1,7 +1,8 @@
-"""The guide to JavaScript, from its text: the program in Node.js, the page in Chromium."""
+"""The guide to JavaScript, from its text: the programs in Node.js, the page in Chromium."""
 
 from __future__ import annotations
 
+import asyncio
 import os
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -15,10 +16,11 @@ from tests.documents.blocks import replaced
 from tests.documents.terminal import Terminal
 from tests.documents.walking import document, environment_of, put_commands
 from tests.javascript.runtimes import PACKAGE, ROOT, new_node_js, old_node_js
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
-LAMP, INSTALL_AND_RUN, PAGE, SERVING = (block.text for block in document("docs/guides/javascript.md"))
+LAMP, INSTALL_AND_RUN, PAGE, SERVING, WORKER, RUN_WORKER = (block.text for block in document("docs/guides/javascript.md"))
 INSTALL, _, RUN_LAMP = INSTALL_AND_RUN.partition("$ MAJULA_TOKEN")
 RUN_LAMP = f"$ MAJULA_TOKEN{RUN_LAMP}"
 
@@ -33,12 +35,12 @@ async def guide(tmp_path_factory):
     async with Node(root / "n", node_id="node1", entry="auth: token", extra="processes: compact") as node:
         replace = {"18080": str(node.ports[0]), "8000": str(free_ports(1)[0])}
         replace = {f"{before}{old}": f"{before}{new}" for old, new in replace.items() for before in ":. "}
-        for name, text in {"lamp.mjs": LAMP, "site/index.html": PAGE, "package.json": "{}"}.items():
+        for name, text in {"lamp.mjs": LAMP, "worker.mjs": WORKER, "site/index.html": PAGE, "package.json": "{}"}.items():
             (folder / name).write_text(replaced(text, replace))
         environment = environment_of(put_commands(root / "bin"), MAJULA_ADDRESS=node.address())
         environment["PATH"] = os.pathsep.join([str(program.parent), environment["PATH"]])
         environment |= {"npm_config_offline": "true", "npm_config_cache": str(root / "cache")}
-        found = SimpleNamespace(folder=folder, replace=replace, environment=environment)
+        found = SimpleNamespace(node=node, folder=folder, replace=replace, environment=environment)
         await play(found, INSTALL)
         yield found
 
@@ -60,6 +62,26 @@ async def play(guide, text):
 
 async def test_the_program_prints_what_the_guide_shows(guide):
     await play(guide, RUN_LAMP)
+
+
+async def test_the_worker_runs_as_shown_and_finishes_its_job_after_sigterm(guide):
+    await play(guide, RUN_WORKER)
+    mail = (await guide.node.connect()).store("mail")
+    await mail.append("welcome", {"address": "bob"})
+    environment = guide.environment | {"MAJULA_TOKEN": (guide.folder / "worker.token").read_text()}
+    worker = await asyncio.create_subprocess_exec(
+        new_node_js(), "worker.mjs", cwd=guide.folder, env=environment, stdout=asyncio.subprocess.PIPE
+    )
+    try:
+        async with asyncio.timeout(PATIENCE_S):
+            assert await worker.stdout.readline() == b"sending to bob\n"
+            worker.terminate()
+            assert (await worker.stdout.read(), await worker.wait()) == (b"sent\n", 0)
+    finally:
+        if worker.returncode is None:
+            worker.kill()
+        await worker.wait()
+    assert await mail.peek() == []
 
 
 async def test_an_older_node_js_is_told_to_pass_in_the_package_ws_and_runs_with_it(guide):

@@ -123,9 +123,11 @@ async def test_module_of_the_gateways_exports_what_the_package_does(project):
 async def test_errors_have_the_classes_codes_and_bases_of_python(js):
     script = """
         const classes = Object.entries(majula).filter(([, one]) => one.prototype instanceof Error);
-        return Object.fromEntries(classes.map(([key, One]) => [key, [Object.getPrototypeOf(One).name, new One("").code ?? ""]]));
+        const codeOf = (One) => new One(One === RetryLater ? { delayMs: 0 } : "").code ?? "";
+        return Object.fromEntries(classes.map(([key, One]) => [key, [Object.getPrototypeOf(One).name, codeOf(One)]]));
     """
-    assert await js.run(script) == {
+    of_handlers = {"RetryLater": ["Error", ""], "GiveUp": ["Error", ""]}
+    assert await js.run(script) == of_handlers | {
         name: [one.__base__.__name__.replace("Exception", "Error"), getattr(one, "code", "")]
         for name, one in inspect.getmembers(errors, inspect.isclass)
         if issubclass(one, Exception)

@@ -106,6 +106,7 @@ async def test_payloads_travel_between_both_languages(js, jobs):
     assert seen["first"] == {
         **{"topic": "a.value", "payload": "bytes 1", "headers": {"k": "v"}, "sequence": first[0], "attempt": 1, "alone": False},
         **{"id": stored[0].id, "storedAt": pytest.approx(stored[0].stored_at * 1000, abs=1000)},
+        **{"failures": 0, "isLastAttempt": False},
     }
     assert [one.topic for one in await jobs.peek()] == ["a.later"]
 
@@ -226,7 +227,7 @@ async def test_a_drain_handles_a_job_that_is_on_its_way(js, jobs):
     assert (handled, await jobs.peek()) == (["underway"], [])
 
 
-async def test_a_lease_lasts_as_long_as_its_handler_and_a_stopped_job_comes_again_alone(js, py, brief, name):
+async def test_a_lease_lasts_as_long_as_its_handler_and_a_job_runs_alone_after_its_second_silence(js, py, brief, name):
     log = py.store(brief)
     start = await log.append("slow", 1)
     await js.connect()
@@ -241,9 +242,10 @@ async def test_a_lease_lasts_as_long_as_its_handler_and_a_stopped_job_comes_agai
         start=start,
     )
     assert await log.fetch(name, wait_s=0.8) == []
+    await js.run('stopping.abort("enough"); await worker.wait()')
+    for _ in range(2):
+        assert [one.alone for one in await log.fetch(name, wait_s=60)] == [False]
     seen = await js.run("""
-        stopping.abort("enough");
-        await worker.wait();
         const log = client.store("brief");
         const order = new Mailbox();
         await log.consume(name, async ({ topic, attempt, alone }) => {
@@ -255,7 +257,7 @@ async def test_a_lease_lasts_as_long_as_its_handler_and_a_stopped_job_comes_agai
         }, { concurrency: 2 });
         return [ofHandler.reason, ...await order.take(3)];
     """)
-    assert seen == ["enough", "slow 2 true", "returns", "next 1 false"]
+    assert seen == ["enough", "slow 4 true", "returns", "next 1 false"]
 
 
 async def test_closing_the_client_ends_its_workers_and_leaves_no_timer(js, jobs):

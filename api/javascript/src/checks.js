@@ -4,6 +4,7 @@ import { REQUEST_FIELDS } from "./fields.js";
 import { kindOf } from "./msgpack.js";
 
 export const MAX_TIMEOUT_MS = 3_600_000;
+export const DAY_MS = 86_400_000;
 const NAME_BYTES = 128;
 
 /** @typedef {[expected: string, isValid: (value: any) => boolean]} Check */
@@ -24,6 +25,15 @@ export const IS = {
 };
 
 export const WAIT_OPTIONS = { timeoutMs: IS.timeout, signal: IS.signal };
+
+/**
+ * @param {number} least
+ * @param {number} most
+ * @returns {Check}
+ */
+export function rangeOf(least, most) {
+  return [`a number from ${least} to ${most}`, (value) => typeof value === "number" && value >= least && value <= most];
+}
 
 /**
  * @template {object} T

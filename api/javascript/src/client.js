@@ -14,6 +14,7 @@ import { Requests } from "./requests.js";
 import { Session } from "./session.js";
 import { StandingRequests } from "./standing.js";
 import { Store } from "./store.js";
+import { createStore } from "./store_creation.js";
 import { Topics } from "./topics.js";
 import { Change, mayBeIgnored, within } from "./waiting.js";
 
@@ -106,6 +107,10 @@ class Client {
     return this.#session.closed;
   }
 
+  get #isClosing() {
+    return this.#session.isClosed || this.#consumers.isClosed;
+  }
+
   /** @type {api.Client["publish"]} */
   publish(topic, payload, options) {
     // Not async: a new promise would cost as much as the rest.
@@ -175,9 +180,16 @@ class Client {
     return this.#messages.iterate();
   }
 
-  /** @type {api.Client["store"]} */
+  /** @param {string} name */
   store(name) {
     return new Store(name, this.#session, this.#calls, this.#consumers);
+  }
+
+  /** @type {api.Client["createStore"]} */
+  async createStore(name, options) {
+    const store = this.store(name);
+    await createStore(this, store, options);
+    return store;
   }
 
   /** @type {api.Client["raft"]} */
@@ -216,7 +228,7 @@ class Client {
   /** @type {api.Client["drain"]} */
   async drain(options) {
     const { timeoutMs = DRAIN_MS, signal } = checkOptions(options, WAIT_OPTIONS);
-    if (this.#session.isClosed) return this.close();
+    if (this.#isClosing) return this.close();
     try {
       await within(mayBeIgnored(this.#finishWork()), { timeoutMs, signal }, "work was cut off, as it did not end in time");
     } finally {
@@ -224,8 +236,9 @@ class Client {
     }
   }
 
-  close() {
-    return this.#session.close();
+  async close() {
+    if (this.#consumers.running.size) await this.#consumers.close(); // they need the connection to hand their messages back
+    await this.#session.close();
   }
 
   [ASYNC_DISPOSE]() {
@@ -242,7 +255,7 @@ class Client {
     this.#watchesEnd.abort(); // handlers may have relied on them, and their requests would never end
     while (session.isBusy() || this.#requests.waitingCount) await this.#callEnded.next();
     await this.#messages.untilSettled();
-    if (session.isClosed) throw new ConnectionLost("the client was closed before its work was finished");
+    if (this.#isClosing) throw new ConnectionLost("the client was closed before its work was finished");
     if (this.#provider.cutOff > cutOffBefore) throw new ConnectionLost("the connection broke, and running calls were cut off");
     if (session.hasUnconfirmed) await this.flush({ timeoutMs: MAX_TIMEOUT_MS });
   }

@@ -1,29 +1,28 @@
-// The workers of stores. Each fetches only as many messages as it can begin, runs the program's handler, and settles them.
+// The workers of stores. Each fetches only as many messages as it can begin. `attempt` runs them, and `leases` settles them.
 //
-// A message whose last worker fell silent is a *suspect*, and runs alone. A crash ends all workers of a program, so it has a
+// A message whose workers fell silent twice is a *suspect*, and runs alone. A crash ends all workers of a program, so it has a
 // *turn* in which no worker of its client fetches or begins anything. The turn is limited, because the suspect may take hours or
 // wait for another job. It doubles with each attempt, until it is long enough to convict.
+import { Attempt, RetryLater } from "./attempt.js";
 import { WAIT_OPTIONS, checkOptions } from "./checks.js";
-import {
-  CallerError, Cancelled, Conflict, ConnectionLost, DeadlineExceeded, Draining, LimitReached, NoProvider, messageOf,
-} from "./errors.js";
+import { Cancelled, ConnectionLost, DeadlineExceeded, Draining } from "./errors.js";
+import { Leases, isFinalRefusal } from "./leases.js";
 import { Change, Wait, mayBeIgnored, onAbort, pause, within } from "./waiting.js";
 
 /** @import * as api from "../types/index.js" */
+/** @import { Outcome } from "./attempt.js" */
 /** @import { Session } from "./session.js" */
 
 const FETCH_WAIT_S = 10;
 const FETCH_MS = 25_000;
 const FETCH_MESSAGES = 256;
-const LAST_FETCH_MS = 1000; // a drain waits so long for its open fetch; the store may be away
+const LAST_FETCH_MS = 1000; // a drain or stop waits so long for its open fetch; the store may be away
 const AFTER_EMPTY_MS = 50; // a store may answer at once with nothing
 const AFTER_ERROR_MS = 1000;
-const SETTLE_MS = 15_000;
+const HANDLER_GRACE_MS = 1000; // a stop waits so long for the handlers whose signals it has aborted
+const LAST_VERDICTS_MS = 2000; // and then so long for the store
 const WORKER_DRAIN_MS = 30_000;
-const BACKOFF_DOUBLINGS = 8;
-const LONGEST_BACKOFF_S = 86_400;
 const LONGEST_TURN_MS = 2 ** 31 - 1; // a longer timer fires at once
-const DEAD_LETTER_CHARACTERS = 1000;
 
 /**
  * @typedef {object} Source
@@ -32,7 +31,7 @@ const DEAD_LETTER_CHARACTERS = 1000;
  * @property {(verb: string, request: object, options: api.WaitOptions) => Promise<any>} call
  */
 
-/** @typedef {{ message: api.StoredMessage, receipt: string, hasFailed: boolean }} Delivery */
+/** @typedef {{ message: api.StoredMessage, receipt: string }} Delivery */
 
 /** What the workers of one client share. */
 export class Consumers {
@@ -43,6 +42,7 @@ export class Consumers {
   /** @type {Set<Delivery>} The suspects whose turn has not ended. */
   turns = new Set();
   changed = new Change();
+  isClosed = false;
   #session;
   #isDraining = false;
 
@@ -59,6 +59,7 @@ export class Consumers {
    */
   async start(source, handler, options) {
     this.#session.checkNotClosed();
+    if (this.isClosed) throw new ConnectionLost("the client is closed");
     if (options.signal?.aborted) throw options.signal.reason;
     if (this.#isDraining) throw new Draining("the client is draining, and starts no worker");
     const consumer = new Consumer(this.#session, this, source, handler, options);
@@ -69,6 +70,11 @@ export class Consumers {
   async drain() {
     this.#isDraining = true;
     await Promise.all([...this.running].map((consumer) => consumer.finish()));
+  }
+
+  async close() {
+    this.isClosed = true;
+    await Promise.all([...this.running].map((consumer) => consumer.stop(new ConnectionLost("the client is closed"))));
   }
 
   /** @param {() => boolean} isTrue becomes so before `changed` is announced. */
@@ -88,17 +94,18 @@ class Consumer {
   #source;
   #handler;
   #options;
-  #ackMs = 0;
+  #leases;
   /** @type {Set<Delivery>} From the fetch until the store has the verdict. */
   #held = new Set();
   /** A handler that runs past its timeout is not held any more, but keeps its slot. */
   #freeSlots;
-  /** @type {{ deliveries: Delivery[], settled: Promise<void> } | undefined} For the next call that settles with `done`. */
-  #done;
+  /** @type {Set<Attempt>} Those without an outcome. */
+  #attempts = new Set();
   #isFetchOpen = false;
   #isDraining = false;
+  #isStopping = false;
   #fetching = new AbortController();
-  #stopping = new AbortController();
+  #living = new AbortController();
   /** @type {unknown} Why it has ended by itself. */
   #failure;
   /** @type {Wait<void>} */
@@ -118,6 +125,7 @@ class Consumer {
     this.#source = source;
     this.#handler = handler;
     this.#options = options;
+    this.#leases = new Leases(session, source, options.backoffMs);
     this.#freeSlots = options.concurrency ?? 1;
     this.#ended = this.#live();
   }
@@ -140,7 +148,7 @@ class Consumer {
 
   /** Drains without a limit. */
   finish() {
-    if (!this.#isFetchOpen) this.#endFetching();
+    if (!this.#isFetchOpen || !this.#session.isWelcomed) this.#endFetching();
     else if (!this.#isDraining) {
       // The store answers the open fetch now. To cancel it would strand the messages that are on their way.
       const { consumer, worker, call } = this.#source;
@@ -154,32 +162,67 @@ class Consumer {
 
   /** @param {unknown} [reason] for the signals of the handlers. */
   stop(reason = new Cancelled("the worker was stopped")) {
-    this.#stopping.abort(reason);
-    this.#endFetching(reason);
+    if (!this.#isStopping) mayBeIgnored(this.#stopInSteps(reason));
     return this.#ended;
+  }
+
+  /**
+   * The worker ends as soon as it holds no message, which aborts the remaining steps.
+   *
+   * @param {unknown} reason
+   */
+  async #stopInSteps(reason) {
+    const { signal } = this.#living;
+    this.#isStopping = true;
+    this.#begun.reject(reason);
+    this.#all.changed.announce();
+    void this.finish();
+    await pause(0, signal); // the last line of a handler may have caused this stop, and its promise has yet to resolve
+    for (const attempt of this.#attempts) attempt.cancel(reason);
+    await pause(HANDLER_GRACE_MS, signal);
+    for (const attempt of this.#attempts) attempt.abandon();
+    await pause(LAST_VERDICTS_MS, signal);
+    this.#leases.end();
+    const unsettled = `${this.#held.size} messages of ${this.#source.consumer}`;
+    this.#session.report(new DeadlineExceeded(`the worker stops before the store has settled ${unsettled}; they may come again`));
+  }
+
+  /**
+   * Stops at once, because nothing reaches the store any more.
+   *
+   * @param {unknown} reason
+   */
+  #cutOff(reason) {
+    void this.stop(reason);
+    this.#endFetching();
+    this.#leases.end();
+    for (const attempt of this.#attempts) {
+      attempt.cancel(reason);
+      attempt.abandon();
+    }
   }
 
   async #live() {
     const { signal, timeoutMs } = this.#options;
-    const renewing = new AbortController();
     const stopWatchingSignal = signal && onAbort(signal, () => this.stop(signal.reason));
     const stopWatchingSession = this.#session.on("closed", (error, isRefused) => {
       if (isRefused) this.#failure ??= new ConnectionLost(error.message, { cause: error.code });
-      this.stop(error);
+      this.#cutOff(error);
     });
     this.#all.running.add(this);
     try {
       const first = await this.#fetch(0, timeoutMs);
       this.#begun.resolve();
-      this.#take(first, mayBeIgnored(pause(0, this.#stopping.signal))); // a handler may use what `consume` resolves to
-      mayBeIgnored(this.#renewLeases(renewing.signal));
+      this.#take(first, mayBeIgnored(pause(0, this.#living.signal))); // a handler may use what `consume` resolves to
+      this.#leases.startHeartbeats();
       await this.#keepFetching();
     } catch (error) {
       this.#begun.reject(error);
     }
     this.#endFetching();
     await this.#all.until(() => !this.#held.size);
-    renewing.abort();
+    this.#living.abort();
+    this.#leases.end();
     stopWatchingSignal?.();
     stopWatchingSession();
     this.#all.running.delete(this);
@@ -207,7 +250,7 @@ class Consumer {
           this.#session.report(error);
           return;
         }
-        if (error.code !== reportedCode) this.#reportIfConnected(error);
+        if (error.code !== reportedCode && this.#session.isOpen) this.#session.report(error); // else `onState` has told it
         reportedCode = error.code;
         pauseMs = AFTER_ERROR_MS;
       }
@@ -227,16 +270,15 @@ class Consumer {
     this.#isFetchOpen = true;
     try {
       const answer = await call("fetch", request, { timeoutMs, signal: this.#fetching.signal });
-      this.#ackMs = answer.ack_s * 1000;
+      this.#leases.ackMs = answer.ack_s * 1000;
       return answer.messages.map(deliveryOf);
     } finally {
       this.#isFetchOpen = false;
     }
   }
 
-  /** @param {unknown} [reason] */
-  #endFetching(reason = new Cancelled("the worker fetches no more")) {
-    this.#fetching.abort(reason);
+  #endFetching() {
+    this.#fetching.abort(new Cancelled("the worker fetches no more"));
     this.#all.changed.announce();
   }
 
@@ -251,6 +293,7 @@ class Consumer {
       const earlierTurns = [...this.#all.turns];
       this.#freeSlots -= 1;
       this.#held.add(delivery);
+      this.#leases.add(delivery);
       this.#all.deliveries.add(delivery);
       if (delivery.message.alone) this.#all.turns.add(delivery);
       void this.#handle(delivery, earlierTurns, mayBegin);
@@ -264,38 +307,32 @@ class Consumer {
    */
   async #handle(delivery, earlierTurns, mayBegin) {
     const all = this.#all;
-    const { signal } = this.#stopping;
-    const { handlerTimeoutMs: timeoutMs } = this.#options;
-    const attempt = new AbortController();
-    let turnTimer;
-    let running;
-    try {
-      await mayBegin;
-      if (earlierTurns.length) await all.until(() => signal.aborted || !earlierTurns.some((one) => all.turns.has(one)));
-      if (delivery.message.alone) turnTimer = await this.#isolate(delivery);
-      if (signal.aborted) throw signal.reason;
-      /** @type {Wait<unknown>} */
-      const wait = new Wait({ timeoutMs, signal }, () => {
-        const overdue = new DeadlineExceeded(`the handler has not returned within its handlerTimeoutMs of ${timeoutMs}`);
-        attempt.abort(signal.aborted ? signal.reason : overdue);
-        return overdue;
-      });
-      const run = async () => this.#handler(delivery.message, { signal: attempt.signal });
-      running = run().then((result) => wait.resolve(result), (error) => wait.reject(error));
-      await wait.promise;
-      await this.#settleDone(delivery);
-    } catch (error) {
-      if (!signal.aborted) await this.#retry(delivery, error);
-      else if (turnTimer) await this.#settle([delivery], { how: "beside" }, LAST_FETCH_MS); // this silence is not its fault
-    }
+    await mayBegin;
+    if (earlierTurns.length) await all.until(() => this.#isStopping || !earlierTurns.some((one) => all.turns.has(one)));
+    const turnTimer = delivery.message.alone ? await this.#isolate(delivery) : undefined;
+    const attempt = this.#isStopping ? undefined : new Attempt(delivery.message, this.#handler, this.#options);
+    /** @type {Outcome} */
+    const outcome = attempt ? await this.#outcomeOf(attempt) : { kind: "cancelled" };
+    // A message that is handed back would go to this worker's own open fetch.
+    if (this.#isStopping && outcome.kind !== "returned") await all.until(() => this.#fetching.signal.aborted);
+    await this.#leases.settle(delivery, outcome);
     clearTimeout(turnTimer);
     this.#held.delete(delivery);
     all.turns.delete(delivery);
     all.changed.announce();
-    if (attempt.signal.aborted) await running;
+    if (outcome.kind !== "returned") await attempt?.ended;
     all.deliveries.delete(delivery);
     this.#freeSlots += 1;
     all.changed.announce();
+  }
+
+  /** @param {Attempt} attempt */
+  async #outcomeOf(attempt) {
+    this.#attempts.add(attempt);
+    const outcome = await attempt.outcome;
+    this.#attempts.delete(attempt);
+    if (outcome.kind === "threw" && !(outcome.error instanceof RetryLater)) this.#session.report(outcome.error);
+    return outcome;
   }
 
   /**
@@ -306,101 +343,37 @@ class Consumer {
    */
   async #isolate(suspect) {
     const all = this.#all;
-    const { signal } = this.#stopping;
+    const { ackMs } = this.#leases;
     const isFirst = () => all.deliveries.values().next().value === suspect;
-    const patience = setTimeout(() => all.endTurn(suspect), this.#ackMs);
-    await all.until(() => signal.aborted || isFirst() || !all.turns.has(suspect));
+    const patience = setTimeout(() => all.endTurn(suspect), ackMs);
+    await all.until(() => this.#isStopping || isFirst() || !all.turns.has(suspect));
     clearTimeout(patience);
-    if (signal.aborted || !all.turns.has(suspect)) return undefined;
-    await this.#settle([suspect], { how: "alone" });
+    if (this.#isStopping || !all.turns.has(suspect)) return undefined;
+    await this.#leases.mark(suspect, "alone");
     return setTimeout(async () => {
-      await this.#settle([suspect], { how: "beside" });
+      await this.#leases.mark(suspect, "beside");
       all.endTurn(suspect);
-    }, Math.min(this.#ackMs * 2 ** suspect.message.attempt, LONGEST_TURN_MS));
+    }, Math.min(ackMs * 2 ** (suspect.message.attempt - 1), LONGEST_TURN_MS));
   }
-
-  // --- settling
-
-  /** @param {AbortSignal} signal ends it, with its reason. */
-  async #renewLeases(signal) {
-    for (;;) {
-      await pause(this.#ackMs / 3, signal);
-      const working = [...this.#held].filter((delivery) => !delivery.hasFailed);
-      if (working.length) await this.#settle(working, { how: "working" }, Math.min(this.#ackMs / 3, SETTLE_MS), signal);
-    }
-  }
-
-  /**
-   * One call for all handlers that return together.
-   *
-   * @param {Delivery} delivery
-   */
-  #settleDone(delivery) {
-    if (!this.#done) {
-      /** @type {Delivery[]} */
-      const deliveries = [];
-      const settled = Promise.resolve().then(() => {
-        this.#done = undefined;
-        return this.#settle(deliveries, { how: "done" });
-      });
-      this.#done = { deliveries, settled };
-    }
-    this.#done.deliveries.push(delivery);
-    return this.#done.settled;
-  }
-
-  /**
-   * @param {Delivery} delivery
-   * @param {unknown} error
-   */
-  async #retry(delivery, error) {
-    const { backoffMs = 1000 } = this.#options;
-    const text = error instanceof Error ? `${error.name}: ${messageOf(error)}` : messageOf(error);
-    // A quarter more at random, so that messages that failed together do not return together.
-    const delayMs = backoffMs * 2 ** Math.min(delivery.message.attempt - 1, BACKOFF_DOUBLINGS) * (1 + Math.random() / 4);
-    delivery.hasFailed = true; // a later `working` would replace the delay by `ack_s`
-    this.#session.report(error);
-    const delayS = Math.min(delayMs / 1000, LONGEST_BACKOFF_S);
-    await this.#settle([delivery], { how: "retry", delay_s: delayS, error: text.slice(0, DEAD_LETTER_CHARACTERS) });
-  }
-
-  /**
-   * It does not fail: without a verdict, the store delivers the messages again.
-   *
-   * @param {Delivery[]} deliveries
-   * @param {{ how: string, delay_s?: number, error?: string }} verdict
-   * @param {AbortSignal} [signal]
-   */
-  async #settle(deliveries, verdict, timeoutMs = SETTLE_MS, signal = undefined) {
-    const { consumer, call } = this.#source;
-    try {
-      await call("settle", { consumer, receipts: deliveries.map(({ receipt }) => receipt), ...verdict }, { timeoutMs, signal });
-    } catch (error) {
-      if (!signal?.aborted) this.#reportIfConnected(error);
-    }
-  }
-
-  /** @param {unknown} error */
-  #reportIfConnected(error) {
-    if (this.#session.isOpen) this.#session.report(error); // otherwise `onState` has told the cause
-  }
-}
-
-/**
- * An operator resolves the three others at the store, and should not have to restart every worker then.
- *
- * @param {unknown} error
- */
-function isFinalRefusal(error) {
-  return error instanceof CallerError && ![NoProvider, LimitReached, Conflict].some((Kind) => error instanceof Kind);
 }
 
 /**
  * @param {Record<string, any>} fetched
  * @returns {Delivery}
  */
-function deliveryOf({ topic, payload, data, headers, id, sequence, attempt, receipt, stored_at: storedAtS, alone }) {
-  const storedAt = new Date(storedAtS * 1000);
-  const message = { topic, payload: data ?? payload, headers: headers ?? {}, id, sequence, attempt, storedAt, alone };
-  return { message, receipt, hasFailed: false };
+function deliveryOf(fetched) {
+  const { topic, id, sequence, attempt, alone, receipt } = fetched;
+  const message = {
+    topic,
+    payload: fetched.data ?? fetched.payload,
+    headers: fetched.headers ?? {},
+    id,
+    sequence,
+    attempt,
+    failures: fetched.failures ?? attempt - 1, // an older node sends neither this nor the next
+    isLastAttempt: fetched.is_last_attempt ?? false,
+    storedAt: new Date(fetched.stored_at * 1000),
+    alone,
+  };
+  return { message, receipt };
 }

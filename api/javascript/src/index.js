@@ -6,10 +6,12 @@
 // topics     publish and subscribe; `inbox` passes messages to a callback or loop
 // calls      calls and streams of this program; `provider` answers those of others, `batches` sends a stream
 // private_messages   both ends; `outflow` repeats the messages to one receiver
-// store      appends; `consumer` is a worker
+// store      appends; `store_creation` adds a store to a node
+// consumer   a worker; `attempt` runs its handler, `leases` settles its messages
 // raft       keys and watches
 // frames     the wire, with `payloads` and `msgpack`
 // errors, waiting, checks with `fields`
+export { GiveUp, RetryLater } from "./attempt.js";
 export { connect } from "./client.js";
 export {
   CallRefused, CallerError, Cancelled, Compacted, ConfigError, Conflict, ConnectionLost, CrossSite, DeadlineExceeded, DiskFull,

@@ -1,11 +1,11 @@
 // `client.raft(group)`: the keys of one Raft group. ../types/raft.d.ts documents it.
-import { IS, WAIT_OPTIONS, checkName, checkOptions, checkValue } from "./checks.js";
+import { IS, WAIT_OPTIONS, checkName, checkOptions, checkValue, rangeOf } from "./checks.js";
 import {
   Compacted, Conflict, ConnectionLost, LimitReached, MajulaError, NotFound, NotNow, errorOfCode, throwFromHere,
 } from "./errors.js";
 import { REQUEST } from "./frames.js";
 import { MSGPACK, encodePayload } from "./payloads.js";
-import { randomId, rangeOf } from "./store.js";
+import { randomId } from "./store.js";
 import { leavable, onAbort, pause } from "./waiting.js";
 
 /** @import * as api from "../types/index.js" */

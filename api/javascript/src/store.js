@@ -1,11 +1,11 @@
 // `client.store(name)`: calls of a store's functions, repeated while the store is away. ../types/store.d.ts documents it.
 import { randomNumber } from "./calls.js";
-import { IS, WAIT_OPTIONS, checkOptions, checkValue } from "./checks.js";
+import { DAY_MS, IS, WAIT_OPTIONS, checkOptions, checkValue, rangeOf } from "./checks.js";
 import {
   Cancelled, ConnectionLost, DeadlineExceeded, DiskFull, MajulaError, NoProvider, NotNow, ProviderLost, Unavailable,
   throwFromHere,
 } from "./errors.js";
-import { Packed, bytesOf, pack } from "./msgpack.js";
+import { Packed, bytesOf, kindOf, pack } from "./msgpack.js";
 import { Wait } from "./waiting.js";
 
 /** @import * as api from "../types/index.js" */
@@ -18,10 +18,15 @@ const STORE_PAUSE_FIRST_MS = 50;
 const STORE_PAUSE_LIMIT_MS = 500;
 const LAST_ATTEMPT_MS = 250; // with less time, `deadline_exceeded` would hide why the earlier attempts failed
 const DUPLICATES_MS = 120_000;
-const DAY_MS = 86_400_000;
 
 /** @type {import("./checks.js").Check} */
 const STORE_NAME = ["1 to 64 letters, digits, _ and -", (value) => typeof value === "string" && /^[\w-]{1,64}$/.test(value)];
+
+/** @type {import("./checks.js").Check} */
+const JOB_HANDLER = [
+  "a function, and no generator: nobody would run its body",
+  (value) => typeof value === "function" && !kindOf(value).endsWith("GeneratorFunction"),
+];
 
 /** @type {Record<string, import("./checks.js").Check>} */
 const APPEND_OPTIONS = {
@@ -39,6 +44,10 @@ const APPEND_OPTIONS = {
 const CONSUME_OPTIONS = {
   concurrency: ["a whole number from 1 to 1000", (value) => IS.count[1](value) && value <= 1000],
   start: ['"first", "new" or a sequence number', (value) => value === "first" || value === "new" || IS.count[1](value)],
+  type: [
+    "a function that returns the checked payload, or a Standard Schema",
+    (value) => typeof (value?.["~standard"]?.validate ?? value) === "function",
+  ],
   backoffMs: rangeOf(0, DAY_MS),
   handlerTimeoutMs: rangeOf(1, 24 * DAY_MS), // no timer lasts 25 days
   ...WAIT_OPTIONS,
@@ -85,12 +94,21 @@ export class Store {
     }
   }
 
-  /** @type {api.Store["consume"]} */
+  /**
+   * @param {string} consumer
+   * @param {api.MessageHandler} handler
+   * @param {api.ConsumeOptions} [options]
+   */
   async consume(consumer, handler, options) {
     checkValue(consumer, "the name of a consumer", STORE_NAME);
-    checkValue(handler, "the handler", IS.function);
+    checkValue(handler, "the handler", JOB_HANDLER);
     const source = { consumer, worker: randomId(), call: this.#call.bind(this) };
     return await this.#consumers.start(source, handler, checkOptions(options, CONSUME_OPTIONS));
+  }
+
+  /** @param {api.WaitOptions} limits */
+  async untilAnswering(limits) {
+    await this.#call("fetch", { peek: true, limit: 1 }, limits);
   }
 
   /**
@@ -167,13 +185,4 @@ function storePauseMs(attempt, error) {
 /** Of a message, a worker or a write. */
 export function randomId() {
   return `${randomNumber().toString(36)}_${randomNumber().toString(36)}`;
-}
-
-/**
- * @param {number} least
- * @param {number} most
- * @returns {import("./checks.js").Check}
- */
-export function rangeOf(least, most) {
-  return [`a number from ${least} to ${most}`, (value) => typeof value === "number" && value >= least && value <= most];
 }

@@ -40,3 +40,13 @@ client.publish("a", 1, { headers: { attempt: 1 } });
 declared.connect("ws://127.0.0.1:18080", { token: () => 1 });
 // @ts-expect-error: the result has the named type
 (await client.call<{ cents: number }>("quote")).euros;
+
+declare const Mail: declared.StandardSchema<{ address: string }>;
+const mail = await client.createStore("mail", { ackMs: 10_000 });
+mail.consume("workers", ({ payload }) => payload.address satisfies string, { type: Mail });
+// @ts-expect-error: the payload has the type of the schema
+mail.consume("workers", ({ payload }) => payload.subject, { type: Mail });
+// @ts-expect-error: the payload has the type that the function returns
+mail.consume("workers", ({ payload }) => payload.length, { type: async (payload: unknown) => Number(payload) });
+// @ts-expect-error: the delay has a name, which says its unit
+new declared.RetryLater(30);

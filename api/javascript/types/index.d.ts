@@ -4,12 +4,12 @@
 import type { MajulaError } from "./errors.js";
 import type { Answer, OperationName, Request } from "./operations.js";
 import type { RaftGroup } from "./raft.js";
-import type { Store } from "./store.js";
+import type { CreateStoreOptions, Store } from "./store.js";
 
 export * from "./errors.js";
 export type * from "./operations.js";
 export type * from "./raft.js";
-export type * from "./store.js";
+export * from "./store.js";
 
 /**
  * Connects to a gateway. From then on the client reconnects by itself until it is closed.
@@ -151,6 +151,16 @@ export interface Client extends AsyncDisposable {
   /** A job queue or log on a node's disk. */
   store<T = any>(name: string): Store<T>;
 
+  /**
+   * Adds a store to the configuration of a node, and resolves to it once it answers. It needs the scope `admin:config`. If the node
+   * has the store with the same settings, nothing changes, so every worker may call this at its start.
+   *
+   * @throws Conflict: the store exists with other settings, or at another node.
+   * @throws InvalidRequest, ConfigError: a setting is invalid; nothing was changed.
+   * @throws NoProvider, Unavailable: the store does not answer in time, as while NATS is away. It stays in the configuration.
+   */
+  createStore<T = any>(name: string, options?: CreateStoreOptions): Promise<Store<T>>;
+
   /** The keys of a Raft group. */
   raft<T = any>(group: string): RaftGroup<T>;
 
@@ -175,7 +185,10 @@ export interface Client extends AsyncDisposable {
    */
   drain(options?: WaitOptions): Promise<void>;
 
-  /** Ends the client. It writes what was published, for 2 s at most. Open calls fail with ConnectionLost; handlers are cancelled. */
+  /**
+   * Ends the client. First its workers end as by `Consumer.stop`, while the rest of the client goes on. Then it writes what was
+   * published, for 2 s at most. Open calls fail with ConnectionLost; handlers are cancelled.
+   */
   close(): Promise<void>;
 }
 

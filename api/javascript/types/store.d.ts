@@ -18,17 +18,83 @@ export interface Store<T = any> {
    */
   append(topic: string, payload: T, options?: AppendOptions): Promise<number>;
 
+  /** With the option `type`, the handler gets the payload as that returns it. The other form of `consume` explains the rest. */
+  consume<P>(consumer: string, handler: MessageHandler<P>, options: ConsumeOptions & { type: PayloadType<P> }): Promise<Consumer>;
+
   /**
    * Begins to hand the messages to `handler`, and resolves when the store has answered. It goes on across restarts of the store
    * and lost connections. Workers with the same `consumer` name share the messages.
    *
-   * A message is done when the handler returns, however long that takes. If it throws, the error goes to `onError`, and the
-   * message comes again, up to the store's `attempts`; then it moves to the store `NAME-dead`. A handler may get a message twice.
+   * A message is done when the handler has returned, and the promise or thenable that it returns has resolved. If it throws, the
+   * error goes to `onError`, and the message comes again, up to the store's `attempts`; then it moves to the store `NAME-dead`.
+   * See also `RetryLater` and `GiveUp`. A handler may get a message twice. One that returns a generator has failed.
    *
+   * @throws InvalidRequest: the handler is a generator function.
    * @throws Conflict: the store is a queue, and has a consumer of another name.
    * @throws NoProvider, InvalidRequest, PermissionDenied: the first fetch has failed.
    */
-  consume(consumer: string, handler: MessageHandler<T>, options?: ConsumeOptions): Promise<Consumer>;
+  consume(consumer: string, handler: MessageHandler<T>, options?: ConsumeOptions<T>): Promise<Consumer>;
+}
+
+/**
+ * A worker's handler throws it to get the message again later. That is no failure, and does not go to `onError`. An older node
+ * counts it as a failure.
+ */
+export class RetryLater extends Error {
+  /** @throws InvalidRequest: `delayMs` is not from 0 to a day. */
+  constructor(options: { delayMs: number });
+  readonly delayMs: number;
+}
+
+/**
+ * A worker's handler throws it to make the message a dead letter at once, with the error `GiveUp: reason`. It goes to `onError`
+ * too. It is an ordinary failure at an older node, and in a store without dead letters.
+ */
+export class GiveUp extends Error {
+  constructor(reason: string, options?: ErrorOptions);
+}
+
+/** A schema, or a function that returns the payload and throws if it does not fit. The function may be async; it is no predicate. */
+export type PayloadType<T = any> = StandardSchema<T> | ((payload: any) => T | PromiseLike<T>);
+
+/** The part of Standard Schema that the client uses. The schemas of Zod and Valibot have it. */
+export interface StandardSchema<T = any> {
+  readonly "~standard": {
+    readonly validate: (value: unknown) => SchemaResult<T> | Promise<SchemaResult<T>>;
+  };
+}
+
+export type SchemaResult<T> = { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly SchemaIssue[] };
+
+export interface SchemaIssue {
+  readonly message: string;
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+}
+
+/** A setting that is left out means its default, also in the comparison with a store that exists. */
+export interface CreateStoreOptions extends WaitOptions {
+  /** A `queue` (default) deletes what is done; a `log` keeps it. */
+  kind?: "queue" | "log" | undefined;
+  /** `sqlite` (default), or `nats` for JetStream. */
+  engine?: "sqlite" | "nats" | undefined;
+  /** Beyond this size, a queue refuses messages, and a log drops its oldest. Default: 1 GiB. */
+  maxBytes?: number | undefined;
+  /** Older messages are deleted. Default: 0, never. */
+  maxAgeMs?: number | undefined;
+  /** A message is delivered again if its worker is silent for so long. Default: 30,000. */
+  ackMs?: number | undefined;
+  /** Failures before a message is a dead letter; 0: no limit. Default: 5. */
+  attempts?: number | undefined;
+  /** Copies in JetStream. Default: 3. */
+  replicas?: number | undefined;
+  /** Topics and patterns whose publications are stored too. */
+  capture?: readonly string[] | undefined;
+  /** The store in JetStream to which the messages move on. */
+  forward?: string | undefined;
+  /** The node that offers the store. Default: this client's. Workers at several nodes give the same, unless the engine is `nats`. */
+  node?: string | undefined;
+  /** Limit for each of its steps. Default: 30,000. */
+  timeoutMs?: number | undefined;
 }
 
 export interface AppendOptions extends WaitOptions {
@@ -41,12 +107,14 @@ export interface AppendOptions extends WaitOptions {
   timeoutMs?: number | undefined;
 }
 
-export interface ConsumeOptions extends WaitOptions {
+export interface ConsumeOptions<T = any> extends WaitOptions {
+  /** Checks each payload before the handler gets it. One that does not fit is a failure with that reason. */
+  type?: PayloadType<T> | undefined;
   /** Most messages that this worker handles at one time, up to 1,000. It fetches no more than that. Default: 1. */
   concurrency?: number | undefined;
   /** Where a new consumer of a log begins: at the `first` message that is kept (default), at `new` ones, or at a sequence. */
   start?: "first" | "new" | number | undefined;
-  /** The pause after the first failure of a message. It doubles with each attempt, up to 256 times as long. Default: 1,000. */
+  /** The pause after the first failure of a message. It doubles with each failure, up to 256 times as long. Default: 1,000. */
   backoffMs?: number | undefined;
   /**
    * After this time the attempt has failed, and the handler's signal aborts. A handler that goes on counts against `concurrency`
@@ -55,7 +123,7 @@ export interface ConsumeOptions extends WaitOptions {
   handlerTimeoutMs?: number | undefined;
   /** Limit for the first answer of the store. */
   timeoutMs?: number | undefined;
-  /** Stops the worker, at any time. */
+  /** Stops the worker, at any time. A handler may watch this signal too, so none that ends after it counts as done. */
   signal?: AbortSignal | undefined;
 }
 
@@ -69,11 +137,15 @@ export interface StoredMessage<T = any> {
   readonly id: string;
   /** Its number in the store, from 1. */
   readonly sequence: number;
-  /** 1 at its first delivery to this consumer. */
+  /** 1 at its first delivery to this consumer. It counts every delivery, also those after `RetryLater` or a stop. */
   readonly attempt: number;
+  /** Its earlier failures, which count against the store's `attempts`. At an older node: all earlier deliveries. */
+  readonly failures: number;
+  /** A failure now makes it a dead letter. Always false at an older node. */
+  readonly isLastAttempt: boolean;
   /** When it was appended. */
   readonly storedAt: Date;
-  /** Its last worker fell silent, so it may have killed that one. The client runs no other message beside it. */
+  /** Its workers fell silent twice, so it may have killed them. The client runs no other message beside it. */
   readonly alone: boolean;
 }
 
@@ -96,8 +168,11 @@ export interface Consumer {
   drain(options?: WaitOptions): Promise<void>;
 
   /**
-   * Fetches no more, and aborts the signals of the running handlers, without waiting for them. Their results are ignored, and
-   * their messages are delivered again after the store's `ack_s`.
+   * Fetches no more, aborts the signals of the running handlers, and hands their messages back, which counts as no failure. It
+   * waits at most 1 s for the handlers, and 2 s more for the store.
+   *
+   * Other workers get a message at once if its handler has ended, and after the store's `ack_s` if it still runs, as one does
+   * that awaits this. A message is done if its handler had finished, or finishes in time without ever having read its `signal`.
    */
   stop(): Promise<void>;
 }
