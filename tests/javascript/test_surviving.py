@@ -367,4 +367,4 @@ async def test_a_client_never_gives_up_and_its_pauses_grow_to_a_limit(relay, js)
     finally:
         await js.run("restore()")
     assert pauses[0] <= 50
-    assert all(2_500 <= pause <= 5_000 for pause in pauses[10:])
+    assert all(500 <= pause <= 1_000 for pause in pauses[10:])  # `session.test.js` goes on beyond 100 attempts
