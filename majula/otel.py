@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from majula.api.sdk.jobs import RetryLater
 from majula.api.sdk.middleware import Step
 from majula.errors import MajulaError, NoProvider
 from majula.system.extras import advice_to_install
@@ -91,7 +92,7 @@ class Telemetry:
             if not is_incoming:
                 propagate.inject(step.headers)
             yield
-        except GeneratorExit:  # the reader has left a stream, which is no failure
+        except (GeneratorExit, RetryLater):  # the reader has left a stream, or a job is postponed: no failure
             raise
         except BaseException as error:
             outcome = _failure(step, error)

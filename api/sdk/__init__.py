@@ -5,7 +5,8 @@
 - `topics`: publish and subscribe. `rpc`: call functions and offer them. `private_messages`: messages to one client.
 - `raft_members`: the steps that found a Raft group or change its members. `raft_destroy`: those that take it down.
 - `raft_group`: keys and values of a Raft group, `client.raft(name)`. `election`: the duty in an election group.
-- `store`: messages on disk, `client.store(name)`. `consumer`: a worker that fetches and settles them.
+- `store`: messages on disk, `client.store(name)`. `consumer`: a worker that fetches and handles them. `jobs`: what its
+  handler gets and raises. `verdicts`: what it tells the store. `awaited_threads`: work that outlasts a cancelled handler.
 - `store_operations`: the steps of a store's creation, of a retry of dead letters, and of a backup.
 - `config_changes`: read a node's configuration and change it, beside other clients.
 - `transfer`: progress and result of `client.upload` and `client.download`.
@@ -42,9 +43,10 @@ each, so that caller, gateway and provider work at the same time.
 
 from majula.api.sdk.calls import Call, Retry
 from majula.api.sdk.client import Client, connect, run
-from majula.api.sdk.consumer import Consumer, StoredMessage
+from majula.api.sdk.consumer import Consumer
 from majula.api.sdk.election import Duty
 from majula.api.sdk.incoming import IncomingCall, current_call
+from majula.api.sdk.jobs import GiveUp, RetryLater, StoredMessage
 from majula.api.sdk.message import Message, PrivateMessage
 from majula.api.sdk.middleware import Step
 from majula.api.sdk.raft_group import RaftGroup
@@ -60,12 +62,14 @@ __all__ = [
     "Client",
     "Consumer",
     "Duty",
+    "GiveUp",
     "IncomingCall",
     "Message",
     "NewMessage",
     "PrivateMessage",
     "RaftGroup",
     "Retry",
+    "RetryLater",
     "State",
     "Statistics",
     "Step",

@@ -2,7 +2,7 @@
 
 It fetches only as many messages as it can begin at once. Further ones would age in its buffer while other workers are idle.
 
-A message whose last worker fell silent is a *suspect*, and runs alone: see `majula.store.attempts`. A crash ends all consumers
+A message that has lost two workers is a *suspect*, and runs alone: see `majula.store.attempts`. A crash ends all consumers
 of a program, so it has a *turn* in which no consumer of its client fetches or begins anything. The turn is limited, because the
 suspect may take hours or wait for another job. It doubles with each attempt, until it is long enough to convict.
 """
@@ -11,116 +11,59 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Coroutine, Iterable, Set
+from collections.abc import Callable, Collection, Set
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import partial
-from secrets import SystemRandom
-from typing import Any, Protocol, overload
+from typing import Any
 
-import msgspec
-
-from majula.api.sdk.callbacks import callers, ends_task, error_text, is_left
-from majula.api.sdk.payloads import PayloadType, T
-from majula.api.sdk.state import State
+from majula.api.sdk.awaited_threads import Work, awaited_threads
+from majula.api.sdk.callbacks import callers, ends_task, is_left
+from majula.api.sdk.jobs import Fetched, StoredMessage
 from majula.api.sdk.subscription import DRAIN_S
-from majula.errors import CallerError, Conflict, ConnectionLost, DeadlineExceeded, LimitReached, MajulaError, NoProvider
-from majula.store.operations import MOST_MESSAGES, FetchAnswer, How, Start
+from majula.api.sdk.verdicts import AFTER_ERROR_S, DONE, Owner, Source, Verdict, Verdicts, hand_back, is_final, verdict_on
+from majula.errors import ConnectionLost, DeadlineExceeded, MajulaError
+from majula.store.operations import LONGEST_RETRY_S, MOST_MESSAGES, How, Start
 
-_random = SystemRandom()
+__all__ = ["OVERDUE", "Consumer", "Fetched", "Owner", "StoredMessage", "close_consumers"]
+
 _log = logging.getLogger("majula.sdk")
 
 OVERDUE = "handler_timeout_s has passed"
 """The message of the CancelledError that a handler gets at its timeout."""
 
 _WAIT_S = 10.0
-_LAST_FETCH_S = 1.0  # a drain waits so long for its open fetch; the store may be away, or too old to end it
 _AFTER_EMPTY_S = 0.05  # a store may answer at once with nothing
-_AFTER_ERROR_S = 1.0
-_SETTLE_S = 15.0
-_DOUBLINGS = 8
 _TURN_DOUBLINGS = 20
-_LONGEST_DELAY_S = 86_400.0
+
+# How long the end of a worker waits.
+_LAST_FETCH_S = 1.0  # for its open fetch; the store may be away, or too old to end it
+_LAST_LINE_S = 0.02  # for a handler that has just told the program that its work is done
+_THREAD_S = 1.0  # for a thread, which cannot be cancelled
+_VERDICTS_S = 2.0
+
+_Tasks = Set[asyncio.Task[Any] | None]
+_receipt: ContextVar[str] = ContextVar("receipt")
+"""Of the message whose handler has started the present code."""
 
 
-class StoredMessage(msgspec.Struct, frozen=True):
-    """A message of a store.
+class _Job:
+    """One delivery. It takes a slot until its handler has ended and the store has the verdict."""
 
-    topic, payload, headers, id: as they were appended.
-    sequence: its number in the store, from 1.
-    attempt: 1 at its first delivery to this consumer; 0 from `peek`.
-    receipt: identifies this delivery at the store; empty from `peek`.
-    stored_at: when it was appended, in seconds since 1970; 0 from a node of version 0.2.
-    due_at: from `peek`: when a delayed message is first delivered; else 0.
-    alone: its last worker fell silent, so it may have killed that one. `consume` runs no other message beside it.
-    """
-
-    topic: str
-    payload: Any
-    headers: dict[str, str]
-    id: str
-    sequence: int
-    attempt: int
-    receipt: str
-    stored_at: float = 0.0
-    due_at: float = 0.0
-    alone: bool = False
-
-    @overload
-    def payload_as(self, type: type[T]) -> T: ...
-
-    @overload
-    def payload_as(self, type: Any) -> Any: ...
-
-    def payload_as(self, type: Any) -> Any:
-        """The payload, checked and converted to a type.
-
-        Raises:
-            InvalidRequest: it does not fit.
-        """
-        return PayloadType(type).convert(self.payload)
-
-
-class Fetched(list[StoredMessage]):
-    """The messages of one fetch. Those that are not settled within `ack_s` seconds are delivered again."""
-
-    def __init__(self, answer: FetchAnswer) -> None:
-        self.ack_s = answer.ack_s
-        for one in answer.messages:
-            payload = one.payload if one.data is None else one.data
-            delivery = (one.sequence, one.attempt, one.receipt, one.stored_at, one.due_at, one.alone)
-            self.append(StoredMessage(one.topic, payload, one.headers or {}, one.id, *delivery))
-
-
-class Owner(Protocol):
-    """The part of `Client` that a store and its consumers use."""
-
-    @property
-    def state(self) -> State: ...
-
-    def spawn(self, coroutine: Coroutine[Any, Any, None], *, name: str) -> asyncio.Task[None]: ...
-
-    async def call(self, function: str, arguments: object, *, timeout_s: float, type: Any, headers: dict[str, str]) -> Any: ...
-
-
-class _Source(Protocol):
-    """The part of `Store` that a consumer uses."""
-
-    @property
-    def name(self) -> str: ...
-
-    async def fetch(self, consumer: str, *, limit: int, wait_s: float, start: Start, worker: str) -> Fetched: ...
-
-    async def settle(
-        self,
-        consumer: str,
-        messages: Iterable[StoredMessage],
-        how: How = ...,
-        *,
-        delay_s: float = ...,
-        error: str = ...,
-        worker: str = ...,
-        timeout_s: float = ...,
-    ) -> None: ...
+    def __init__(self, message: StoredMessage) -> None:
+        self.message = message
+        self.task: asyncio.Task[None]
+        self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.verdict: How | None = None
+        """The first one, of the worker or of the program."""
+        self.is_concluded = False
+        """The worker has said its last word on it."""
+        self.has_begun = False
+        self.is_cut_off = False
+        """Its handler was cancelled, as the worker ends."""
+        self.is_overdue = False
+        self.threads: list[Work] = []
+        """What its handler awaited when it was cancelled."""
 
 
 class Consumer:
@@ -128,7 +71,7 @@ class Consumer:
 
     def __init__(
         self,
-        store: _Source,
+        store: Source,
         name: str,
         handler: Callable[[StoredMessage], Any],
         client: Owner,
@@ -139,6 +82,7 @@ class Consumer:
         handler_timeout_s: float | None = None,
         worker: str = "",
         neighbours: Collection[Consumer] = (),
+        has_threads: bool = False,
     ) -> None:
         self._store = store
         self._name = name
@@ -150,17 +94,17 @@ class Consumer:
         self._handler_timeout_s = handler_timeout_s
         self._worker = worker
         self._neighbours = neighbours  # the consumers of the same client
+        self._has_threads = has_threads  # each handler runs in one
+        self._verdicts = Verdicts(store, name, client)
         self._ack_s = 0.0
-        self._held: dict[asyncio.Task[None], StoredMessage] = {}  # from the fetch until the store has the verdict
-        self._failed: set[asyncio.Task[None]] = set()
-        self._turns: dict[asyncio.Task[None], asyncio.Future[None]] = {}  # of suspects; done when the turn has ended
-        self._overdue: set[asyncio.Task[None]] = set()  # handlers that still run after their timeout; each keeps its slot
-        self._task_ended = asyncio.Event()
-        self._done: list[StoredMessage] = []  # for the next call of `settle`
-        self._settling: asyncio.Task[None] | None = None
+        self._jobs: set[_Job] = set()
+        self._held: dict[str, _Job] = {}  # by receipt: those of them whose verdict the store does not have yet
+        self._turns: dict[_Job, asyncio.Future[None]] = {}  # of suspects; done when the turn has ended
+        self._changed = asyncio.Event()
         self._error: MajulaError | None = None
         self._is_fetch_open = False
         self._is_draining = False
+        self._is_stopping = False
         self._ending_fetch: asyncio.Task[None] | None = None  # it outlasts a cancelled drain
         self._fetching: asyncio.Task[None]
         self._running: asyncio.Task[None]
@@ -169,7 +113,7 @@ class Consumer:
         """For `Store.consume`: start with the messages of the first fetch."""
         self._take(first)
         self._fetching = self._client.spawn(self._fetch(), name=f"majula fetch {self._store.name}")
-        self._fetching.add_done_callback(self._release)
+        self._fetching.add_done_callback(lambda _: self._changed.set())
         self._running = self._client.spawn(self._send_heartbeats(), name=f"majula consumer {self._store.name}")
         self._running.add_done_callback(lambda _: on_end(self))
 
@@ -193,36 +137,73 @@ class Consumer:
         It does not wait for a handler that is past its `handler_timeout_s`.
 
         Raises:
-            DeadlineExceeded: some are still being handled, and go on.
+            DeadlineExceeded: some are still being handled, and go on until `stop` hands them back.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
-        if not self._is_fetch_open:
-            self._fetching.cancel()
-        elif not self._is_draining:
-            self._is_draining = True
-            ending = self._end_fetch(min(_LAST_FETCH_S, timeout_s / 2))
-            self._ending_fetch = self._client.spawn(ending, name=f"majula last fetch {self._store.name}")
+        self._fetch_no_more(min(_LAST_FETCH_S, timeout_s / 2))
         await _wait_for(self._ending_fetch)
         await self._until(self._fetching.done)
         if not await self._until(partial(self._has_ended, callers()), timeout_s=deadline - loop.time()):
-            raise DeadlineExceeded(f"handlers of the store {self._store.name} still run after {timeout_s:g} s")
+            if self._unconcluded(callers()):
+                raise DeadlineExceeded(f"handlers of the store {self._store.name} still run after {timeout_s:g} s")
+            raise DeadlineExceeded(f"the store {self._store.name} has not confirmed handled messages within {timeout_s:g} s")
         await self._end_heartbeats()
 
     async def stop(self) -> None:
-        """Fetch no more, and cancel the running handlers. Their messages are delivered again after `ack_s`.
+        """Fetch no more, cancel the running handlers, and hand their messages back. That counts as no failure.
 
-        It does not wait for a handler that is past its `handler_timeout_s`.
+        Other workers get them at once. A handler that awaits a thread has a second to finish; after that, its message is handed
+        back for `ack_s` later. It waits 2 s at most for the store, and not for a handler that is past its `handler_timeout_s`.
         """
-        own = callers()
-        suspects = [self._held[task] for task in self._turns if task not in own]
-        for task in {self._fetching, *self._held, *self._overdue} - own:
-            task.cancel()
-        if suspects:  # this silence is not theirs
-            await self._settle(suspects, "beside", timeout_s=_LAST_FETCH_S)
-        await self._until(partial(self._has_ended, own))
+        await self._stop(callers(), cleanup_s=None)
+
+    # --- stopping
+
+    async def _stop(self, own: _Tasks, *, cleanup_s: float | None) -> None:
+        """own: handlers that wait for this, and go on. cleanup_s: how long cancelled handlers may take."""
+        self._is_stopping = True
+        self._fetch_no_more(_LAST_FETCH_S)
+        await self._until(lambda: not self._unconcluded(own), timeout_s=_LAST_LINE_S)
+        self._cut_off(own, spares_threads=True)
+        await self._until(lambda: all(job.is_cut_off for job in self._unconcluded(own)), timeout_s=_THREAD_S)
+        self._cut_off(own, spares_threads=False)
         await _wait_for(self._ending_fetch)
+        await self._until(lambda: not self._unconcluded(own), timeout_s=cleanup_s)
+        for job in self._unconcluded(own):
+            self._hand_back(job)
+        await self._until(partial(self._has_ended, own), timeout_s=_VERDICTS_S)
+        if unconfirmed := [job for job in self._held.values() if job.task not in own]:
+            _log.warning("settle.unconfirmed store=%s messages=%d: they may run again", self._store.name, len(unconfirmed))
+            for job in unconfirmed:  # their verdicts are repeated for as long as the client lives
+                self._release(job)
         await self._end_heartbeats()
+
+    def _unconcluded(self, ignored: _Tasks) -> list[_Job]:
+        return [job for job in self._held.values() if not job.is_concluded and job.task not in ignored]
+
+    def _cut_off(self, own: _Tasks, *, spares_threads: bool) -> None:
+        """Each handler is cancelled only once, so that it can clean up."""
+        threads: dict[str, list[Work]] = {}
+        for task in asyncio.all_tasks():
+            for thread, context in awaited_threads(task):
+                threads.setdefault(context.get(_receipt, ""), []).append(thread)
+        for job in self._jobs:
+            if job.is_cut_off or job.task in own:
+                continue
+            job.threads = threads.get(job.message.receipt, [])
+            if not (spares_threads and self._runs_in_thread(job)):
+                job.is_cut_off = True
+                job.task.cancel()
+
+    def _runs_in_thread(self, job: _Job) -> bool:
+        return (self._has_threads and job.has_begun) or any(thread.running() for thread in job.threads)
+
+    def _hand_back(self, job: _Job) -> None:
+        """A job that may still run here comes again when its lease would end."""
+        has_unknown_threads = job.has_begun and not job.is_cut_off  # the program has cancelled it
+        may_run = self._runs_in_thread(job) or has_unknown_threads or not job.task.done()
+        self._conclude(job, hand_back(job.message, min(self._ack_s, LONGEST_RETRY_S) if may_run else 0.0))
 
     # --- fetching
 
@@ -237,13 +218,12 @@ class Consumer:
             except MajulaError as error:
                 if self._is_draining or self._client.state.name == "closed":
                     return
-                # An operator resolves those three at the store, and should not have to restart every worker then.
-                if isinstance(error, CallerError) and not isinstance(error, NoProvider | LimitReached | Conflict):
+                if is_final(error):
                     _log.error("consumer.ended store=%s consumer=%s error=%s", self._store.name, self._name, error)
                     self._error = error
                     return
                 _log.warning("consumer.waiting store=%s consumer=%s error=%s", self._store.name, self._name, error)
-                await asyncio.sleep(_AFTER_ERROR_S)
+                await asyncio.sleep(AFTER_ERROR_S)
                 continue
             self._take(fetched)
             if not fetched and not self._is_draining:
@@ -258,7 +238,14 @@ class Consumer:
             self._is_fetch_open = False
 
     def _free_slots(self) -> int:
-        return self._concurrency - len(self._held) - len(self._overdue)
+        return self._concurrency - len(self._jobs)
+
+    def _fetch_no_more(self, timeout_s: float) -> None:
+        if not self._is_fetch_open or self._client.state.name != "connected":
+            self._fetching.cancel()
+        elif not self._is_draining:
+            self._is_draining = True
+            self._ending_fetch = self._client.spawn(self._end_fetch(timeout_s), name=f"majula last fetch {self._store.name}")
 
     async def _end_fetch(self, timeout_s: float) -> None:
         """Let the store answer the open fetch now. To cancel it would drop the messages that are on their way."""
@@ -276,128 +263,156 @@ class Consumer:
         self._ack_s = fetched.ack_s
         turns = self._open_turns()
         for message in fetched:
-            if not message.alone:
-                self._hold(message, self._handle(message, turns, []))
-                continue
-            before = [task for one in {self, *self._neighbours} for task in (*one._held, *one._overdue)]
-            task = self._hold(message, self._handle(message, turns, before))
-            self._turns[task] = task.get_loop().create_future()
+            job = _Job(message)
+            before = []
+            if message.alone:
+                before = [other.ended for consumer in {self, *self._neighbours} for other in consumer._jobs]
+                self._turns[job] = asyncio.get_running_loop().create_future()
+            job.task = self._client.spawn(self._handle(job, turns, before), name=f"majula handler {self._store.name}")
+            job.task.add_done_callback(partial(self._after_handler, job))
+            self._jobs.add(job)
+            self._held[message.receipt] = job
+            if self._is_stopping:
+                job.task.cancel()
 
     # --- suspects
 
     def _open_turns(self) -> list[asyncio.Future[None]]:
         return [turn for one in {self, *self._neighbours} for turn in one._turns.values()]
 
-    def _end_turn(self, task: asyncio.Task[None]) -> None:
-        if turn := self._turns.pop(task, None):
+    def _end_turn(self, job: _Job) -> None:
+        if turn := self._turns.pop(job, None):
             turn.set_result(None)
 
-    async def _isolate(self, task: asyncio.Task[None], suspect: StoredMessage, before: list[asyncio.Task[None]]) -> None:
+    async def _isolate(self, suspect: _Job, before: list[asyncio.Future[None]]) -> None:
         """Wait for the other handlers. If they end in time, tell the store that a crash from now on is this message's own."""
         if before:
             await asyncio.wait(before, timeout=self._ack_s)
         if not all(other.done() for other in before):
-            self._end_turn(task)
+            self._end_turn(suspect)
             return
-        await self._settle([suspect], "alone")
-        self._client.spawn(self._limit_turn(task, suspect, self._turns[task]), name=f"majula turn {self._store.name}")
+        await self._verdicts.tell([suspect.message], Verdict("alone"))
+        self._client.spawn(self._limit_turn(suspect, self._turns[suspect]), name=f"majula turn {self._store.name}")
 
-    async def _limit_turn(self, task: asyncio.Task[None], suspect: StoredMessage, turn: asyncio.Future[None]) -> None:
-        await asyncio.wait([turn], timeout=self._ack_s * 2 ** min(suspect.attempt, _TURN_DOUBLINGS))
+    async def _limit_turn(self, suspect: _Job, turn: asyncio.Future[None]) -> None:
+        await asyncio.wait([turn], timeout=self._ack_s * 2 ** min(suspect.message.attempt - 1, _TURN_DOUBLINGS))
         if not turn.done():
-            await self._settle([suspect], "beside")
-            self._end_turn(task)
+            await self._verdicts.tell([suspect.message], Verdict("beside"))
+            self._end_turn(suspect)
 
-    # --- the tasks of messages
+    # --- handlers
 
-    def _hold(self, message: StoredMessage, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = self._client.spawn(work, name=f"majula handler {self._store.name}")
-        self._held[task] = message
-        task.add_done_callback(self._release)
-        return task
-
-    def _release(self, task: asyncio.Task[None]) -> None:
-        self._held.pop(task, None)
-        self._failed.discard(task)
-        self._end_turn(task)
-        self._overdue.discard(task)
-        self._task_ended.set()
-
-    def _has_ended(self, ignored: Set[asyncio.Task[Any] | None] = frozenset()) -> bool:
-        return self._fetching.done() and self._held.keys() <= ignored
-
-    async def _until(self, condition: Callable[[], bool], *, timeout_s: float | None = None) -> bool:
-        """Wait for something that the end of a task makes true. False: it is not true in time."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                while not condition():
-                    self._task_ended.clear()
-                    await self._task_ended.wait()
-        return condition()
-
-    async def _handle(self, message: StoredMessage, turns: list[asyncio.Future[None]], before: list[asyncio.Task[None]]) -> None:
-        """turns: of earlier suspects. before: for a suspect, all earlier handlers."""
-        task = asyncio.current_task()
-        assert task is not None
+    async def _handle(self, job: _Job, turns: list[asyncio.Future[None]], before: list[asyncio.Future[None]]) -> None:
+        """turns: of earlier suspects. before: for a suspect, the ends of all earlier jobs."""
         if turns:
             await asyncio.wait(turns)
-        if message.alone:
-            await self._isolate(task, message, before)
+        if job.message.alone:
+            await self._isolate(job, before)
+        if self._is_stopping:
+            return
         try:
-            await self._run_handler(task, message)
+            await self._run_handler(job)
         except BaseException as error:
-            if task in self._overdue and isinstance(error, Exception):
-                text = "handler.failed_late store=%s sequence=%d attempt=%d"
-                _log.warning(text, self._store.name, message.sequence, message.attempt, exc_info=error)
-                return
-            if task in self._overdue or ends_task(error, task):
+            if not isinstance(error, Exception) and ends_task(error, job.task):
                 raise
-            text = "handler.failed store=%s sequence=%d attempt=%d"
-            _log.warning(text, self._store.name, message.sequence, message.attempt, exc_info=error)
-            self._failed.add(task)  # a later `working` would replace the delay by `ack_s`
-            await self._retry(message, f"{type(error).__name__}: {error_text(error)}".removesuffix(": "))
-            return
-        if task in self._overdue:
-            return
-        self._done.append(message)
-        if self._settling is None:
-            self._settling = self._client.spawn(self._settle_done(), name=f"majula settle {self._store.name}")
-        await asyncio.shield(self._settling)
+            if job.is_overdue or job.is_cut_off:
+                self._warn("handler.failed_late", job, error)
+                return
+            verdict = verdict_on(error, job.message, self._backoff_s)
+            if verdict.how != "postpone":
+                self._warn("handler.failed", job, error)
+            self._conclude(job, verdict)
+        else:
+            if not job.is_cut_off:  # else it may have returned because it was cancelled
+                self._conclude(job, DONE)
 
-    async def _run_handler(self, task: asyncio.Task[None], message: StoredMessage) -> None:
+    async def _run_handler(self, job: _Job) -> None:
         timer = None
         if self._handler_timeout_s is not None:
-            timer = task.get_loop().call_later(self._handler_timeout_s, self._time_out, task, message)
+            timer = job.task.get_loop().call_later(self._handler_timeout_s, self._time_out, job)
+        job.has_begun = True
+        _receipt.set(job.message.receipt)
         try:
-            result = self._handler(message)
+            result = self._handler(job.message)
             if is_left(result):
                 await result
+        except asyncio.CancelledError:
+            if job.is_overdue and not job.is_cut_off:  # its threads keep the slot
+                await asyncio.gather(*map(asyncio.wrap_future, job.threads), return_exceptions=True)
+            raise
         finally:
             if timer is not None:
                 timer.cancel()
 
-    def _time_out(self, task: asyncio.Task[None], message: StoredMessage) -> None:
-        """Another task settles the message, because the handler may never return."""
-        _log.warning("handler.timed_out store=%s sequence=%d attempt=%d", self._store.name, message.sequence, message.attempt)
-        self._release(task)
-        self._overdue.add(task)
-        task.get_loop().call_later(self._ack_s, self._report_blockade)
-        task.cancel(OVERDUE)
-        error = f"TimeoutError: the handler has not returned within its handler_timeout_s of {self._handler_timeout_s:g} s"
-        self._failed.add(self._hold(message, self._retry(message, error)))
+    def _after_handler(self, job: _Job, _: object) -> None:
+        if job.is_concluded:
+            self._free_slot(job)
+        elif self._is_stopping:  # after the last fetch, which would get the message again
+            self._fetching.add_done_callback(lambda _: self._hand_back(job))
+        else:  # it was ended with the program or the session, and its lease ends by itself
+            self._release(job)
+
+    def _time_out(self, job: _Job) -> None:
+        """The message is settled now, because the handler may never return."""
+        self._warn("handler.timed_out", job)
+        job.is_overdue = True
+        job.threads = [thread for thread, _ in awaited_threads(job.task)]
+        job.task.get_loop().call_later(self._ack_s, self._report_blockade)
+        job.task.cancel(OVERDUE)
+        error = TimeoutError(f"the handler has not returned within its handler_timeout_s of {self._handler_timeout_s:g} s")
+        self._conclude(job, verdict_on(error, job.message, self._backoff_s))
 
     def _report_blockade(self) -> None:
-        if len(self._overdue) >= self._concurrency and not self._fetching.done():
+        hanging = sum(job.is_overdue and not job.task.done() for job in self._jobs)
+        if hanging >= self._concurrency and not self._fetching.done():
             text = "consumer.blocked store=%s consumer=%s: all %d handlers hang past their timeout, so it fetches nothing"
-            _log.error(text, self._store.name, self._name, len(self._overdue))
+            _log.error(text, self._store.name, self._name, hanging)
+
+    def _warn(self, event: str, job: _Job, error: BaseException | None = None) -> None:
+        text = "%s store=%s sequence=%d attempt=%d"
+        _log.warning(text, event, self._store.name, job.message.sequence, job.message.attempt, exc_info=error)
 
     # --- settling
 
+    def _note_verdict(self, receipts: list[str], how: How) -> None:
+        """For `Store.settle`. An older node, or another one of a store on JetStream, would let a later `done` delete the job."""
+        for receipt in receipts:
+            if (job := self._held.get(receipt)) and job.verdict is None:
+                job.verdict = how
+
+    def _conclude(self, job: _Job, verdict: Verdict) -> None:
+        if job.is_concluded:
+            return
+        job.is_concluded = True
+        if job.verdict is None or verdict.how in (job.verdict, "retry"):  # the program's own `settle` may have failed
+            job.verdict = job.verdict or verdict.how
+            self._verdicts.send(job.message, verdict).add_done_callback(lambda _: self._release(job))
+            if self._is_stopping:
+                self._changed.set()
+        else:
+            self._release(job)
+
+    def _release(self, job: _Job) -> None:
+        self._held.pop(job.message.receipt, None)
+        self._end_turn(job)
+        self._free_slot(job)
+        self._changed.set()
+
+    def _free_slot(self, job: _Job) -> None:
+        if job.task.done() and job.message.receipt not in self._held and job in self._jobs:
+            self._jobs.remove(job)
+            job.ended.set_result(None)
+            self._changed.set()
+
     async def _send_heartbeats(self) -> None:
         """Tell the store that the messages at hand are being worked on, until there will be no more."""
-        while not await self._until(self._has_ended, timeout_s=self._ack_s / 3):
-            if working := [message for task, message in self._held.items() if task not in self._failed]:
-                await self._settle(working, "working", timeout_s=self._ack_s / 3)
+        pause_s = self._ack_s / 3
+        while not await self._until(self._has_ended, timeout_s=pause_s):
+            pause_s = self._ack_s / 3
+            # After a retry, `working` could replace the delay by `ack_s`.
+            working = [job.message for job in self._held.values() if job.verdict in (None, "done")]
+            if working and not await self._verdicts.tell(working, Verdict("working"), pause_s):
+                pause_s = min(pause_s, AFTER_ERROR_S)
 
     async def _end_heartbeats(self) -> None:
         """Leave none unanswered, which a client that closes next would report as cut off."""
@@ -405,25 +420,23 @@ class Consumer:
             self._running.cancel()
             await _wait_for(self._running)
 
-    async def _retry(self, message: StoredMessage, error: str) -> None:
-        # A quarter more at random, so that messages that failed together do not return together.
-        delay_s = self._backoff_s * 2.0 ** min(message.attempt - 1, _DOUBLINGS) * _random.uniform(1.0, 1.25)
-        await self._settle([message], "retry", delay_s=min(delay_s, _LONGEST_DELAY_S), error=error)
+    def _has_ended(self, ignored: _Tasks = frozenset()) -> bool:
+        return self._fetching.done() and all(job.task in ignored for job in self._held.values())
 
-    async def _settle_done(self) -> None:
-        """One call for all handlers that have returned in this turn of the event loop."""
-        done = self._done
-        self._done = []
-        self._settling = None
-        await self._settle(done, "done")
+    async def _until(self, condition: Callable[[], bool], *, timeout_s: float | None = None) -> bool:
+        """Wait for something that the end of a job or of the fetching makes true. False: it is not true in time."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not condition():
+                    self._changed.clear()
+                    await self._changed.wait()
+        return condition()
 
-    async def _settle(
-        self, messages: list[StoredMessage], how: How, *, delay_s: float = 0.0, error: str = "", timeout_s: float = _SETTLE_S
-    ) -> None:
-        try:
-            await self._store.settle(self._name, messages, how, delay_s=delay_s, error=error, timeout_s=min(timeout_s, _SETTLE_S))
-        except MajulaError as failure:  # the store delivers them again
-            _log.warning("settle.failed store=%s how=%s messages=%d error=%s", self._store.name, how, len(messages), failure)
+
+async def close_consumers(consumers: Collection[Consumer], cleanup_s: float) -> None:
+    """Stop the workers of a client that closes. cleanup_s: how long their cancelled handlers may take."""
+    own = callers()
+    await asyncio.gather(*(consumer._stop(own, cleanup_s=cleanup_s) for consumer in consumers))
 
 
 async def _wait_for(task: asyncio.Task[None] | None) -> None:

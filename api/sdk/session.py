@@ -20,7 +20,7 @@ from majula.api.sdk.address import Address
 from majula.api.sdk.answers import LIMIT_BYTES, Answers
 from majula.api.sdk.callbacks import Tasks, end_program, is_usable, wait_for_tasks
 from majula.api.sdk.calls import Caller, check_timeout
-from majula.api.sdk.consumer import Consumer
+from majula.api.sdk.consumer import Consumer, close_consumers
 from majula.api.sdk.flows import Flows
 from majula.api.sdk.functions import Function
 from majula.api.sdk.interests import Interests, Route
@@ -154,8 +154,8 @@ class Session:
     async def close(self) -> None:
         """End the session for good: write published messages and results, fail open calls with ConnectionLost, cancel handlers.
 
-        An async callback may finish the message that it works on, for 2 s at most. The log says what is cut off. `drain` finishes
-        everything before.
+        An async callback may finish the message that it works on, for 2 s at most. Workers of stores hand their messages back,
+        as at their `stop`. The log says what is cut off. `drain` finishes everything before.
         """
         with contextlib.suppress(ConnectionLost):
             self._running_loop()
@@ -163,6 +163,8 @@ class Session:
             return  # in a forked child, or after the end of the event loop
         try:
             busy = [task for one in (*self._interests, self._flows) if (task := one.end()) is not None]
+            if self._consumers and self._core.phase is not Phase.CLOSED:
+                await close_consumers(self._consumers, CLOSE_S)
             await wait_for_tasks(busy, timeout_s=CLOSE_S)
             if self._answers:
                 await self._answers.close(CLOSE_S)

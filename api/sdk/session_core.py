@@ -84,6 +84,9 @@ WAKE_S = 3.0
 
 RETRY_FIRST_S = 0.05
 RETRY_LIMIT_S = 5.0
+EAGER_ATTEMPTS = 100
+EAGER_LIMIT_S = 1.0
+"""The longest pause between the first attempts, which outlast a reboot of the node's machine."""
 
 STEADY_S = 1.0
 """A session that lasted this long resets the pauses between attempts. Without a minimum, a gateway that accepts and closes at
@@ -270,7 +273,8 @@ class SessionCore:
         if now - self._opened_at >= STEADY_S:
             self._attempt = 0
         self._opened_at = inf
-        delay_s = min(RETRY_LIMIT_S, RETRY_FIRST_S * 2.0 ** min(self._attempt, 16)) * self._random.uniform(0.5, 1.0)
+        limit_s = EAGER_LIMIT_S if self._attempt < EAGER_ATTEMPTS else RETRY_LIMIT_S
+        delay_s = min(limit_s, RETRY_FIRST_S * 2.0 ** min(self._attempt, 16)) * self._random.uniform(0.5, 1.0)
         delay_s += self._reconnect_after_s * self._random.uniform(1.0, 1.5)
         self._reconnect_after_s = 0.0
         self._attempt += 1

@@ -15,8 +15,10 @@ from typing import Any
 import msgspec
 
 from majula.api.sdk.calls import Retry, check_timeout
-from majula.api.sdk.consumer import Consumer, Fetched, Owner, StoredMessage
+from majula.api.sdk.consumer import Consumer
+from majula.api.sdk.jobs import Fetched, StoredMessage, is_number, to_completion
 from majula.api.sdk.middleware import Chain, Passed, Step
+from majula.api.sdk.verdicts import Owner
 from majula.errors import (
     ConnectionLost,
     DeadlineExceeded,
@@ -40,7 +42,7 @@ _LAST_ATTEMPT_S = 0.25  # with less time, `deadline_exceeded` would hide why the
 _YEAR_S = 366 * 86_400
 _OLD_S = 10.0  # for so long a store that has refused a hint gets none; its node may be upgraded at any time
 _HINTS = ("worker", "error")  # fields without which a request still works
-_UNKNOWN_FIELD = re.compile(r"unknown field `(\w+)`|Invalid enum value '(alone)'")
+_UNKNOWN_FIELD = re.compile(r"unknown field `(\w+)`|Invalid enum value '(alone|postpone|give_up)'")
 _NO_DELAY = NewMessage("").delay_s  # msgspec omits only this very object, and an old store refuses the field
 _NO_MIDDLEWARE = Chain()
 _random = secrets.SystemRandom()  # differs between forked workers
@@ -67,10 +69,6 @@ def check_store_name(name: str, *, what: str = "store") -> None:
         raise InvalidRequest(f"the name of a {what} has 1 to 64 letters, digits, _ and -, unlike {name!r:.80}") from None
 
 
-def _is_number(value: object) -> bool:
-    return isinstance(value, int | float) and not isinstance(value, bool)
-
-
 def _without_hints(request: msgspec.Struct) -> msgspec.Struct:
     return msgspec.structs.replace(request, **{name: "" for name in _HINTS if hasattr(request, name)})
 
@@ -88,7 +86,7 @@ def _prepared(message: NewMessage) -> NewMessage:
         InvalidRequest: its delay is invalid.
     """
     if (delay_s := message.delay_s) is not _NO_DELAY:
-        if not (_is_number(delay_s) and 0 <= delay_s <= declared.LONGEST_DELAY_S):
+        if not (is_number(delay_s) and 0 <= delay_s <= declared.LONGEST_DELAY_S):
             raise InvalidRequest(f"delay_s is a number of seconds from 0 to {declared.LONGEST_DELAY_S:.0f}, not {delay_s!r:.80}")
         message = msgspec.structs.replace(message, delay_s=float(delay_s) or _NO_DELAY)
     if isinstance(message.payload, bytes | bytearray | memoryview) and message.data is None:
@@ -173,6 +171,7 @@ class Store:
         consumer: str,
         handler: Callable[[StoredMessage], Any],
         *,
+        type: Any = None,
         concurrency: int = 1,
         start: Start = "first",
         backoff_s: float = 1.0,
@@ -181,14 +180,16 @@ class Store:
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
 
-        A message is done when the handler returns. If it raises, the message comes again, up to the store's `attempts`. A handler
-        may take longer than `ack_s`. It may get a message twice. Each runs in a fresh copy of the present `contextvars` context.
+        A message is done when the handler returns; if it returns an awaitable or a future, when that has succeeded. If it raises,
+        the message comes again, up to the store's `attempts`; see also `RetryLater` and `GiveUp`. A handler may take longer than
+        `ack_s`. It may get a message twice. Each runs in a fresh copy of the present `contextvars` context.
 
-        A message whose last worker died runs alone: the client's other handlers of stores finish first, for `ack_s` at most.
+        A message that has lost two workers runs alone: the client's other handlers of stores finish first, for `ack_s` at most.
 
         Args:
             consumer: the name under which the store keeps the progress. Workers with the same name share the messages.
             handler: plain (must not block the loop) or async.
+            type: payloads are checked and converted to it. One that does not fit is a failure, and the handler is not called.
             concurrency: most messages that this worker handles at one time, 1 to 1,000. It fetches no more than that.
             start: where a new consumer of a log begins: `first`, `new`, or a sequence number.
             backoff_s: the pause after the first failure of a message. It doubles with each attempt, up to 256 times as long.
@@ -199,15 +200,15 @@ class Store:
             Conflict: the store is a queue, and has a consumer of another name.
             NoProvider, InvalidRequest, PermissionDenied: the first fetch has failed.
         """
-        if not callable(handler):
-            raise InvalidRequest("the handler is not callable")
+        threads = getattr(handler, "majula_threads", None)  # of the synchronous client
+        handler = to_completion(handler, type)
         if not 1 <= concurrency <= declared.MOST_UNSETTLED:
             raise InvalidRequest(f"concurrency is 1 to {declared.MOST_UNSETTLED}, not {concurrency}")
         if not 0 <= backoff_s <= 86_400:
             raise InvalidRequest(f"backoff_s is 0 to 86400, not {backoff_s}")
-        if handler_timeout_s is not None and not (_is_number(handler_timeout_s) and 0 < handler_timeout_s <= _YEAR_S):
+        if handler_timeout_s is not None and not (is_number(handler_timeout_s) and 0 < handler_timeout_s <= _YEAR_S):
             raise InvalidRequest(f"handler_timeout_s is None, or seconds above 0 and up to a year, not {handler_timeout_s!r:.80}")
-        concurrency = min(concurrency, getattr(handler, "majula_threads", concurrency))  # of the synchronous client
+        concurrency = min(concurrency, threads or concurrency)
         worker = secrets.token_urlsafe(12)
         limit = min(concurrency, declared.MOST_MESSAGES)
         first = await self.fetch(consumer, limit=limit, start=start, worker=worker, timeout_s=timeout_s)
@@ -223,6 +224,7 @@ class Store:
             handler_timeout_s=handler_timeout_s,
             worker=worker,
             neighbours=self._consumers,
+            has_threads=threads is not None,
         )
         self._consumers.add(made)
         made.begin(first, on_end=self._consumers.discard)
@@ -283,24 +285,28 @@ class Store:
         worker: str = "",
         timeout_s: float = PATIENCE_S,
     ) -> None:
-        """Tell the store what became of fetched messages.
+        """Tell the store what became of fetched messages. The first verdict on a delivery stands, also within `consume`.
 
         Args:
             consumer: that fetched them.
             messages: at most 1,000.
-            how: `done`; `retry`: deliver them again after `delay_s`; `working`: their `ack_s` starts anew; `alone`:
-                the same, and the program now runs this message and no other; `beside`: the same, and that has ended.
-            delay_s: for `retry`, at most a day.
-            error: for `retry`, why they failed. A dead letter keeps the first 1,000 characters.
+            how: a verdict: `done`; `retry`: they have failed, deliver them again after `delay_s`; `postpone`: the same without
+                a failure; `give_up`: make them dead letters. Or `working`: their `ack_s` starts anew; `alone`: the same, and the
+                program now runs this message and no other; `beside`: the same, and that has ended.
+            delay_s: for `retry` and `postpone`, at most a day.
+            error: for `retry` and `give_up`, why they failed. A dead letter keeps the first 1,000 characters.
             worker: the fetch with this name returns now, if one waits. `messages` may be empty then.
             timeout_s: seconds to keep trying.
         Raises:
-            InvalidRequest: a message is from `peek`.
+            InvalidRequest: a message is from `peek`, or the node is too old for `postpone` or `give_up`.
         """
         request = declared.SettleRequest(consumer, [message.receipt for message in messages], how, delay_s, error, worker)
         _checked(request)
         if not all(request.receipts):
             raise InvalidRequest("a message from `peek` cannot be settled, because it has no receipt; take it with `fetch`")
+        if how not in ("working", "alone", "beside"):
+            for running in self._consumers:
+                running._note_verdict(request.receipts, how)
         if request.receipts or worker:
             error = error[: declared.ERROR_CHARACTERS].encode("utf-8", "replace").decode()
             await self._call("settle", msgspec.structs.replace(request, error=error), timeout_s)

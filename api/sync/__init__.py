@@ -11,7 +11,7 @@ It is the asyncio client of `majula.api.sdk` in a private thread, so behaviour a
 """
 
 from majula.api.sdk.calls import Retry
-from majula.api.sdk.consumer import StoredMessage
+from majula.api.sdk.jobs import GiveUp, RetryLater, StoredMessage
 from majula.api.sdk.message import Message
 from majula.api.sdk.state import State, Statistics
 from majula.api.sdk.trust import Trust
@@ -27,9 +27,11 @@ __all__ = [
     "Client",
     "Consumer",
     "Duty",
+    "GiveUp",
     "Message",
     "RaftGroup",
     "Retry",
+    "RetryLater",
     "State",
     "Statistics",
     "Store",

@@ -25,10 +25,13 @@ class Consumer(Wrapper[AsyncConsumer]):
         It does not wait for a handler that is past its `handler_timeout_s`.
 
         Raises:
-            DeadlineExceeded: some are still being handled, and go on.
+            DeadlineExceeded: some are still being handled, and go on until `stop` hands them back.
         """
         self._thread.wait(self._async.drain(timeout_s=timeout_s))
 
     def stop(self) -> None:
-        """Fetch no more. Running handlers go on in their threads, but their messages are delivered again after `ack_s`."""
+        """Fetch no more, and give the running handlers a second to finish.
+
+        The others go on in their threads. Their messages are handed back for `ack_s` later, which counts as no failure.
+        """
         self._thread.wait(self._async.stop())

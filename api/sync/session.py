@@ -81,7 +81,8 @@ class Session(Wrapper[AsyncClient]):
     def close(self) -> None:
         """End the session for good: write published messages, fail open calls with ConnectionLost. Again does no harm.
 
-        A callback may finish the message that it works on. The log says what is cut off. `drain` finishes everything before.
+        A callback may finish the message that it works on. Workers of stores hand their messages back, as at their `stop`. The
+        log says what is cut off. `drain` finishes everything before.
         """
         try:
             with contextlib.suppress(MajulaError):  # it is closed already

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from majula.api.sdk import store as asynchronous
-from majula.api.sdk.consumer import Fetched, StoredMessage
+from majula.api.sdk.jobs import Fetched, StoredMessage
 from majula.api.sdk.store import PATIENCE_S
 from majula.api.sync.consumer import Consumer
 from majula.api.sync.session import Wrapper
@@ -69,6 +69,7 @@ class Store(Wrapper[asynchronous.Store]):
         consumer: str,
         handler: Callable[[StoredMessage], Any],
         *,
+        type: Any = None,
         concurrency: int = 1,
         start: Start = "first",
         backoff_s: float = 1.0,
@@ -77,14 +78,16 @@ class Store(Wrapper[asynchronous.Store]):
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
 
-        A message is done when the handler returns. If it raises, the message comes again, up to the store's `attempts`. A handler
-        may take longer than `ack_s`. It may get a message twice. Each runs in a fresh copy of the present `contextvars` context.
+        A message is done when the handler returns; if it returns an awaitable or a future, when that has succeeded. If it raises,
+        the message comes again, up to the store's `attempts`; see also `RetryLater` and `GiveUp`. A handler may take longer than
+        `ack_s`. It may get a message twice. Each runs in a fresh copy of the present `contextvars` context.
 
-        A message whose last worker died runs alone: the client's other handlers of stores finish first, for `ack_s` at most.
+        A message that has lost two workers runs alone: the client's other handlers of stores finish first, for `ack_s` at most.
 
         Args:
             consumer: the name under which the store keeps the progress. Workers with the same name share the messages.
             handler: a plain function; it runs in a callback thread.
+            type: payloads are checked and converted to it. One that does not fit is a failure, and the handler is not called.
             concurrency: most messages that this worker handles at one time, 1 to 1,000. It fetches no more than that, and no
                 more than `threads` of the client. Functions and callbacks do not share its threads.
             start: where a new consumer of a log begins: `first`, `new`, or a sequence number.
@@ -101,6 +104,7 @@ class Store(Wrapper[asynchronous.Store]):
                 self._async.consume(
                     consumer,
                     self._thread.in_handler_thread(handler),
+                    type=type,
                     concurrency=concurrency,
                     start=start,
                     backoff_s=backoff_s,
@@ -162,19 +166,20 @@ class Store(Wrapper[asynchronous.Store]):
         worker: str = "",
         timeout_s: float = PATIENCE_S,
     ) -> None:
-        """Tell the store what became of fetched messages.
+        """Tell the store what became of fetched messages. The first verdict on a delivery stands, also within `consume`.
 
         Args:
             consumer: that fetched them.
             messages: at most 1,000.
-            how: `done`; `retry`: deliver them again after `delay_s`; `working`: their `ack_s` starts anew; `alone`:
-                the same, and the program now runs this message and no other; `beside`: the same, and that has ended.
-            delay_s: for `retry`, at most a day.
-            error: for `retry`, why they failed. A dead letter keeps the first 1,000 characters.
+            how: a verdict: `done`; `retry`: they have failed, deliver them again after `delay_s`; `postpone`: the same without
+                a failure; `give_up`: make them dead letters. Or `working`: their `ack_s` starts anew; `alone`: the same, and the
+                program now runs this message and no other; `beside`: the same, and that has ended.
+            delay_s: for `retry` and `postpone`, at most a day.
+            error: for `retry` and `give_up`, why they failed. A dead letter keeps the first 1,000 characters.
             worker: the fetch with this name returns now, if one waits. `messages` may be empty then.
             timeout_s: seconds to keep trying.
         Raises:
-            InvalidRequest: a message is from `peek`.
+            InvalidRequest: a message is from `peek`, or the node is too old for `postpone` or `give_up`.
         """
         self._thread.wait(
             self._async.settle(consumer, messages, how, delay_s=delay_s, error=error, worker=worker, timeout_s=timeout_s)

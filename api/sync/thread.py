@@ -23,6 +23,7 @@ from typing import Any, ParamSpec, TypeVar
 from majula.api.sdk import blocking
 from majula.api.sdk.callbacks import callback_task, is_async, is_generator, is_left
 from majula.api.sdk.consumer import OVERDUE
+from majula.api.sdk.jobs import check_handler
 from majula.api.sdk.message import Message
 from majula.api.sdk.pool import Pool
 from majula.api.sdk.subscription import RunCallback
@@ -135,14 +136,16 @@ class LoopThread:
         """The same for the handler of a store's worker. It never waits for a thread, because another worker could run its job.
 
         Raises:
-            InvalidRequest: the handler is async, or not callable.
+            InvalidRequest: the handler is async, a generator, or not callable.
         """
+        check_handler(handler)
         _check_plain(handler)
 
-        async def run(*arguments: Any) -> None:
-            _, error = await self._handlers.run(copy_context().run, _outcome, asyncio.current_task(), handler, arguments, {})
+        async def run(*arguments: Any) -> object:
+            value, error = await self._handlers.run(copy_context().run, _outcome, asyncio.current_task(), handler, arguments, {})
             if error is not None:
                 raise error
+            return value
 
         vars(run)["majula_threads"] = self._threads  # for `consume`
         return run

@@ -1,0 +1,142 @@
+"""What the handler of a store gets, returns and raises."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import inspect
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from typing import Any, overload
+
+import msgspec
+
+from majula.api.sdk.callbacks import is_generator
+from majula.api.sdk.payloads import PayloadType, T
+from majula.errors import InvalidRequest
+from majula.store.operations import LONGEST_RETRY_S, FetchAnswer
+
+_NO_GENERATOR = "a generator is no handler of a store, because its body would not run: remove the `yield`"
+
+
+class StoredMessage(msgspec.Struct, frozen=True):
+    """A message of a store.
+
+    topic, payload, headers, id: as they were appended.
+    sequence: its number in the store, from 1.
+    attempt: counts all its deliveries to this consumer, from 1; 0 from `peek`.
+    receipt: identifies this delivery at the store; empty from `peek`.
+    stored_at: when it was appended, in seconds since 1970; 0 from a node of version 0.2.
+    due_at: from `peek`: when a delayed message is first delivered; else 0.
+    alone: two of its workers fell silent, so it may have killed them. `consume` runs no other message beside it.
+    failures: its earlier deliveries that count against the store's `attempts`.
+    is_last_attempt: a failure now makes it a dead letter. Always false from a node of version 0.3.
+    """
+
+    topic: str
+    payload: Any
+    headers: dict[str, str]
+    id: str
+    sequence: int
+    attempt: int
+    receipt: str
+    stored_at: float = 0.0
+    due_at: float = 0.0
+    alone: bool = False
+    failures: int = 0
+    is_last_attempt: bool = False
+
+    @overload
+    def payload_as(self, type: type[T]) -> T: ...
+
+    @overload
+    def payload_as(self, type: Any) -> Any: ...
+
+    def payload_as(self, type: Any) -> Any:
+        """The payload, checked and converted to a type.
+
+        Raises:
+            InvalidRequest: it does not fit.
+        """
+        return PayloadType(type).convert(self.payload)
+
+
+class Fetched(list[StoredMessage]):
+    """The messages of one fetch. Those that are not settled within `ack_s` seconds are delivered again."""
+
+    def __init__(self, answer: FetchAnswer) -> None:
+        self.ack_s = answer.ack_s
+        for one in answer.messages:
+            payload = one.payload if one.data is None else one.data
+            failures = max(one.attempt - 1, 0) if one.failures is None else one.failures
+            delivery = (one.sequence, one.attempt, one.receipt, one.stored_at, one.due_at, one.alone)
+            self.append(StoredMessage(one.topic, payload, one.headers or {}, one.id, *delivery, failures, one.is_last_attempt))
+
+
+class RetryLater(Exception):
+    """Raise it in the handler of a store to get the message again later. This does not count as a failure.
+
+    Args:
+        delay_s: seconds until then, at most a day.
+    Raises:
+        InvalidRequest: the delay is invalid.
+    """
+
+    def __init__(self, delay_s: float) -> None:
+        if not (is_number(delay_s) and 0 <= delay_s <= LONGEST_RETRY_S):
+            raise InvalidRequest(f"delay_s of RetryLater is a number of seconds from 0 to {LONGEST_RETRY_S}, not {delay_s!r:.80}")
+        super().__init__(delay_s)  # so that it can come out of a process pool
+        self.delay_s = float(delay_s)
+
+    def __str__(self) -> str:
+        return f"in {self.delay_s:g} s"
+
+
+class GiveUp(Exception):
+    """Raise it in the handler of a store to make the message a dead letter at once, whatever attempts it has left.
+
+    Args:
+        reason: the dead letter keeps it.
+    """
+
+    def __init__(self, reason: str = "") -> None:
+        super().__init__(reason)
+
+
+def is_number(value: object) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool)
+
+
+def check_handler(handler: Callable[..., object]) -> None:
+    """Raises:
+    InvalidRequest: calling it would not do its work.
+    """
+    if not callable(handler):
+        raise InvalidRequest("the handler is not callable")
+    if is_generator(handler):
+        raise InvalidRequest(_NO_GENERATOR)
+
+
+def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Callable[[StoredMessage], Awaitable[None]]:
+    """An async handler that returns only when the work of `handler` has succeeded. type: of the payload; None: any.
+
+    Raises:
+        InvalidRequest: the handler or the type cannot be used.
+    """
+    check_handler(handler)
+    wanted = None if type is None else PayloadType(type)
+
+    async def run(message: StoredMessage) -> None:
+        if wanted is not None:
+            message = msgspec.structs.replace(message, payload=wanted.convert(message.payload))
+        result = handler(message)
+        while result is not None:
+            pending = asyncio.wrap_future(result) if isinstance(result, concurrent.futures.Future) else result
+            if not inspect.isawaitable(pending):
+                if isinstance(pending, Generator | AsyncGenerator):
+                    raise TypeError(_NO_GENERATOR)
+                return
+            result = await pending
+            if result is pending:  # as with connections and records of some libraries
+                return
+
+    return run
