@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Literal
@@ -72,8 +71,8 @@ class Ledger:
         complete = {(run.job, run.began_at) for run in self.finished}
         cut_off = {run.job for run in self.begun if (run.job, run.began_at) not in complete}
         mails = {run.job for run in self.begun if run.kind == "mail"}
-        ends = sorted(run.finished_at for run in self.finished if run.kind == "short")
-        before_per_s = _rate(ends, event.began_at - before_s, before_s)
+        short = [run for run in self.finished if run.kind == "short"]
+        before_per_s = _rate(short, event.began_at - before_s, before_s)
         return Figures(
             jobs=len(self.appended_at),
             lost=len(self.appended_at.keys() - {run.job for run in self.finished}),
@@ -85,7 +84,7 @@ class Ledger:
             resumed_s=max((max(begins[job]) - event.zero_at for job in cut_off), default=None),
             mail_wait_s=max(_wait_s(self.appended_at[mail], min(begins[mail]), event) for mail in mails),
             before_per_s=before_per_s,
-            rate_back_s=_back_s(ends, _SHARE * before_per_s, event.zero_at, until),
+            rate_back_s=_back_s(short, _SHARE * before_per_s, event.zero_at, until),
             node_start_s=event.began_at + event.store_away_s - event.zero_at if event.store_away_s else None,
         )
 
@@ -95,15 +94,20 @@ def _wait_s(appended_at: float, began_at: float, event: Event) -> float:
     return began_at - appended_at - max(away_s, 0.0)
 
 
-def _rate(ends: Sequence[float], since: float, window_s: float) -> float:
-    return (bisect_left(ends, since + window_s) - bisect_left(ends, since)) / window_s
+def _rate(runs: Sequence[Run], since: float, window_s: float) -> float:
+    """A job counts by the share of its run within the window. Whole jobs would make a steady rate swing by a fifth."""
+    jobs = 0.0
+    for run in runs:
+        within_s = min(run.finished_at, since + window_s) - max(run.began_at, since)
+        jobs += max(within_s, 0.0) / (run.finished_at - run.began_at)
+    return jobs / window_s
 
 
-def _back_s(ends: Sequence[float], least_per_s: float, zero_at: float, until: float) -> float | None:
-    """From when on every window has the rate. The first good window would hide a stall that comes when leases end."""
+def _back_s(runs: Sequence[Run], least_per_s: float, zero_at: float, until: float) -> float | None:
+    """From when on the window around each moment has the rate. The first such moment would hide a stall when leases end."""
     back_s = None
-    for step in reversed(range(int((until - zero_at - _WINDOW_S) / _STEP_S))):
-        if _rate(ends, zero_at + step * _STEP_S, _WINDOW_S) < least_per_s:
+    for step in reversed(range(int((until - zero_at - _WINDOW_S / 2) / _STEP_S))):
+        if _rate(runs, zero_at + step * _STEP_S - _WINDOW_S / 2, _WINDOW_S) < least_per_s:
             break
         back_s = step * _STEP_S
     return back_s

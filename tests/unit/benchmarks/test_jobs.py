@@ -37,9 +37,9 @@ def test_the_wait_of_a_mail_leaves_out_the_absence_of_its_store(ledger):
     assert ledger.figures(Event(10, 50, store_away_s=42), before_s=10, until=60).mail_wait_s == 3
 
 
-@pytest.mark.parametrize(("stall", "back_s"), [((0, 0), 0), ((10, 14), 3.6), ((40, 45), 34.6), ((40, 60), None)])
+@pytest.mark.parametrize(("stall", "back_s"), [((0, 0), 0), ((10, 14), 4.6), ((40, 45), 35.6), ((40, 60), None)])
 def test_the_rate_is_back_after_its_last_stall(ledger, stall, back_s):
     for at in (step / 20 for step in range(1, 1_200)):
         if not stall[0] <= at < stall[1]:
-            note(ledger, str(at), at, at)
+            note(ledger, str(at), at, at + 0.05)
     assert ledger.figures(Event(10, 10), before_s=10, until=60).rate_back_s == pytest.approx(back_s, abs=0.11)
