@@ -84,9 +84,10 @@ WAKE_S = 3.0
 
 RETRY_FIRST_S = 0.05
 RETRY_LIMIT_S = 5.0
-EAGER_ATTEMPTS = 100
-EAGER_LIMIT_S = 1.0
-"""The longest pause between the first attempts, which outlast a reboot of the node's machine."""
+
+REBOOT_S = 120.0
+REBOOT_LIMIT_S = 1.0
+"""For `REBOOT_S` after a steady session the node is expected back, and no pause is longer than this."""
 
 STEADY_S = 1.0
 """A session that lasted this long resets the pauses between attempts. Without a minimum, a gateway that accepts and closes at
@@ -164,6 +165,7 @@ class SessionCore:
         self._phase_until = inf  # when the present phase has taken too long, or WAITING ends
         self._heard_at = 0.0
         self._pinged = 0  # pings without an answer since `_heard_at`
+        self._expected_until = -inf
         self._opened_at = inf
         self._sweep_at = inf
         self._reconnect_after_s = 0.0
@@ -272,8 +274,9 @@ class SessionCore:
             return []
         if now - self._opened_at >= STEADY_S:
             self._attempt = 0
+            self._expected_until = now + REBOOT_S
         self._opened_at = inf
-        limit_s = EAGER_LIMIT_S if self._attempt < EAGER_ATTEMPTS else RETRY_LIMIT_S
+        limit_s = REBOOT_LIMIT_S if now < self._expected_until else RETRY_LIMIT_S
         delay_s = min(limit_s, RETRY_FIRST_S * 2.0 ** min(self._attempt, 16)) * self._random.uniform(0.5, 1.0)
         delay_s += self._reconnect_after_s * self._random.uniform(1.0, 1.5)
         self._reconnect_after_s = 0.0

@@ -21,6 +21,8 @@ QUICK_S: Final = 1.0
 """After a sleep the network takes a while to return. So many attempts follow each other after this pause at most."""
 UNANSWERED_S: Final = 2.0
 """An attempt that has waited so long in vain is repeated after this pause at most: the peer may be a laptop about to wake."""
+REBOOT_S: Final = 120.0
+"""For so long after a stable connection, a peer that cannot be reached is dialed after `QUICK_S` at most."""
 
 SLOW: Final = frozenset(("duplicate", DUPLICATE_KEY, "same_id", "wrong_peer", "version"))
 """Reasons for which an attempt soon after would fail likewise."""
@@ -91,6 +93,7 @@ class Dialer:
     def __init__(self, *, connections: int, random: Random, stale_s: float = 0.0) -> None:
         self._stale_s = stale_s
         self._duplicates = 0  # in a row
+        self._expected_until = -inf
         self._random = random
         self._connections = connections
         self._slots = [_Slot(random) for _ in range(connections)]
@@ -154,7 +157,11 @@ class Dialer:
         slot = self._slots[number]
         open_s = now - slot.opened_at if slot.opened_at >= 0 else 0.0
         pause_s = slot.backoff.slow() if code in SLOW else slot.backoff.failed(open_s=open_s)
-        if code == "unreachable" and now - slot.began_at >= UNANSWERED_S:
+        if open_s >= STABLE_S:
+            self._expected_until = now + REBOOT_S
+        if code == "unreachable" and now < self._expected_until:
+            pause_s = min(pause_s, QUICK_S * self._random.uniform(0.5, 1.0))
+        elif code == "unreachable" and now - slot.began_at >= UNANSWERED_S:
             pause_s = min(pause_s, UNANSWERED_S * self._random.uniform(0.5, 1.0))
         self._duplicates = self._duplicates + 1 if code == "duplicate" else 0
         if self._stale_s and self._duplicates:

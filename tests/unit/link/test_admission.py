@@ -186,6 +186,15 @@ def test_a_peer_is_dialed_at_once_and_not_twice_at_a_time() -> None:
     assert found.state() == "dialing"
 
 
+def test_a_peer_that_may_be_rebooting_is_dialed_each_second_for_two_minutes_unless_it_refuses() -> None:
+    found = dialer()
+    found.opened(0, 0.0)
+    found.failed(0, "eof", "it has closed", 100.0)
+    assert max(found.failed(0, "unreachable", "", now) for now in range(101, 220)) <= 1
+    assert found.failed(0, "untrusted", "", 219.0) >= 5
+    assert found.failed(0, "unreachable", "", 220.0) >= 5
+
+
 def test_after_a_failure_it_waits_and_says_why() -> None:
     found = dialer()
     found.due(0.0)

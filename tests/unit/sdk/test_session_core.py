@@ -287,6 +287,16 @@ def test_a_steady_session_is_followed_by_a_first_attempt() -> None:
     assert of(Announce, harness.said)[-1].state.retry_in_s <= 0.05
 
 
+def test_a_node_that_may_be_rebooting_is_dialled_each_second_for_two_minutes() -> None:
+    harness = Harness().open()
+    harness.now += 10.0
+    until = harness.now + 120
+    while (before := harness.now) < until + 10:
+        harness.tell(Lost("refused"))
+        harness.fire()
+        assert (harness.now - before <= 1) == (before < until)
+
+
 def test_a_gateway_that_welcomes_and_closes_at_once_is_not_dialled_in_a_loop() -> None:
     harness = Harness()
     harness.tell(Start())
