@@ -132,6 +132,8 @@ def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Call
         while result is not None:
             pending = asyncio.wrap_future(result) if isinstance(result, concurrent.futures.Future) else result
             if not inspect.isawaitable(pending):
+                if isinstance(pending, RetryLater | GiveUp):  # `return` in place of `raise`, as in RQ, must lose no job
+                    raise pending
                 if isinstance(pending, Generator | AsyncGenerator):
                     raise TypeError(_NO_GENERATOR)
                 return

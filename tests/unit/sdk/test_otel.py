@@ -64,6 +64,13 @@ async def test_a_message_without_a_trace_does_not_join_the_span_in_which_the_pro
     assert traces.counts("messaging.process.duration", "messaging.destination.template") == {"orders.*": 1}
 
 
+def test_a_postponed_job_is_no_error(traces):
+    for error in (majula.RetryLater(1), majula.GiveUp()):
+        with pytest.raises(type(error)), traces.telemetry(majula.Step("consume", "t", {}, store="jobs")):
+            raise error
+    assert [span.status.status_code for span in traces.spans()] == [StatusCode.UNSET, StatusCode.ERROR]
+
+
 async def test_leaving_a_stream_is_no_error_and_detaches_without_a_complaint(client, traces, caplog):
     async def endless():
         yield 1
