@@ -8,6 +8,7 @@ import shutil
 import socket
 import time
 from itertools import count
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -57,9 +58,10 @@ def api(connection, name):
 async def start_node(connection, name, tmp_path):
     async with contextlib.AsyncExitStack() as stack:
 
-        async def started(over=connection, **settings):
+        async def started(over=connection, memory=None, **settings):
+            """memory: the name of its file. To start with that of an open engine is a start after a crash."""
             store = StoreSettings(**{"name": name, "replicas": 1, "max_bytes": 1 << 25, "ack_s": 600, **settings})
-            engine = JetStreamEngine(store, over, tmp_path / f"n{next(_numbers)}")
+            engine = JetStreamEngine(store, over, tmp_path / (memory or f"n{next(_numbers)}"))
             stack.push_async_callback(engine.close)
             await until(lambda: not engine.problem)
             return engine
@@ -131,11 +133,12 @@ def shape(deliveries):
 async def test_suspects_come_one_by_one_and_what_is_handed_back_spends_no_attempt(start_node, api):
     node = await start_node(attempts=1)
     await node.append(jobs(5))
-    await lapse(api, await take(node, 3))
+    for _ in range(2):
+        await lapse(api, await take(node, 3))
     found = [await fetch(node) for _ in range(3)]
-    assert [shape(batch) for batch in found] == [[(sequence, 2, "suspect")] for sequence in (1, 2, 3)]
+    assert [shape(batch) for batch in found] == [[(sequence, 3, "suspect")] for sequence in (1, 2, 3)]
     assert shape(await fetch(node)) == [(4, 1, ""), (5, 1, "")]
-    assert (await api.ask("CONSUMER.INFO", "c"))["delivered"]["consumer_seq"] == 3 + 5 + 4  # each went back only once
+    assert (await api.ask("CONSUMER.INFO", "c"))["delivered"]["consumer_seq"] == 6 + 5 + 4  # each went back only once
 
 
 async def test_silence_kills_only_after_alone_or_at_a_worker_that_does_not_announce(start_node, api):
@@ -149,10 +152,11 @@ async def test_silence_kills_only_after_alone_or_at_a_worker_that_does_not_annou
     await node.append(jobs(1))
     dead, living = await take(node, 2)
     assert shape([dead, living]) == [(1, held[0].attempt, SILENT), (2, 1, "")]
-    await settle(node, [dead], "done")
+    await settle(node, [dead], "drop")
     await lapse(api, [living])
-    await lapse(api, await fetch(node))
-    assert shape(await fetch(node)) == [(2, 2, SILENT)]
+    for _ in range(2):
+        await lapse(api, await fetch(node))
+    assert shape(await fetch(node)) == [(2, 3, SILENT)]
 
 
 async def test_last_error_is_returned_at_whichever_node_and_stays_until_the_letter_is_stored(start_node):
@@ -183,8 +187,42 @@ async def test_deliveries_before_a_restart_count_but_do_not_kill(start_node, api
         node = await start_node(attempts=3)
         seen += await fetch(node)
         await lapse(api, seen[-1:])
-    assert shape(seen) == [(1, 1, ""), (1, 2, ""), (1, 3, "suspect"), (1, 4, "suspect"), (1, 5, "suspect")]
-    assert shape(await fetch(node)) == [(1, 5, SILENT)]
+    assert shape(seen) == [(1, attempt, "") for attempt in range(1, 6)]
+    assert shape(await settle(node, await fetch(node), "retry", "no")) == [(1, 6, "no")]
+
+
+async def test_postponements_at_two_nodes_and_over_an_orderly_restart_make_no_dead_letter(start_node):
+    nodes = [await start_node(attempts=3, memory=memory) for memory in ("one", "other")]
+    await nodes[0].append(jobs(1))
+    for node in nodes * MOST_UNEXPLAINED:
+        await settle(node, held := await fetch(node), "postpone")
+    assert held[0].failures == 1  # the delivery before this node's first
+    await nodes[0].close()
+    restarted = await start_node(attempts=3, memory="one")
+    assert await settle(restarted, await fetch(restarted), "postpone") == []
+    assert shape(await fetch(restarted)) == [(1, 22, "")]
+
+
+@pytest.mark.parametrize("reports_first", [False, True])
+async def test_leases_that_end_while_the_node_is_away_stay_with_workers_that_report(start_node, api, monkeypatch, reports_first):
+    node = await start_node()
+    await node.append(jobs(3))
+    finished, running, orphan = held = await take(node, 3)
+    await lapse(api, held)
+    clock = SimpleNamespace(monotonic=time.monotonic, time_ns=lambda: time.time_ns() + 700 * 10**9)
+    monkeypatch.setattr(jetstream, "time", clock)
+    monkeypatch.setattr(jetstream, "RECONNECT_S", 300)
+    node = await start_node()
+    if not reports_first:
+        assert await fetch(node, wait_s=0) == []
+    await settle(node, [finished], "done")
+    await settle(node, [running], "working")
+    clock.monotonic = lambda: time.monotonic() + 300
+    if not reports_first:
+        await lapse(api, [running, orphan])
+    assert shape(await fetch(node) + await fetch(node, wait_s=0)) == [(3, 2, "")]
+    await settle(node, [running], "postpone")
+    assert shape(await fetch(node)) == [(2, 2, "")]
 
 
 async def test_silence_alone_kills_also_if_another_node_gets_the_next_delivery(start_node, api):
@@ -201,13 +239,13 @@ async def test_job_that_kills_its_node_each_time_ends_but_not_at_a_node_that_has
     steady = await start_node(attempts=1)
     await steady.append(jobs(1))
     for _ in range(1 + MOST_UNEXPLAINED):
-        found = await fetch(await start_node(attempts=1))
+        found = await fetch(await start_node(attempts=1, memory="crashing"))
         assert not found[0].cause_of_death
         await lapse(api, found)
-    found = await fetch(await start_node(attempts=1))
+    found = await fetch(await start_node(attempts=1, memory="crashing"))
     assert "delivered 11 times" in found[0].cause_of_death
     await lapse(api, found)
-    assert shape(await fetch(steady)) == [(1, 13, "suspect")]
+    assert shape(await fetch(steady)) == [(1, 13, "")]
 
 
 async def test_overtaken_worker_changes_nothing_but_by_done(start_node, api):
@@ -298,10 +336,12 @@ async def test_ordinary_settles_ask_the_server_nothing_also_at_another_node(star
     await one.append(jobs(4))
     held = await take(one, 4)
     for node, deliveries in ((one, held[:2]), (other, held[2:])):
-        for how in ("working", "alone", "retry", "done"):
-            await settle(node, deliveries, how, delay_s=600)
+        for how in ("working", "alone"):
+            await settle(node, deliveries, how)
+        await settle(node, deliveries[:1], "retry", delay_s=600)
+        await settle(node, deliveries[1:], "done")
     assert "STREAM.MSG.GET" not in asked
-    assert await peek(one) == []
+    assert [left.sequence for left in await peek(one)] == [1, 3]
 
 
 @pytest.mark.parametrize("is_fetched", [False, True])

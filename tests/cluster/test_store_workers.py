@@ -7,6 +7,7 @@ import json
 import queue
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 
 import pytest
@@ -15,7 +16,7 @@ import majula
 import majula.sync
 from benchmarks.before import unpack
 from majula import NewMessage
-from majula.errors import InvalidRequest
+from majula.errors import DeadlineExceeded, InvalidRequest
 from majula.testing import Node, SyncNode
 from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S
@@ -23,8 +24,12 @@ from tests.patience import PATIENCE_S
 ENGINES = ("sqlite", "nats")
 OF_EACH_ENGINE = {
     "crash-1": {"attempts": 1, "ack_s": 1},
-    "crash-3": {"attempts": 3, "ack_s": 1},
+    "crash-4": {"attempts": 4, "ack_s": 1},
     "drained": {"attempts": 1},
+    "ended": {"attempts": 1},
+    "finished": {},
+    "verdicts": {"attempts": 1},
+    "released": {"attempts": 2},
 }
 
 CRASHING = """
@@ -49,6 +54,27 @@ with majula.sync.connect(sys.argv[1]) as client:
     client.drain()
 """
 
+RELEASED = """
+import asyncio, sys, majula
+assert not hasattr(majula, "RetryLater")
+async def main():
+    async def handle(message):
+        if message.payload == "postponed":
+            await store.settle("workers", [message], "retry", error="later")
+    async with majula.connect(sys.argv[1]) as client:
+        store = client.store(sys.argv[2])
+        await store.consume("workers", handle)
+        await client.run_until_stopped()
+majula.run(main())
+"""
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("release") / "0.3.0"
+    unpack("be5c357e", folder)
+    return folder
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
@@ -58,7 +84,7 @@ def node(tmp_path_factory):
         for name, settings in OF_EACH_ENGINE.items()
         for engine in ENGINES
     ]
-    stores += [common | {"name": name, "attempts": 1} for name in ("threads", "slot", "hung", "delayed", "large")]
+    stores += [common | {"name": name, "attempts": 1} for name in ("threads", "slot", "hung", "delayed", "large", "running")]
     with NatsServers(tmp_path_factory.mktemp("nats"), jetstream=True) as servers:
         extra = f"processes: compact\nnats: {{servers: {servers.urls}, site: test}}\nstores: {json.dumps(stores)}"
         with SyncNode(extra=extra, entry="limits: {message_bytes: 16MiB}") as started:
@@ -72,9 +98,9 @@ async def client(node):
 
 
 @asynccontextmanager
-async def running(program, *arguments):
+async def running(program, *arguments, **options):
     pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(sys.executable, "-c", program, *arguments, stdin=pipe)
+    process = await asyncio.create_subprocess_exec(sys.executable, "-c", program, *arguments, stdin=pipe, **options)
     try:
         yield process
     finally:
@@ -107,8 +133,8 @@ async def test_a_job_that_kills_its_worker_is_the_only_dead_letter(node, client,
         return exits, [one.payload for one in await client.store(f"{name}-dead").peek()]
 
     async with asyncio.timeout(PATIENCE_S):
-        results = await asyncio.gather(*(exits_and_dead_letters(f"crash-{attempts}-{engine}") for attempts in (1, 3)))
-    assert results == [([9] * 2, ["poison"]), ([9] * 3, ["poison"])]  # the first crash proves nothing
+        results = await asyncio.gather(*(exits_and_dead_letters(f"crash-{attempts}-{engine}") for attempts in (1, 4)))
+    assert results == [([9] * 3, ["poison"]), ([9] * 4, ["poison"])]  # the first two crashes prove nothing
 
 
 @pytest.mark.parametrize("engine", ENGINES)
@@ -132,6 +158,116 @@ async def test_workers_that_are_drained_again_and_again_run_each_job_at_its_firs
                 await worker.drain()
     assert attempts == dict.fromkeys(range(200), 1)
     assert await client.store(name).peek() == [] and "cut_off" not in caplog.text
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_each_orderly_end_hands_jobs_back_at_once_side_by_side_and_without_a_failure(node, client, engine):
+    store, begun = client.store(f"ended-{engine}"), asyncio.Queue()
+    await store.append_many(NewMessage("job", at) for at in range(4))
+
+    async def handle(message):
+        begun.put_nowait((message.attempt, message.failures, message.alone))
+        await asyncio.Event().wait()
+
+    for attempt, ending in enumerate(["stop", "close", "drain", "close"], 1):
+        async with asyncio.timeout(PATIENCE_S), majula.connect(node.address()) as own:
+            worker = await own.store(store.name).consume("workers", handle, concurrency=8)
+            assert [await begun.get() for _ in range(4)] == [(attempt, 0, False)] * 4
+            if ending == "stop":
+                await worker.stop()
+            elif ending == "drain":
+                with pytest.raises(DeadlineExceeded):
+                    await own.drain(timeout_s=1)
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_a_job_that_has_finished_is_done_when_its_client_has_closed(node, client, engine, caplog):
+    store = client.store(f"finished-{engine}")
+
+    def in_synchronous_client():
+        handled = threading.Event()
+        with majula.sync.connect(node.address()) as own:
+            own.store(store.name).consume("workers", lambda _: handled.set())
+            assert handled.wait(PATIENCE_S)
+
+    await store.append("job", "async")
+    handled = asyncio.Event()
+    async with majula.connect(node.address()) as own:
+        await own.store(store.name).consume("workers", lambda _: handled.set())
+        await handled.wait()
+    await store.append("job", "sync")
+    await asyncio.to_thread(in_synchronous_client)
+    assert await store.peek() == [] and "cut_off" not in caplog.text
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_synchronous_handler_postpones_and_gives_up_also_through_a_future(node, engine):
+    def work(message):
+        if message.attempt < 3:
+            raise majula.RetryLater(delay_s=0.01)
+        raise majula.GiveUp(f"{message.payload!r} at attempt {message.attempt}")
+
+    with majula.sync.connect(node.address()) as client, ThreadPoolExecutor(1) as pool:
+        store = client.store(f"verdicts-{engine}")
+        with pytest.raises(InvalidRequest, match="generator"):
+            store.consume("workers", lambda _: (yield))
+        store.append("job", [1, 2])
+        store.consume("workers", lambda message: pool.submit(work, message), type=tuple[int, int])
+        (dead,) = client.store(f"{store.name}-dead").fetch("operator", wait_s=60)
+        assert dead.headers["Majula-Error"] == "GiveUp: (1, 2) at attempt 3"
+
+
+def test_the_job_of_a_synchronous_handler_that_still_runs_is_not_handed_to_another_at_once(node, monkeypatch):
+    monkeypatch.setattr("majula.api.sdk.consumer._THREAD_S", 0)
+    meeting = threading.Barrier(2, timeout=PATIENCE_S)
+    with majula.sync.connect(node.address()) as client:
+        store = client.store("running")
+        store.append("job", 1)
+        worker = store.consume("workers", lambda _: [meeting.wait() for _ in range(2)])
+        meeting.wait()
+        worker.stop()
+        assert (store.fetch("workers"), len(store.peek())) == ([], 1)
+        meeting.wait()
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_a_worker_of_version_0_3_works_and_its_done_after_a_retry_deletes_nothing(node, client, release, engine):
+    store = client.store(f"released-{engine}")
+    await store.append_many(NewMessage("job", kind) for kind in ("plain", "postponed"))
+    async with asyncio.timeout(PATIENCE_S), running(RELEASED, node.address(), store.name, cwd=release):
+        dead = await first_dead_letter(client, store.name)
+    assert (dead.payload, dead.headers["Majula-Attempts"]) == ("postponed", "2")
+    assert "plain" not in [one.payload for one in await store.peek()]
+
+
+async def test_a_node_of_version_0_3_loses_no_job_and_its_file_opens(release):
+    async def handle(message):
+        if message.payload == "settled":
+            await store.settle("workers", [message], "retry", error="by hand")
+        elif message.payload == "running":
+            await asyncio.Event().wait()
+        else:
+            raise majula.RetryLater(0) if message.payload == "later" else majula.GiveUp("no")
+
+    link = release.with_name("installed")
+    link.symlink_to(release)
+    extra = "processes: compact\nstores: [{name: jobs, attempts: 2, ack_s: 2}]"
+    async with Node(extra=extra, environment={"PYTHONPATH": str(link)}, prefix=("env", "-C", "/")) as node:
+        client = await node.connect()
+        store = client.store("jobs")
+        await store.append_many(NewMessage("job", kind) for kind in ("running", "settled", "later", "hopeless"))
+        worker = await store.consume("workers", handle, concurrency=4, backoff_s=0)
+        errors = set()
+        async with asyncio.timeout(PATIENCE_S):
+            while len(errors) < 3:
+                errors.add((await first_dead_letter(client, "jobs")).headers["Majula-Error"])
+        assert errors == {"by hand", "RetryLater: in 0 s", "GiveUp: no"}
+        await worker.stop()
+        await node.stop()
+        link.unlink()
+        await node.start()
+        (job,) = await store.fetch("workers", wait_s=60)
+        assert (job.payload, job.failures, job.alone) == ("running", 0, False)
 
 
 def test_a_synchronous_worker_holds_only_jobs_that_it_has_begun_also_while_callbacks_fill_the_threads(node):

@@ -187,13 +187,6 @@ async def test_a_slow_handler_keeps_its_message_also_while_the_worker_drains(cli
     assert client.asked["fetch"].empty()
 
 
-async def test_a_stopped_handler_does_not_settle_its_message(client):
-    consumer = await client.consume(lambda message: asyncio.Event().wait(), fetched(1))
-    await consumer.stop()
-    await consumer.wait()
-    assert client.asked["settle"].empty()
-
-
 async def test_a_worker_outlasts_its_store_but_not_its_permission(client):
     consumer = await client.consume(print, fetched())
     await client.answer("fetch", NoProvider())
@@ -348,10 +341,11 @@ async def test_a_suspect_is_not_alone_beside_a_job_of_another_worker_of_its_clie
     assert (await client.verdict()).how == "done"
 
 
-async def test_a_stop_takes_back_that_a_suspect_runs_alone(client):
+async def test_a_stop_at_an_older_store_takes_back_that_a_suspect_runs_alone(client):
     worker = await client.consume(Handler(), fetched(1, alone=True))
     assert (await client.verdict()).how == "alone"
     stopping = asyncio.create_task(worker.stop())
+    await client.answer("settle", InvalidRequest("Invalid enum value 'postpone'"))
     assert (await client.verdict()).how == "beside"
     await stopping
 

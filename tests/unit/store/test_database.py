@@ -48,7 +48,7 @@ class Opened:
         return self.ask(lambda tables: tables.fetch(consumer, limit, 1 << 20, "first", announces))[0]
 
     def fetch_all(self, consumer="c"):
-        """Messages of a silent worker come one at a time."""
+        """Suspects come one at a time."""
         return [one for found in iter(lambda: self.fetch(consumer=consumer), []) for one in found]
 
     def settle(self, deliveries, how="done", delay_s=0.0, error="", consumer="c"):
@@ -117,8 +117,9 @@ def test_consumer_at_its_limit_of_unsettled_messages_still_gets_redeliveries(ope
     found = [one for _ in range(5) for one in store.fetch()]
     assert len(found) == MOST_UNSETTLED
     store.settle(found[:1], "retry")
-    assert attempts(store.fetch()) == [(1, 2)]
-    store.settle(found[:1])
+    again = store.fetch()
+    assert attempts(again) == [(1, 2)]
+    store.settle(again)
     assert attempts(store.fetch()) == [(MOST_UNSETTLED + 1, 1)]
 
 

@@ -115,15 +115,16 @@ def test_salvage_keeps_a_corrected_clock(opened):
     assert drain(store) == [b"a"]
 
 
-def test_suspect_comes_alone_also_behind_a_message_that_higher_attempts_have_revived(opened):
-    store = opened(attempts=1)
-    store.append(b"given up", b"silent")
-    store.settle(store.fetch(1), "retry")
-    store.now += 5
+def test_suspect_comes_alone_also_behind_a_message_with_one_silence(opened):
+    store = opened()
+    store.append(b"once", b"twice")
+    once, _ = store.fetch()
+    store.now += 20
+    store.settle([once], "working")
+    store.now += 10
     store.fetch()
-    store.settings = replace(store.settings, attempts=5)
-    store.restart(30)
-    assert [attempts(store.fetch()) for _ in range(2)] == [[(2, 2)], [(1, 2)]]
+    store.now += 30
+    assert [attempts(store.fetch()) for _ in range(2)] == [[(2, 3)], [(1, 2)]]
 
 
 def test_log_without_its_first_frame_is_damaged_and_not_foreign(opened):

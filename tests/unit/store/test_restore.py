@@ -224,5 +224,5 @@ def test_files_of_format_2_open(opened, tmp_path):
     assert drain(store) == [b"new"]
     store.now += 600
     found = [(one.record.data, one.attempt, one.is_suspect) for one in store.fetch_all()]
-    assert found == [(b"held", 2, True), (b"silent", 2, True), (b"failed", 2, False), (b"delayed", 1, False)]
+    assert found == [(b"held", 2, False), (b"silent", 2, False), (b"failed", 2, False), (b"delayed", 1, False)]
     assert drain(opened(name="jobs-dead")) == [b"dead"]

@@ -140,7 +140,7 @@ def test_silence_beside_others_spends_no_attempt(opened):
     assert [(one.attempt, one.cause_of_death, one.life) for one in store.fetch()] == [(3, "OSError", dead[0].life)]
 
 
-@pytest.mark.parametrize(("limit", "deliveries"), [(1, 2), (2, 2), (5, 5)])
+@pytest.mark.parametrize(("limit", "deliveries"), [(1, 3), (3, 3), (5, 5)])
 def test_worker_that_announces_nothing_and_always_falls_silent_ends_its_job(opened, limit, deliveries):
     store = opened(attempts=limit)
     store.append(b"a")
