@@ -37,10 +37,6 @@ STORES = {
     "poison": {"attempts": 2},
     "failing": {"attempts": 2},
     "suspects": {"attempts": 1, "ack_s": 0.5},
-    "first": {"attempts": 3},
-    "postponed": {"attempts": 2},
-    "hopeless": {"attempts": 5},
-    "endless": {},
     "again": {"kind": "log", "attempts": 1},
     "called": {},
     "peeked": {},
@@ -281,56 +277,6 @@ async def test_jobs_come_alone_after_their_second_silence_and_only_silence_alone
     (letter,) = await take(client.store(f"suspects-{engine}-dead"), 1)
     await settle(client, store, [], "done", worker="w")
     assert (letter.payload, "fell silent" in letter.headers["Majula-Error"], await waiting) == ("poison", True, [])
-
-
-@pytest.mark.parametrize("how", ["retry", "postpone"])
-async def test_first_verdict_on_a_delivery_stands(client, engine, how):
-    store = client.store(f"first-{engine}")
-    await store.append("t", how)
-    first = await take(store, 1)
-    await store.settle("c", first, how)
-    await store.settle("c", first, "done")
-    second = await take(store, 1)
-    await store.settle("c", first, "done")
-    await store.settle("c", second, how, delay_s=600)
-    for later in ("retry", "postpone", "give_up", "working", "done"):
-        await store.settle("c", second, later)
-    assert await store.fetch("c") == []
-    assert how in [one.payload for one in await store.peek()]
-
-
-async def test_postponements_spend_no_attempt_and_a_job_knows_its_last(client, engine):
-    store, seen = client.store(f"postponed-{engine}"), []
-    await store.append("t", 1)
-    for how in ["postpone"] * 40 + ["retry", "postpone", "retry"]:
-        (one,) = await take(store, 1)
-        seen.append((one.failures, one.is_last_attempt, one.alone))
-        await store.settle("c", [one], how, error="no")
-    assert seen == [(0, False, False)] * 41 + [(1, True, False)] * 2
-    (letter,) = await client.store(f"{store.name}-dead").peek()
-    assert (letter.headers["Majula-Attempts"], await store.peek()) == ("43", [])
-
-
-async def test_job_that_is_given_up_is_a_dead_letter_at_once_and_stays_one(client, engine):
-    store, letters = client.store(f"hopeless-{engine}"), client.store(f"hopeless-{engine}-dead")
-    await store.append("t", 1)
-    await store.settle("c", await take(store, 1), "give_up", error="no address")
-    (letter,) = await take(letters, 1)
-    assert (letter.headers["Majula-Error"], letter.is_last_attempt, await store.peek()) == ("no address", False, [])
-    with pytest.raises(InvalidRequest, match="dead letters already"):
-        await letters.settle("c", [letter], "give_up")
-
-
-async def test_job_that_is_given_up_without_a_store_of_dead_letters_waits_for_one(client, engine):
-    store = client.store(f"endless-{engine}")
-    await store.append("t", 1)
-    held = await take(store, 1)
-    for how in ("give_up", "done"):
-        await store.settle("c", held, how)
-    (line,) = [line for line in (await client.stores()).stores if line.name == store.name]
-    assert (line.messages, await store.fetch("c")) == (1, [])
-    assert f"majula store create {store.name}-dead" in line.problem
-    await client.purge_store(store.name)
 
 
 async def test_message_that_dies_again_in_a_replay_gets_another_dead_letter(client, engine):

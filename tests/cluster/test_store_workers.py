@@ -1,4 +1,4 @@
-"""Workers that crash, are replaced or hang, at real stores of both engines and of the last release."""
+"""The verdicts of workers, and workers that crash, are replaced or hang, at real stores of both engines and of the last release."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from benchmarks.before import unpack
 from majula import NewMessage
 from majula.errors import DeadlineExceeded, InvalidRequest
 from majula.testing import Node, SyncNode
+from tests.cluster.test_store_contract import take
 from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S
 
@@ -28,6 +29,10 @@ OF_EACH_ENGINE = {
     "drained": {"attempts": 1},
     "ended": {"attempts": 1},
     "finished": {},
+    "first": {"attempts": 3},
+    "postponed": {"attempts": 2},
+    "hopeless": {"attempts": 5},
+    "endless": {"attempts": 0},
     "verdicts": {"attempts": 1},
     "released": {"attempts": 2},
 }
@@ -268,6 +273,60 @@ async def test_a_node_of_version_0_3_loses_no_job_and_its_file_opens(release):
         await node.start()
         (job,) = await store.fetch("workers", wait_s=60)
         assert (job.payload, job.failures, job.alone) == ("running", 0, False)
+
+
+@pytest.mark.parametrize("how", ["retry", "postpone"])
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_first_verdict_on_a_delivery_stands(client, engine, how):
+    store = client.store(f"first-{engine}")
+    await store.append("t", how)
+    first = await take(store, 1)
+    await store.settle("c", first, how)
+    await store.settle("c", first, "done")
+    second = await take(store, 1)
+    await store.settle("c", first, "done")
+    await store.settle("c", second, how, delay_s=600)
+    for later in ("retry", "postpone", "give_up", "working", "done"):
+        await store.settle("c", second, later)
+    assert await store.fetch("c") == []
+    assert how in [one.payload for one in await store.peek()]
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_postponements_spend_no_attempt_and_a_job_knows_its_last(client, engine):
+    store, seen = client.store(f"postponed-{engine}"), []
+    await store.append("t", 1)
+    for how in ["postpone"] * 40 + ["retry", "postpone", "retry"]:
+        (one,) = await take(store, 1)
+        seen.append((one.failures, one.is_last_attempt, one.alone))
+        await store.settle("c", [one], how, error="no")
+    assert seen == [(0, False, False)] * 41 + [(1, True, False)] * 2
+    (letter,) = await client.store(f"{store.name}-dead").peek()
+    assert (letter.headers["Majula-Attempts"], await store.peek()) == ("43", [])
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_job_that_is_given_up_is_a_dead_letter_at_once_and_stays_one(client, engine):
+    store, letters = client.store(f"hopeless-{engine}"), client.store(f"hopeless-{engine}-dead")
+    await store.append("t", 1)
+    await store.settle("c", await take(store, 1), "give_up", error="no address")
+    (letter,) = await take(letters, 1)
+    assert (letter.headers["Majula-Error"], letter.is_last_attempt, await store.peek()) == ("no address", False, [])
+    with pytest.raises(InvalidRequest, match="dead letters already"):
+        await letters.settle("c", [letter], "give_up")
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_job_that_is_given_up_without_a_store_of_dead_letters_waits_for_one(client, engine):
+    store = client.store(f"endless-{engine}")
+    await store.append("t", 1)
+    held = await take(store, 1)
+    for how in ("give_up", "done"):
+        await store.settle("c", held, how)
+    (line,) = [line for line in (await client.stores()).stores if line.name == store.name]
+    assert (line.messages, await store.fetch("c")) == (1, [])
+    assert f"majula store create {store.name}-dead" in line.problem
+    await client.purge_store(store.name)
 
 
 def test_a_synchronous_worker_holds_only_jobs_that_it_has_begun_also_while_callbacks_fill_the_threads(node):
