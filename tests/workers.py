@@ -27,6 +27,7 @@ LONG_FILES = (
     "tests/cluster/test_removal.py",
     "tests/browser/test_console.py",
     "tests/cluster/test_stalls.py",
+    "tests/cluster/test_store_events.py",
     "tests/netns/test_machines.py",
     "tests/cluster/test_raft_restore.py",
     "tests/cluster/test_raft_faults.py",
