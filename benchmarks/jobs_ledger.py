@@ -96,10 +96,9 @@ def _wait_s(appended_at: float, began_at: float, event: Event) -> float:
 
 def _rate(runs: Sequence[Run], since: float, window_s: float) -> float:
     """A job counts by the share of its run within the window. Whole jobs would make a steady rate swing by a fifth."""
-    jobs = 0.0
-    for run in runs:
-        within_s = min(run.finished_at, since + window_s) - max(run.began_at, since)
-        jobs += max(within_s, 0.0) / (run.finished_at - run.began_at)
+    until = since + window_s
+    within = [run for run in runs if run.began_at < until and run.finished_at > since]
+    jobs = sum((min(run.finished_at, until) - max(run.began_at, since)) / (run.finished_at - run.began_at) for run in within)
     return jobs / window_s
 
 
