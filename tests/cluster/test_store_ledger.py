@@ -27,6 +27,12 @@ async def stop_and_restore(node, name, backup):
     await node.start()
 
 
+async def kill(client):
+    """The end of a worker that settles nothing. `close` alone would hand its jobs back."""
+    client._start_closing()
+    await client.close()
+
+
 class Scene:
     """Two workers are always there. A job's payload says how its handler ends: `ok`, `raises`, or `kills` its worker."""
 
@@ -54,7 +60,7 @@ class Scene:
                 self.early.append(job.id)
             if job.payload == "kills" or self.is_next_job_killed:
                 self.is_next_job_killed = False
-                self.dismiss(client, client.close)  # it settles nothing
+                self.dismiss(client, lambda: kill(client))
                 await asyncio.Event().wait()
             await asyncio.sleep(0.01)
             if job.payload == "raises":
