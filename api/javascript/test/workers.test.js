@@ -260,3 +260,24 @@ test("the turn of a suspect lasts four leases at its third delivery", async (t) 
   await store.pass(2000, 500);
   assert.equal(store.verdicts.at(-1).how, "beside");
 });
+
+test("a job that has failed gets no heartbeat while its verdict is repeated", async (t) => {
+  const { store } = await FakeStore.withWorker(t, () => Promise.reject());
+  store.faultOf = ({ how }) => (how === "retry" ? "disk_full" : undefined);
+  await store.pass(ACK_S * 1000, 250);
+  assert.deepEqual(store.heard, []);
+});
+
+test("a handler that cleans up after a stop does not time out", async (t) => {
+  const handler = (_, { signal }) => untilAborted(signal).then(() => pause(500));
+  const { store, worker } = await FakeStore.withWorker(t, handler, { handlerTimeoutMs: 300 });
+  await store.pass(50);
+  await Promise.all([worker.stop(), store.pass(1000)]);
+  assert.deepEqual(store.heard, [HANDED_BACK]);
+});
+
+test("a job is done if its last line stops the worker, also if it has read its signal", async (t) => {
+  const { store, worker } = await FakeStore.withWorker(t, (_, { signal }) => pause(10, signal).then(() => void worker.stop()));
+  await store.pass(200);
+  assert.deepEqual(store.heard, [DONE]);
+});

@@ -18,8 +18,9 @@ from majula import GiveUp, RetryLater
 from majula.api.sdk import consumer as workers
 from majula.api.sdk import verdicts
 from majula.api.sdk.middleware import Chain
+from majula.api.sdk.state import State
 from majula.api.sdk.store import Store
-from majula.errors import DeadlineExceeded, DiskFull, InvalidRequest, NoProvider, PermissionDenied
+from majula.errors import ConnectionLost, DeadlineExceeded, DiskFull, InvalidRequest, NoProvider, PermissionDenied
 from majula.store.operations import FetchAnswer, FetchedMessage
 from tests.patience import PATIENCE_S
 from tests.unit.sdk import test_store
@@ -325,3 +326,70 @@ async def test_a_thread_of_an_async_handler_keeps_its_slot_past_its_timeout(clie
     blocking.finish.set()
     await client.answer("fetch", fetched())
     assert client.asked["settle"].empty()
+
+
+async def test_a_job_whose_own_settle_has_raised_has_failed(client):
+    await client.consume(lambda message: client.store.settle("workers", [message], "postpone"), fetched(1))
+    await client.answer("settle", InvalidRequest())
+    await idle()
+    assert client.asked["settle"].get_nowait().request.how == "retry"
+
+
+async def test_a_verdict_is_not_repeated_by_a_client_that_is_closed(client):
+    await client.consume(print, fetched(1))
+    client.state = State("closed")
+    await client.answer("settle", ConnectionLost())
+    await idle()
+    assert client.asked["settle"].empty()
+
+
+async def test_a_stop_without_a_connection_does_not_wait_for_its_fetch(client):
+    worker = await client.consume(print, fetched())
+    fetch = await client.asked["fetch"].get()
+    client.state = State("reconnecting")
+    stopping = asyncio.create_task(worker.stop())
+    await idle()
+    assert fetch.answer.cancelled()
+    await stopping
+
+
+async def test_a_second_stop_lets_a_cancelled_handler_clean_up(client, monkeypatch):
+    monkeypatch.setattr(workers, "_LAST_LINE_S", 0)
+    handler = Handler(is_stubborn=True)
+    worker = await client.consume(handler, fetched(1))
+    first = asyncio.create_task(worker.stop())
+    await handler.cancelled.get()
+    second = asyncio.create_task(worker.stop())
+    await idle()
+    assert client.asked["settle"].empty()
+    handler.finish[1].set()
+    await asyncio.gather(first, second, client.verdict())
+
+
+async def test_a_job_that_the_program_cancels_during_a_stop_may_have_a_thread(client, monkeypatch, pool, blocking):
+    monkeypatch.setattr(workers, "_LAST_LINE_S", 10 * PATIENCE_S)
+    tasks = []
+
+    def handler(_):
+        tasks.append(asyncio.current_task())
+        return pool.submit(blocking)
+
+    worker = await client.consume(handler, fetched(1))
+    await blocking.begun.wait()
+    stopping = asyncio.create_task(worker.stop())
+    await idle()
+    tasks[0].cancel()
+    assert brief(await client.verdict()) == ("postpone", ACK_S, "r1")
+    await stopping
+
+
+async def test_a_synchronous_worker_hands_back_at_once_what_it_has_not_begun(client):
+    handler = Handler()
+    handler.majula_threads = 1
+    worker = await client.consume(handler, fetched())
+    fetch = await client.asked["fetch"].get()
+    stopping = asyncio.create_task(worker.stop())
+    await client.answer("settle")
+    fetch.answer.set_result(fetched(1))
+    assert brief(await client.verdict()) == ("postpone", 0, "r1")
+    await stopping

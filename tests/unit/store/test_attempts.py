@@ -9,9 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from majula.actors.store import sqlite
-from majula.store.attempts import SILENT
+from majula.errors import MajulaError
+from majula.store.attempts import SILENT, Attempts
 from majula.store.engine import RECONNECT_S, Record
-from majula.store.settings import StoreSettings
+from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.tables import Tables
 from tests.unit.store.test_database import attempts, open_store  # noqa: F401
 
@@ -96,3 +97,37 @@ async def test_engine_that_was_frozen_or_stopped_ends_no_lease(tmp_path, monkeyp
     now += 100
     async with started() as engine:
         assert await fetch(engine) == []
+
+        def fail(_):
+            raise OSError("the disk is away")
+
+        with monkeypatch.context() as failing:
+            failing.setattr(Tables, "save", fail)
+            now += 100
+            with pytest.raises(MajulaError):
+                await fetch(engine)
+        assert await fetch(engine) == []
+
+
+def test_short_downtime_gives_workers_only_as_long_to_reconnect(store):
+    store.fetch()
+    store.restart(2)
+    store.ask(Tables.renew_leases)
+    store.now += 30 + 2
+    assert attempts(store.fetch()) == [(1, 2)]
+
+
+def test_downtime_renews_no_lease_of_the_forwarder(open_store):  # noqa: F811
+    store = open_store(forward="central")
+    store.append(b"job")
+    store.fetch(consumer=FORWARDER)
+    store.restart(100)
+    store.ask(Tables.renew_leases)
+    assert attempts(store.fetch(consumer=FORWARDER)) == [(1, 2)]
+
+
+def test_history_of_a_job_does_not_grow_with_its_postponements():
+    history = Attempts()
+    for number in range(1, 100):
+        history = history.delivered(announces=True).returned(number, "postpone", "", 5)
+    assert len(history.returns) < 20
