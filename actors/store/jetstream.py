@@ -333,9 +333,7 @@ class JetStreamEngine:
                     exhausted[receipt] = failed
         records = await self._records_to_bury(consumer, list(exhausted))
         # The table changes after those requests, which may fail, and before the server can deliver a message again.
-        # The delay of a first verdict stands; but a dead letter that was refused gets a new one.
-        present = {receipt: attempts for receipt in receipts if (attempts := table.attempts_of(receipt))}
-        receipts = [receipt for receipt, attempts in present.items() if attempts.stage != WAITING or attempts.error]
+        receipts = [receipt for receipt in receipts if table.can_be_returned(receipt)]
         for receipt in receipts:
             table.settled(receipt, how, error)
 
@@ -343,6 +341,8 @@ class JetStreamEngine:
         dead_without_record = [receipt for receipt in receipts if receipt in exhausted and receipt not in records]
         dead = [receipt for receipt in receipts if receipt in records]
         await self._acknowledge(consumer, living, _retry_after(delay_s))
+        for receipt in living:
+            table.return_confirmed(receipt)
         await self._acknowledge(consumer, dead_without_record, _retry_after(0.0))
         await self._acknowledge(consumer, dead, _retry_after(BURY_AGAIN_S))
         letters = []

@@ -7,7 +7,6 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
-from math import inf
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
@@ -23,7 +22,6 @@ from majula.system import clock
 T = TypeVar("T")
 
 _TIDY_S: Final = 1.0
-_AWAY_S: Final = 3 * _TIDY_S  # without a commit for so long, the store was stopped, frozen or failing
 _STALLED_S: Final = 10.0
 # What may wait for the disk.
 _WAITING_BYTES: Final = 64 << 20
@@ -63,7 +61,6 @@ class SqliteEngine:
         """Set and replaced after each commit that has changed something."""
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._busy_since: float | None = None
-        self._committed_at = -inf
         self._salvages = 0
         self.purges = 0
         """Steps of purges so far. Whoever keeps fetched messages learns by it that they may be unwanted."""
@@ -107,17 +104,11 @@ class SqliteEngine:
 
     def _commit(self, requests: list[Request], tidies: bool) -> list[Any]:
         """In the thread."""
-        chores: list[Request] = []
+        chores: list[Request] = [Tables.skip_downtime]
         if tidies:
             self._database.tidy(clock.now())
             chores.append(Tables.expire)
-        now = clock.now()
-        if now - self._committed_at > _AWAY_S:
-            chores.append(Tables.renew_leases)
-        results = self._database.commit([*chores, *requests], now, time.time())
-        if chores and not isinstance(results[0], MajulaError):
-            self._committed_at = now
-        return results[len(chores) :]
+        return self._database.commit([*chores, *requests], clock.now(), time.time())[len(chores) :]
 
     async def _between_commits(self, function: Callable[[float, float], T]) -> T:
         """Call it in the thread, with the steady clock and the wall clock."""

@@ -51,6 +51,8 @@ class _Known(msgspec.Struct, gc=False):
     """Another message may have its sequence by now."""
     leased_until: float = -inf
     """Of a lease that has lasted over a downtime. The servers may take it for ended, whatever its worker says."""
+    confirmed: int = 0
+    """The number of the last delivery whose return the servers have confirmed."""
 
 
 class ConsumerAttempts:
@@ -119,6 +121,8 @@ class ConsumerAttempts:
             del self._known[receipt.sequence]
         known = self._use(receipt)
         known.size_bytes = size_bytes
+        if not known.held and known.leased_until == -inf and known.attempts.stage == OUT:
+            known.attempts = replace(known.attempts, stage=WAITING, postponed=1)  # withheld for a worker that may not exist
         cause = known.attempts.cause_of_death(self._limit)
         if not cause:
             self._catch_up(known, receipt.number)
@@ -177,6 +181,15 @@ class ConsumerAttempts:
         """Whether the worker of this delivery has given another verdict than `done`."""
         known = self._known.get(receipt.sequence)
         return known is not None and known.mark == receipt.mark and known.attempts.was_returned(receipt.number)
+
+    def can_be_returned(self, receipt: Receipt) -> bool:
+        """The delay of a first verdict stands once the servers have it. But a dead letter that was refused gets a new one."""
+        attempts = self.attempts_of(receipt)
+        return attempts is not None and (receipt.number != self._use(receipt).confirmed or bool(attempts.error))
+
+    def return_confirmed(self, receipt: Receipt) -> None:
+        if known := self._known.get(receipt.sequence):
+            known.confirmed = receipt.number
 
     def renew(self, receipt: Receipt, until: float, *, is_after_downtime: bool) -> None:
         """Its worker is alive. Without a downtime the servers keep the lease, as its verdict may go through another node."""

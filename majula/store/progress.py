@@ -45,15 +45,11 @@ class Progress(msgspec.Struct, array_like=True):
         """The sequences whose workers are silent."""
         return [sequence for sequence, lease in self.leases.items() if lease.due_at <= now]
 
-    def renew(self, valid_at: float, due_at: float) -> bool:
-        """Let the leases that workers held at `valid_at` last until `due_at`. False: there are none."""
-        renewed = {
-            sequence: msgspec.structs.replace(lease, due_at=due_at)
-            for sequence, lease in self.leases.items()
-            if lease.due_at > valid_at and lease.attempts.stage != WAITING
-        }
-        self.leases |= renewed
-        return bool(renewed)
+    def extend_leases(self, held_at: float, by_s: float, least_due_at: float) -> None:
+        """Of the messages that workers had at `held_at`."""
+        for sequence, lease in self.leases.items():
+            if lease.due_at > held_at and lease.attempts.stage != WAITING:
+                self.leases[sequence] = msgspec.structs.replace(lease, due_at=max(lease.due_at + by_s, least_due_at))
 
     def next_due_at(self) -> float:
         """When the next lease ends; inf: there is none."""

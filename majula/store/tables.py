@@ -32,6 +32,7 @@ _PURGED, _PURGED_BYTES = 1_000, 32 << 20
 # Dead letters that are refused come again so seldom that a fetch finds other messages too.
 _BURIALS_PER_S, _LONGEST_BURIAL_S = 10, 3_600.0
 _INDEX_BYTES: Final = 16  # of a message in `UNDELAYED_INDEX`
+_FROZEN_S: Final = 3.0
 _STEP_S: Final = 1.0  # the wall clock has been set if it has moved by so much against the store's
 _DOUBT_S: Final = 3_600.0  # a wall clock that is behind at the start, and is not set within this time, is taken to be right
 
@@ -56,6 +57,8 @@ class Tables:
         self._run = connection.execute
         self._waiting = Waiting(connection)
         self._changed: set[str] = set()
+        self._extended: set[str] = set()  # saved with the next change, so that a disk that refuses writes can be read
+        self._served_at: float | None = None
         self._new_ids = 0
         self._mark = _random()
         """Of the messages of one commit."""
@@ -330,13 +333,22 @@ class Tables:
         if self._consumers[consumer].leases.pop(sequence, None) is None:
             self._stop_waiting(consumer, sequence, sequence)
 
-    def renew_leases(self) -> None:
-        """After a time in which the store could not hear its workers. They may have to reconnect first."""
-        written_at = self.totals.clock
-        due_at = self._now + self._settings.ack_s + min(self._now - written_at, RECONNECT_S)
+    def skip_downtime(self) -> None:
+        """Extend the leases by the time in which the store could not hear its workers. Call it at least each second.
+
+        In a file that was just opened, also after a failure, that is the time since its last write.
+        """
+        served_at, self._served_at = self._served_at, self._now
+        if served_at is None:
+            served_at = self.totals.clock
+        elif self._now - served_at < _FROZEN_S:
+            return
+        away_s = self._now - served_at
+        reconnected_at = self._now + min(self._settings.ack_s + away_s, RECONNECT_S)
         for name, progress in self._consumers.items():
-            if not self._is_forwarder(name) and progress.renew(written_at, due_at):
-                self._changed.add(name)
+            if progress.leases and not self._is_forwarder(name):
+                progress.extend_leases(served_at, away_s, reconnected_at)
+                self._extended.add(name)
 
     def reclaim(self, consumer: str) -> None:
         """End the leases of a consumer whose only worker has restarted."""
@@ -482,11 +494,12 @@ class Tables:
             return False
         self.totals.consumers = len(self._consumers)
         self.totals.note_time(self._now, self._offset_s)
-        for name in self._changed | {TOTALS}:
+        for name in self._changed | self._extended | {TOTALS}:
             value = self.totals if name == TOTALS else self._consumers.get(name)
             if value is None:
                 self._run("DELETE FROM about WHERE name = ?", (name,))
             else:
                 self._run("REPLACE INTO about VALUES (?, ?, ?)", about_row(name, value))
         self._changed.clear()
+        self._extended.clear()
         return True

@@ -248,6 +248,21 @@ async def test_job_that_kills_its_node_each_time_ends_but_not_at_a_node_that_has
     assert shape(await fetch(steady)) == [(1, 13, "")]
 
 
+async def test_verdict_that_has_not_reached_the_server_can_be_repeated_and_counts_once(start_node, monkeypatch):
+    async def away(*_):
+        raise Unavailable("away")
+
+    node = await start_node()
+    await node.append(jobs(1))
+    held = await fetch(node)
+    with monkeypatch.context() as outage:
+        outage.setattr(StreamApi, "acknowledge", away)
+        with pytest.raises(Unavailable):
+            await settle(node, held, "retry")
+    await settle(node, held, "retry")
+    assert [one.failures for one in await fetch(node)] == [1]
+
+
 async def test_overtaken_worker_changes_nothing_but_by_done(start_node, api):
     node, calls = await start_node(attempts=1), asyncio.Event()
     await node.append(jobs(1))

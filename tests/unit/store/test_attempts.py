@@ -52,7 +52,7 @@ def test_postponements_do_not_hasten_the_end_of_a_job_that_kills(store):
     assert [one.cause_of_death or one.is_suspect for one in found] == [False, False, True, True, True, SILENT]
 
 
-def test_downtime_renews_only_the_leases_that_workers_still_had(store):
+def test_downtime_extends_only_the_leases_that_workers_still_had(store):
     store.append(b"held", b"failed")
     _, held, failed = store.fetch()
     store.now += 20
@@ -60,12 +60,13 @@ def test_downtime_renews_only_the_leases_that_workers_still_had(store):
     store.now += 15
     store.settle([failed], "retry", delay_s=5)
     store.restart(100)
-    store.ask(Tables.renew_leases)
+    store.ask(Tables.skip_downtime)
+    store.append(b"any write", delay_s=600)
     store.restart()
     due = store.fetch()
     assert attempts(due) == [(1, 2), (3, 2)]
     store.settle(due)
-    store.now += 30 + RECONNECT_S - 1
+    store.now += 14
     assert store.fetch() == []
     store.now += 1
     assert attempts(store.fetch()) == [(2, 2)]
@@ -109,20 +110,51 @@ async def test_engine_that_was_frozen_or_stopped_ends_no_lease(tmp_path, monkeyp
         assert await fetch(engine) == []
 
 
-def test_short_downtime_gives_workers_only_as_long_to_reconnect(store):
+def test_lease_that_was_nearly_over_lasts_until_its_worker_can_have_reconnected(store):
     store.fetch()
+    store.now += 29
+    store.append(b"later", delay_s=600)
     store.restart(2)
-    store.ask(Tables.renew_leases)
-    store.now += 30 + 2
+    store.ask(Tables.skip_downtime)
+    store.now += RECONNECT_S - 1
+    assert store.fetch() == []
+    store.now += 1
     assert attempts(store.fetch()) == [(1, 2)]
 
 
-def test_downtime_renews_no_lease_of_the_forwarder(open_store):  # noqa: F811
+def test_stalls_extend_the_lease_of_a_dead_worker_only_by_their_own_time(store):
+    store.fetch()
+    for step_s in [0, *[1] * 9, 4, *[1] * 9, 4, *[1] * 12]:
+        assert store.fetch() == []
+        store.now += step_s
+        store.ask(Tables.skip_downtime)
+    assert attempts(store.fetch()) == [(1, 2)]
+
+
+def test_disk_that_refuses_only_writes_ends_no_lease_and_can_be_read(store, monkeypatch):
+    held, save = store.fetch(), Tables.save
+
+    def refuse(tables):
+        if save(tables):
+            raise OSError("read-only")
+        return False
+
+    with monkeypatch.context() as failing:
+        failing.setattr(Tables, "save", refuse)
+        for _ in range(40):
+            with pytest.raises(MajulaError):
+                store.settle(held, "working")
+            store.now += 1
+            store.ask(Tables.skip_downtime)
+    assert store.fetch() == []
+
+
+def test_downtime_extends_no_lease_of_the_forwarder(open_store):  # noqa: F811
     store = open_store(forward="central")
     store.append(b"job")
     store.fetch(consumer=FORWARDER)
     store.restart(100)
-    store.ask(Tables.renew_leases)
+    store.ask(Tables.skip_downtime)
     assert attempts(store.fetch(consumer=FORWARDER)) == [(1, 2)]
 
 

@@ -39,3 +39,11 @@ def test_job_that_may_kill_its_node_is_not_withheld():
     receipt = delivery(2 + MOST_UNEXPLAINED)
     assert table.withhold(receipt, now=0, reports_until=10) == 0
     assert "may kill its node" in table.arrived(receipt, size_bytes=1)[1]
+
+
+def test_withheld_job_for_which_nobody_reports_has_had_no_silence_and_no_failure():
+    table = ConsumerAttempts(limit=5, crashed_mark=0)
+    assert table.withhold(delivery(2), now=0, reports_until=10) == 10
+    table.arrived(delivery(3), size_bytes=1)
+    assert table.given(delivery(3), announces=True).failures == 0
+    assert not table.arrived(delivery(4), size_bytes=1)[0].is_suspect
