@@ -19,6 +19,8 @@ def awaited_threads(task: asyncio.Task[Any]) -> Iterator[tuple[Work, Context]]:
     """What it awaits by `to_thread`, `run_in_executor` or `wrap_future`, also in a `gather`, with the context of that call."""
     awaited = getattr(task, "_fut_waiter", None)
     for future in getattr(awaited, "_children", [awaited]):
+        if isinstance(future, asyncio.Task):
+            yield from awaited_threads(future)
         for callback, context in getattr(future, "_callbacks", None) or ():
             if getattr(callback, "__module__", "") != asyncio.futures.__name__:
                 continue

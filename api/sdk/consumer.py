@@ -34,7 +34,7 @@ OVERDUE = "handler_timeout_s has passed"
 
 _WAIT_S = 10.0
 _AFTER_EMPTY_S = 0.05  # a store may answer at once with nothing
-_TURN_DOUBLINGS = 20
+_TURN_DOUBLINGS = 7  # `attempt` also counts postponements
 
 # How long the end of a worker waits.
 _LAST_FETCH_S = 1.0  # for its open fetch; the store may be away, or too old to end it
@@ -156,7 +156,9 @@ class Consumer:
         Other workers get them at once. A handler that awaits a thread has a second to finish; after that, its message is handed
         back for `ack_s` later. It waits 2 s at most for the store, and not for a handler that is past its `handler_timeout_s`.
         """
-        await self._stop(callers(), cleanup_s=None)
+        own = callers()
+        if not any(job.is_cut_off and job.task in own for job in self._jobs):  # else another stop waits for this handler
+            await self._stop(own, cleanup_s=None)
 
     # --- stopping
 
@@ -192,7 +194,8 @@ class Consumer:
             if job.is_cut_off or job.task in own:
                 continue
             job.threads = threads.get(job.message.receipt, [])
-            if not (spares_threads and self._runs_in_thread(job)):
+            may_finish = self._runs_in_thread(job) or any(thread.done() for thread in job.threads)
+            if not (spares_threads and may_finish):
                 job.is_cut_off = True
                 job.task.cancel()
 
@@ -315,7 +318,7 @@ class Consumer:
         except BaseException as error:
             if not isinstance(error, Exception) and ends_task(error, job.task):
                 raise
-            if job.is_overdue or job.is_cut_off:
+            if job.is_overdue or self._was_cancelled(job):
                 self._warn("handler.failed_late", job, error)
                 return
             verdict = verdict_on(error, job.message, self._backoff_s)
@@ -323,8 +326,12 @@ class Consumer:
                 self._warn("handler.failed", job, error)
             self._conclude(job, verdict)
         else:
-            if not job.is_cut_off:  # else it may have returned because it was cancelled
+            if not self._was_cancelled(job):  # else it may have left its work unfinished
                 self._conclude(job, DONE)
+
+    def _was_cancelled(self, job: _Job) -> bool:
+        """By a stop, or with all tasks of the program. Its own count alone may be left over from a TaskGroup that has failed."""
+        return job.is_cut_off or bool(job.task.cancelling() and self._running.cancelling())
 
     async def _run_handler(self, job: _Job) -> None:
         timer = None
@@ -354,6 +361,8 @@ class Consumer:
 
     def _time_out(self, job: _Job) -> None:
         """The message is settled now, because the handler may never return."""
+        if job.is_cut_off:
+            return
         self._warn("handler.timed_out", job)
         job.is_overdue = True
         job.threads = [thread for thread, _ in awaited_threads(job.task)]
@@ -384,7 +393,10 @@ class Consumer:
         if job.is_concluded:
             return
         job.is_concluded = True
-        if job.verdict is None or verdict.how in (job.verdict, "retry"):  # the program's own `settle` may have failed
+        # The program's own `settle` may have failed, or was cancelled.
+        if job.verdict == "done":
+            verdict = DONE
+        if job.verdict is None or verdict.how in (job.verdict, "retry"):
             job.verdict = job.verdict or verdict.how
             self._verdicts.send(job.message, verdict).add_done_callback(lambda _: self._release(job))
             if self._is_stopping:
@@ -425,11 +437,23 @@ class Consumer:
 
     async def _until(self, condition: Callable[[], bool], *, timeout_s: float | None = None) -> bool:
         """Wait for something that the end of a job or of the fetching makes true. False: it is not true in time."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                while not condition():
-                    self._changed.clear()
-                    await self._changed.wait()
+        loop = asyncio.get_running_loop()
+        is_late = False
+
+        def expire() -> None:
+            nonlocal is_late
+            is_late = True
+            self._changed.set()
+
+        # In the cleanup of a cancelled task, `asyncio.timeout` of Python 3.11.2 raises CancelledError.
+        timer = None if timeout_s is None else loop.call_later(timeout_s, expire)
+        try:
+            while not (condition() or is_late):
+                self._changed.clear()
+                await self._changed.wait()
+        finally:
+            if timer is not None:
+                timer.cancel()
         return condition()
 
 

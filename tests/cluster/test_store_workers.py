@@ -1,4 +1,4 @@
-"""The verdicts of workers, and workers that crash, are replaced or hang, at real stores of both engines and of the last release."""
+"""Verdicts, and workers that crash, are replaced or hang, at real stores of both engines and of the last release."""
 
 from __future__ import annotations
 

@@ -316,10 +316,11 @@ async def test_a_close_does_not_wait_for_a_handler_that_goes_on_and_hands_its_jo
     assert brief(verdict) == ("postpone", ACK_S, "r1")
 
 
-async def test_a_thread_of_an_async_handler_keeps_its_slot_past_its_timeout(client, pool, blocking):
+@pytest.mark.parametrize("nested", [lambda work: work, lambda work: asyncio.gather(awaiting(work))], ids=["direct", "in a task"])
+async def test_a_thread_of_an_async_handler_keeps_its_slot_past_its_timeout(client, pool, blocking, nested):
     running = pool.submit(blocking)
     await blocking.begun.wait()
-    await client.consume(lambda _: running, fetched(1), handler_timeout_s=0.01)
+    await client.consume(lambda _: nested(asyncio.wrap_future(running)), fetched(1), handler_timeout_s=0.01)
     assert (await client.verdict()).how == "retry"
     await idle()
     assert client.asked["fetch"].empty()
@@ -393,3 +394,51 @@ async def test_a_synchronous_worker_hands_back_at_once_what_it_has_not_begun(cli
     fetch.answer.set_result(fetched(1))
     assert brief(await client.verdict()) == ("postpone", 0, "r1")
     await stopping
+
+
+async def test_a_handler_that_returns_because_all_tasks_are_cancelled_has_not_succeeded(client):
+    async def handler(_):
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+
+    await client.consume(handler, fetched(1))
+    client.tasks.cancel()
+    await idle()
+    assert client.asked["settle"].empty()
+
+
+async def test_a_handler_that_has_caught_the_failure_of_a_task_group_has_succeeded(client):
+    async def handler(_):
+        with suppress(ExceptionGroup):
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(asyncio.to_thread(raising(OSError())))
+
+    await client.consume(handler, fetched(1))
+    assert (await client.verdict()).how == "done"
+
+
+async def test_a_stop_works_in_the_cleanup_of_a_cancelled_program_and_of_its_handlers(client):
+    async def stop_at_the_end(_):
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await worker.stop()
+
+    worker = await client.consume(stop_at_the_end, fetched(1, 2), concurrency=2)
+    program = asyncio.create_task(stop_at_the_end(None))
+    await idle()
+    program.cancel()
+    assert brief(await client.verdict()) == ("postpone", 0, "r1", "r2")
+    await asyncio.wait([program])
+
+
+async def test_a_stop_repeats_the_done_that_a_handler_was_sending_itself(client):
+    worker = await client.consume(lambda message: client.store.settle("workers", [message]), fetched(1))
+    await client.asked["settle"].get()
+    _, verdict = await asyncio.gather(worker.stop(), client.verdict())
+    assert verdict.how == "done"
+
+
+async def test_the_turn_of_a_suspect_ends_also_after_many_postponements(client):
+    await client.consume(Handler(), fetched(1, attempt=100, alone=True, ack_s=0.003))
+    assert [(await client.verdict()).how for _ in range(2)] == ["alone", "beside"]
