@@ -105,7 +105,7 @@ async def read_lines(*, raw: bool, skip_blank: bool = False, retain: bool = Fals
             if number == 1 and is_utf16(line) and (skip_blank or not raw):
                 raise InvalidRequest("standard input is UTF-16, which --lines cannot split; convert it to UTF-8")
             message = _value_of(line, raw=raw)
-        if not line.removeprefix(BOM_UTF8).strip():
+        if not line.removeprefix(BOM_UTF8).decode(errors="replace").strip():
             if skip_blank:
                 continue
             effect = "deletes the retained value" if retain and not message else "becomes a message"

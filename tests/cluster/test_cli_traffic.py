@@ -189,7 +189,7 @@ def test_blank_line_becomes_a_job_unless_it_is_skipped_and_the_others_have_the_s
     command = ("store", "append", "blanks", "job", "--lines", "--id", "file")
     with majula.sync.connect(shell.address) as client:
         store = client.create_store("blanks", attempts=0)
-        assert shell.run(*command, "--skip-blank", given="a\n\nb\n") == (0, "1\n2\n", "")
+        assert shell.run(*command, "--skip-blank", given="a\n\u00a0\nb\n") == (0, "1\n2\n", "")
         code, output, error = shell.run(*command, given="a\n\nb\n")
         assert (code, output) == (0, "1\n3\n2\n")
         assert "line 2 is blank" in error and "--skip-blank" in error
