@@ -12,19 +12,19 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
-from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
 from majula.actors.io.nats import NatsConnection
+from majula.actors.store.downtime import Downtime
 from majula.actors.store.jetstream_api import ANSWER_S, NoResponders, Refusal, StreamApi
 from majula.actors.store.stream import Stream
 from majula.errors import InvalidRequest, MajulaError, Overloaded, Unavailable
 from majula.store import nats_messages, streams
 from majula.store.attempts import WAITING, Attempts
-from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, RECONNECT_S, Contents, Delivery, Record, Settling
+from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, Contents, Delivery, Record, Settling
 from majula.store.nats_attempts import ConsumerAttempts, Receipt
 from majula.store.operations import MOST_CONSUMERS, BackupAnswer, Return, Start
 from majula.store.settings import StoreSettings
@@ -70,7 +70,7 @@ class JetStreamEngine:
         self._attempts: dict[str, ConsumerAttempts] = {}
         self._started_mark = self._doubted_mark = time.time_ns()
         self._continuity: object = None
-        self._reports_until = -inf  # of the workers whose leases have ended while this node or the servers were away
+        self._downtime = Downtime(settings.ack_s)
         self._handing_back: set[asyncio.Task[None]] = set()
 
     @property
@@ -113,6 +113,7 @@ class JetStreamEngine:
         return await self._stream.recent_contents()
 
     async def close(self) -> None:
+        self._downtime.close()
         if self._handing_back:
             _, late = await asyncio.wait(self._handing_back, timeout=ANSWER_S)
             for task in late:
@@ -126,7 +127,7 @@ class JetStreamEngine:
         continuity = (self._connection.client().ended, self.loss)
         if continuity != self._continuity:
             self._continuity = continuity
-            self._reports_until = time.monotonic() + RECONNECT_S
+            self._downtime.ended()
             self._doubt_receipts()
 
     def _table_of(self, consumer: str) -> ConsumerAttempts:
@@ -225,7 +226,7 @@ class JetStreamEngine:
                 raise Unavailable(f"the stream {self._name} delivered a message with the unknown receipt {message.reply[:256]!r}")
             if receipt.number == 1:  # the server sends what is due again first
                 table.nothing_is_due()
-            elif left_s := table.withhold(receipt, time.monotonic(), self._awaits_report_until(receipt)):
+            elif left_s := table.withhold(receipt, time.monotonic(), self._downtime.reports_until(receipt.mark)):
                 self._spawn(self._send_back(consumer, [receipt], left_s))
                 continue
             record = nats_messages.record_of(self._name, message.subject, message.headers or {}, message.data, receipt.mark)
@@ -236,11 +237,6 @@ class JetStreamEngine:
             former, cause = table.arrived(receipt, max(size_bytes, pulled_bytes))
             arrived.append(_Arrival(receipt, self._delivery_of(consumer, receipt, record, former, cause), size_bytes))
         return arrived
-
-    def _awaits_report_until(self, receipt: Receipt) -> float:
-        """-inf: the message is too young for a lease that has ended in the last downtime."""
-        is_old = receipt.mark < self._doubted_mark and receipt.mark < time.time_ns() - streams.nanoseconds(self._settings.ack_s)
-        return self._reports_until if is_old else -inf
 
     async def _deliver(self, consumer: str, messages: Sequence[Msg], limit_bytes: int, *, announces: bool) -> list[Delivery]:
         """The messages of a pull that may go together. The others are handed back."""
@@ -313,7 +309,9 @@ class JetStreamEngine:
             valid = [receipt for receipt in valid if (attempts := table.attempts_of(receipt)) and attempts.stage != WAITING]
             now = time.monotonic()
             for receipt in valid:
-                table.renew(receipt, now + self._settings.ack_s, is_after_downtime=now < self._awaits_report_until(receipt))
+                table.renew(
+                    receipt, now + self._settings.ack_s, is_after_downtime=now < self._downtime.reports_until(receipt.mark)
+                )
         await self._acknowledge(consumer, valid, b"+ACK" if how in ("done", "drop") else b"+WPI")
         for receipt in valid:
             table.settled(receipt, how)

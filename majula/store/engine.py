@@ -20,6 +20,8 @@ BURY_AGAIN_S: Final = 5.0
 """The pause after a dead letter could not be stored."""
 DEAD_BYTES: Final = 8 << 20
 """Of the messages that one `settle` returns, besides the first."""
+FROZEN_S: Final = 3.0
+"""A store that has not run for so long was away, as on a paused machine."""
 RECONNECT_S: Final = 10.0
 """When a store is back, its living workers have reported within this time."""
 

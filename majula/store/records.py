@@ -99,7 +99,9 @@ def fetched(delivery: Delivery, attempts: int = 0) -> FetchedMessage:
     message = message_of(record.topic, record.encoding, record.data, record.headers, record.id)
     content = message.topic, message.payload, message.data, message.headers, message.id
     due_at = delivery.stored_at + record.delay_s if record.delay_s and not delivery.attempt else 0.0
-    history = delivery.stored_at, delivery.is_suspect, due_at, delivery.failures, is_last_attempt(delivery.failures, attempts)
+    is_last = is_last_attempt(delivery.failures, attempts)
+    failures = attempts - 1 if is_last else delivery.failures  # JetStream may count more
+    history = delivery.stored_at, delivery.is_suspect, due_at, failures, is_last
     return FetchedMessage(delivery.sequence, delivery.attempt, delivery.receipt, *content, *history)
 
 

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from majula.errors import Conflict, InvalidRequest, LimitReached, TooLarge
 from majula.sqlite_file import placed_crc
 from majula.store.attempts import WAITING, Attempts
-from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, RECONNECT_S, Contents, Delivery, Record, Settling
+from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, FROZEN_S, RECONNECT_S, Contents, Delivery, Record, Settling
 from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row
 from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, Start
 from majula.store.progress import Lease, Progress
@@ -32,7 +32,6 @@ _PURGED, _PURGED_BYTES = 1_000, 32 << 20
 # Dead letters that are refused come again so seldom that a fetch finds other messages too.
 _BURIALS_PER_S, _LONGEST_BURIAL_S = 10, 3_600.0
 _INDEX_BYTES: Final = 16  # of a message in `UNDELAYED_INDEX`
-_FROZEN_S: Final = 3.0
 _STEP_S: Final = 1.0  # the wall clock has been set if it has moved by so much against the store's
 _DOUBT_S: Final = 3_600.0  # a wall clock that is behind at the start, and is not set within this time, is taken to be right
 
@@ -341,7 +340,7 @@ class Tables:
         served_at, self._served_at = self._served_at, self._now
         if served_at is None:
             served_at = self.totals.clock
-        elif self._now - served_at < _FROZEN_S:
+        elif self._now - served_at < FROZEN_S:
             return
         away_s = self._now - served_at
         reconnected_at = self._now + min(self._settings.ack_s + away_s, RECONNECT_S)

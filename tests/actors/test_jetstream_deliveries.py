@@ -15,7 +15,7 @@ import pytest
 
 import majula
 from majula.actors.io.nats_client import SingleUseClient
-from majula.actors.store import jetstream
+from majula.actors.store import downtime, jetstream
 from majula.actors.store.jetstream import JetStreamEngine
 from majula.actors.store.jetstream_api import StreamApi
 from majula.errors import InvalidRequest, Unavailable
@@ -203,16 +203,24 @@ async def test_postponements_at_two_nodes_and_over_an_orderly_restart_make_no_de
     assert shape(await fetch(restarted)) == [(1, 22, "")]
 
 
+@pytest.mark.parametrize("is_frozen", [False, True])
 @pytest.mark.parametrize("reports_first", [False, True])
-async def test_leases_that_end_while_the_node_is_away_stay_with_workers_that_report(start_node, api, monkeypatch, reports_first):
+async def test_leases_that_end_while_the_node_is_away_stay_with_workers_that_report(
+    start_node, api, monkeypatch, reports_first, is_frozen
+):
     node = await start_node()
     await node.append(jobs(3))
     finished, running, orphan = held = await take(node, 3)
     await lapse(api, held)
     clock = SimpleNamespace(monotonic=time.monotonic, time_ns=lambda: time.time_ns() + 700 * 10**9)
     monkeypatch.setattr(jetstream, "time", clock)
-    monkeypatch.setattr(jetstream, "RECONNECT_S", 300)
-    node = await start_node()
+    monkeypatch.setattr(downtime, "time", clock)
+    monkeypatch.setattr(downtime, "RECONNECT_S", 300)
+    if is_frozen:
+        thawed_at = downtime.clock.now() + 700
+        monkeypatch.setattr(downtime, "clock", SimpleNamespace(now=lambda: thawed_at))
+    else:
+        node = await start_node()
     if not reports_first:
         assert await fetch(node, wait_s=0) == []
     await settle(node, [finished], "done")
