@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from majula.api.sdk import signals, store_operations
 from majula.api.sdk.address import Address, find_default_address, parse_address
 from majula.api.sdk.callbacks import callback_task, is_async, wait_for_tasks
+from majula.api.sdk.consumer import note_exit
 from majula.api.sdk.election import Candidate, Duty
 from majula.api.sdk.middleware import Middleware
 from majula.api.sdk.operations import Operations
@@ -64,6 +65,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        note_exit(self._consumers, error)
         await self.close()
 
     async def drain(self, *, timeout_s: float = DRAIN_S) -> None:

@@ -25,7 +25,7 @@ from majula.api.sdk.verdicts import AFTER_ERROR_S, DONE, Owner, Source, Verdict,
 from majula.errors import ConnectionLost, DeadlineExceeded, MajulaError
 from majula.store.operations import LONGEST_RETRY_S, MOST_MESSAGES, How, Start
 
-__all__ = ["OVERDUE", "Consumer", "Fetched", "Owner", "StoredMessage", "close_consumers"]
+__all__ = ["OVERDUE", "Consumer", "Fetched", "Owner", "StoredMessage", "close_consumers", "note_exit"]
 
 _log = logging.getLogger("majula.sdk")
 
@@ -105,6 +105,7 @@ class Consumer:
         self._is_fetch_open = False
         self._is_draining = False
         self._is_stopping = False
+        self._has_crashed = False
         self._ending_fetch: asyncio.Task[None] | None = None  # it outlasts a cancelled drain
         self._fetching: asyncio.Task[None]
         self._running: asyncio.Task[None]
@@ -157,6 +158,8 @@ class Consumer:
         back for `ack_s` later. It waits 2 s at most for the store, and not for a handler that is past its `handler_timeout_s`.
         """
         own = callers()
+        if calling := self._held.get(_receipt.get("")):  # perhaps through another task, as of `wait_for`
+            own.add(calling.task)
         if not any(job.is_cut_off and job.task in own for job in self._jobs):  # else another stop waits for this handler
             await self._stop(own, cleanup_s=None)
 
@@ -204,6 +207,10 @@ class Consumer:
 
     def _hand_back(self, job: _Job) -> None:
         """A job that may still run here comes again when its lease would end."""
+        if self._has_crashed and job.has_begun and not job.is_concluded:
+            job.is_concluded = True
+            self._release(job)
+            return
         has_unknown_threads = job.has_begun and not job.is_cut_off  # the program has cancelled it
         may_run = self._runs_in_thread(job) or has_unknown_threads or not job.task.done()
         self._conclude(job, hand_back(job.message, min(self._ack_s, LONGEST_RETRY_S) if may_run else 0.0))
@@ -455,6 +462,13 @@ class Consumer:
             if timer is not None:
                 timer.cancel()
         return condition()
+
+
+def note_exit(consumers: Collection[Consumer], error: BaseException | None) -> None:
+    """The `with` block of their client ends. If that is a crash, a running job may be its cause, so all fall silent."""
+    if isinstance(error, Exception) and not isinstance(error, DeadlineExceeded | TimeoutError):
+        for consumer in list(consumers):  # the synchronous client calls it in another thread
+            consumer._has_crashed = True
 
 
 async def close_consumers(consumers: Collection[Consumer], cleanup_s: float) -> None:

@@ -130,15 +130,43 @@ def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Call
             message = msgspec.structs.replace(message, payload=wanted.convert(message.payload))
         result = handler(message)
         while result is not None:
-            pending = asyncio.wrap_future(result) if isinstance(result, concurrent.futures.Future) else result
+            pending = _wrapped(result) if isinstance(result, concurrent.futures.Future) else result
             if not inspect.isawaitable(pending):
-                if isinstance(pending, RetryLater | GiveUp):  # `return` in place of `raise`, as in RQ, must lose no job
-                    raise pending
-                if isinstance(pending, Generator | AsyncGenerator):
-                    raise TypeError(_NO_GENERATOR)
+                _check_result(pending)
                 return
-            result = await pending
+            try:
+                result = await pending
+            except (SystemExit, KeyboardInterrupt) as error:
+                if not asyncio.isfuture(pending):
+                    raise
+                raise RuntimeError(f"the work has ended with {error!r}") from error  # of another thread or process
             if result is pending:  # as with connections and records of some libraries
                 return
 
     return run
+
+
+def _wrapped(work: concurrent.futures.Future[object]) -> asyncio.Future[object]:
+    """Before Python 3.12, the future of `wrap_future` never ends if the work raises StopIteration."""
+    wrapped = asyncio.wrap_future(work)
+
+    def fail() -> None:
+        if not wrapped.done():
+            wrapped.set_exception(RuntimeError("the work has ended with StopIteration"))
+
+    def check(_: object) -> None:
+        if not work.cancelled() and isinstance(work.exception(), StopIteration):
+            wrapped.get_loop().call_soon_threadsafe(fail)
+
+    work.add_done_callback(check)
+    return wrapped
+
+
+def _check_result(result: Any) -> None:
+    """Raise unless what a handler has returned means success."""
+    if isinstance(result, RetryLater | GiveUp) or result is RetryLater or result is GiveUp:
+        raise result  # `return` in place of `raise`, as in RQ, must lose no job
+    if isinstance(result, Generator | AsyncGenerator):
+        raise TypeError(_NO_GENERATOR)
+    if type(result).__module__ == "multiprocessing.pool":
+        raise TypeError("a worker cannot wait for a result of multiprocessing.Pool: use concurrent.futures.ProcessPoolExecutor")

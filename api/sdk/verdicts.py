@@ -68,8 +68,9 @@ DONE = Verdict("done")
 
 def verdict_on(error: BaseException, message: StoredMessage, backoff_s: float) -> Verdict:
     """For a handler that has raised."""
-    while isinstance(error, BaseExceptionGroup) and error.split((RetryLater, GiveUp))[1] is None:  # out of a TaskGroup
-        error = error.exceptions[0]
+    while isinstance(error, BaseExceptionGroup):  # out of a TaskGroup; a real failure goes first
+        _, failures = error.split((RetryLater, GiveUp))
+        error = (failures or error).exceptions[0]
     text = f"{type(error).__name__}: {error_text(error)}".removesuffix(": ")
     if isinstance(error, RetryLater):
         return Verdict("postpone", error.delay_s, instead=Verdict("retry", error.delay_s, text))

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
+from types import TracebackType
 from typing import Any, Literal
 
 from majula.api.sdk.client import Client as AsyncClient
@@ -107,11 +108,14 @@ class _PerProcess(Client):
             raise AttributeError(name)
         return getattr(self._own(), name)
 
-    def close(self) -> None:
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         self._closed_in = os.getpid()
         attempt = self._by_pid.get(self._closed_in)
         if attempt is not None and attempt.exception() is None:
-            attempt.result().close()
+            attempt.result().__exit__(kind, error, trace)
+
+    def close(self) -> None:
+        self.__exit__(None, None, None)
 
     def drain(self, *, timeout_s: float = DRAIN_S) -> None:
         if os.getpid() in self._by_pid:

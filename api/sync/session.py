@@ -10,6 +10,7 @@ from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from majula.api.sdk import signals
 from majula.api.sdk.client import Client as AsyncClient
+from majula.api.sdk.consumer import note_exit
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.transfer import Transfer
 from majula.api.streams import LONGEST_S
@@ -76,6 +77,7 @@ class Session(Wrapper[AsyncClient]):
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        note_exit(self._async._consumers, error)
         self.close()
 
     def close(self) -> None:

@@ -8,7 +8,7 @@ import queue
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
@@ -89,7 +89,9 @@ def node(tmp_path_factory):
         for name, settings in OF_EACH_ENGINE.items()
         for engine in ENGINES
     ]
-    stores += [common | {"name": name, "attempts": 1} for name in ("threads", "slot", "hung", "delayed", "large", "running")]
+    stores += [
+        common | {"name": name, "attempts": 1} for name in ("threads", "slot", "hung", "delayed", "large", "running", "raised")
+    ]
     with NatsServers(tmp_path_factory.mktemp("nats"), jetstream=True) as servers:
         extra = f"processes: compact\nnats: {{servers: {servers.urls}, site: test}}\nstores: {json.dumps(stores)}"
         with SyncNode(extra=extra, entry="limits: {message_bytes: 16MiB}") as started:
@@ -327,6 +329,18 @@ async def test_job_that_is_given_up_without_a_store_of_dead_letters_waits_for_on
     assert (line.messages, await store.fetch("c")) == (1, [])
     assert f"majula store create {store.name}-dead" in line.problem
     await client.purge_store(store.name)
+
+
+@pytest.mark.parametrize(("error", "handed_back"), [(DeadlineExceeded, 1), (ValueError, 0)])
+async def test_an_exception_that_ends_the_block_of_a_client_is_a_crash_unless_it_is_a_timeout(node, client, error, handed_back):
+    begun = asyncio.Event()
+    await client.store("raised").append("job", 1)
+    with suppress(error):
+        async with majula.connect(node.address()) as own:
+            await own.store("raised").consume("workers", lambda _: begun.set() or asyncio.Event().wait())
+            await begun.wait()
+            raise error
+    assert len(await client.store("raised").fetch("workers")) == handed_back
 
 
 def test_a_synchronous_worker_holds_only_jobs_that_it_has_begun_also_while_callbacks_fill_the_threads(node):

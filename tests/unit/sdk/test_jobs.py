@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from math import nan
+from multiprocessing.pool import ThreadPool
 
 import pytest
 
@@ -112,6 +113,25 @@ async def test_a_job_fails_with_the_work_that_its_handler_returns_and_middleware
     assert ((await client.verdict()).error, seen) == ("OSError: away", ["away"])
 
 
+@pytest.mark.parametrize("error", [SystemExit, KeyboardInterrupt, StopIteration])
+async def test_whatever_ends_the_work_in_a_pool_is_a_failure_of_that_job(client, pool, error):
+    asyncio.get_running_loop().set_exception_handler(lambda *_: None)  # Python 3.11 complains of StopIteration
+    await client.consume(lambda _: pool.submit(raising(error())), fetched(1))
+    assert error.__name__ in (await client.verdict()).error
+
+
+async def test_a_result_that_cannot_be_awaited_is_no_success(client):
+    with ThreadPool(1) as threads:
+        await client.consume(lambda _: threads.apply_async(int), fetched(1))
+        assert "ProcessPoolExecutor" in (await client.verdict()).error
+
+
+async def test_a_handler_that_stops_its_worker_through_another_task_is_done(client):
+    worker = await client.consume(lambda _: asyncio.gather(worker.stop()), fetched())
+    await client.answer("fetch", fetched(1))
+    assert (await client.verdict()).how == "done"
+
+
 async def test_an_awaitable_that_returns_itself_is_awaited_once(client):
     class Row:
         def __await__(self):
@@ -183,7 +203,7 @@ async def test_retry_later_postpones_quietly_and_is_a_retry_at_an_older_store(cl
     assert "too old for `postpone`" in caplog.text
 
 
-@pytest.mark.parametrize(("result", "how"), [(RetryLater(30), "postpone"), (GiveUp(), "give_up")])
+@pytest.mark.parametrize(("result", "how"), [(RetryLater(30), "postpone"), (GiveUp(), "give_up"), (GiveUp, "give_up")])
 async def test_both_exceptions_count_also_if_they_are_returned(client, result, how):
     await client.consume(lambda _: returning(result), fetched(1))
     assert (await client.verdict()).how == how
@@ -191,7 +211,7 @@ async def test_both_exceptions_count_also_if_they_are_returned(client, result, h
 
 async def test_a_failure_beside_a_retry_later_is_a_failure(client):
     await client.consume(raising(ExceptionGroup("", [RetryLater(30), OSError()])), fetched(1))
-    assert (await client.verdict()).how == "retry"
+    assert (await client.verdict()).error == "OSError"
 
 
 async def test_give_up_has_its_reason_and_is_a_failure_where_it_is_refused(client):
