@@ -84,14 +84,15 @@ async def test_key_with_a_ttl_expires(scene, system):
             await asyncio.sleep(POLL_S)
 
 
-async def test_lease_of_a_stored_message_ends(scene, system):
+async def test_delay_of_a_stored_message_ends_and_its_lease_does_not(scene, system):
     store = scene.client.store("jobs")
-    sequence = await store.append("work", 1)
-    await store.fetch("worker")
+    await store.append("work", "held")
+    await store.append("work", "delayed", delay_s=600)
+    held = await store.fetch("worker")
     await sleep(scene, system)
-    again = await store.fetch("worker", wait_s=60)
-    await store.settle("worker", again)
-    assert [message.sequence for message in again] == [sequence]
+    due = await store.fetch("worker", limit=2, wait_s=60)
+    await store.settle("worker", held + due)
+    assert [message.payload for message in due] == ["delayed"]
 
 
 async def test_temporary_tunnel_ends(scene, system):
