@@ -150,10 +150,11 @@ def _keep(connection: socket.socket) -> None:
 
 def _can_stand_for(caller: int, environment: dict[str, str]) -> bool:
     """Whether a fork of this process would be like a Python that the caller starts with this environment."""
+    own = {"TZ": ":/etc/localtime", **os.environ}  # the same as no TZ; an actor system leaves it in the process of its test
     paths = {"", str(REPOSITORY), *os.environ.get("PYTHONPATH", "").split(":")}
     return (
         set(environment.get("PYTHONPATH", "").split(":")) <= paths
-        and all(value == os.environ.get(name) for name, value in environment.items() if _READ_AT_START.match(name))
+        and all(value == own.get(name) for name, value in environment.items() if _READ_AT_START.match(name))
         and _surroundings(caller) == _surroundings(os.getpid())
     )
 

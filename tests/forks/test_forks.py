@@ -40,6 +40,10 @@ def test_start_is_real_where_a_fork_would_differ(before):
     assert start("print('majula' in sys.modules)", before).communicate()[0] == "False\n"
 
 
+def test_time_zone_that_an_actor_system_leaves_behind_prevents_no_fork():
+    assert start("print('majula' in sys.modules)", "TZ=${TZ-:/etc/localtime}").communicate()[0] == "True\n"
+
+
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_signal_to_the_stand_in_ends_the_fork(number):
     with start("print(os.getpid(), flush=True); signal.pause()") as process:
