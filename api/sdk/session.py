@@ -162,9 +162,10 @@ class Session:
         if self._core.phase is Phase.CLOSED and self._loop is None:
             return  # in a forked child, or after the end of the event loop
         try:
-            busy = [task for one in (*self._interests, self._flows) if (task := one.end()) is not None]
+            # Workers first: a handler whose subscription ends would return, and its job would be done.
             if self._consumers and self._core.phase is not Phase.CLOSED:
                 await close_consumers(self._consumers, CLOSE_S)
+            busy = [task for one in (*self._interests, self._flows) if (task := one.end()) is not None]
             await wait_for_tasks(busy, timeout_s=CLOSE_S)
             if self._answers:
                 await self._answers.close(CLOSE_S)

@@ -90,7 +90,8 @@ def node(tmp_path_factory):
         for engine in ENGINES
     ]
     stores += [
-        common | {"name": name, "attempts": 1} for name in ("threads", "slot", "hung", "delayed", "large", "running", "raised")
+        common | {"name": name, "attempts": 1}
+        for name in ("threads", "slot", "hung", "delayed", "large", "running", "raised", "reading")
     ]
     with NatsServers(tmp_path_factory.mktemp("nats"), jetstream=True) as servers:
         extra = f"processes: compact\nnats: {{servers: {servers.urls}, site: test}}\nstores: {json.dumps(stores)}"
@@ -341,6 +342,21 @@ async def test_an_exception_that_ends_the_block_of_a_client_is_a_crash_unless_it
             await begun.wait()
             raise error
     assert len(await client.store("raised").fetch("workers")) == handed_back
+
+
+async def test_a_job_that_reads_a_subscription_is_not_done_because_close_ends_that(node, client):
+    begun = asyncio.Event()
+
+    async def collect(_):
+        parts = await own.subscribe("parts")
+        begun.set()
+        return [part async for part in parts]
+
+    await client.store("reading").append("job", 1)
+    async with majula.connect(node.address()) as own:
+        await own.store("reading").consume("workers", collect)
+        await begun.wait()
+    assert [(job.attempt, job.failures) for job in await client.store("reading").fetch("workers")] == [(2, 0)]
 
 
 def test_a_synchronous_worker_holds_only_jobs_that_it_has_begun_also_while_callbacks_fill_the_threads(node):
