@@ -21,6 +21,7 @@ from majula.testing import Node, SyncNode
 from tests.cluster.test_store_contract import take
 from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S
+from tests.releases import release_tree
 
 ENGINES = ("sqlite", "nats")
 OF_EACH_ENGINE = {
@@ -75,10 +76,8 @@ majula.run(main())
 
 
 @pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("release") / "0.3.0"
-    unpack("be5c357e", folder)
-    return folder
+def release():
+    return release_tree("be5c357e")
 
 
 @pytest.fixture(scope="module")
@@ -248,7 +247,7 @@ async def test_a_worker_of_version_0_3_works_and_its_done_after_a_retry_deletes_
     assert "plain" not in [one.payload for one in await store.peek()]
 
 
-async def test_a_node_of_version_0_3_loses_no_job_and_its_file_opens(release):
+async def test_a_node_of_version_0_3_loses_no_job_and_its_file_opens(release, tmp_path):
     async def handle(message):
         if message.payload == "settled":
             await store.settle("workers", [message], "retry", error="by hand")
@@ -257,7 +256,7 @@ async def test_a_node_of_version_0_3_loses_no_job_and_its_file_opens(release):
         else:
             raise majula.RetryLater(0) if message.payload == "later" else majula.GiveUp("no")
 
-    link = release.with_name("installed")
+    link = tmp_path / "installed"
     link.symlink_to(release)
     extra = "processes: compact\nstores: [{name: jobs, attempts: 2, ack_s: 2}]"
     async with Node(extra=extra, environment={"PYTHONPATH": str(link)}, prefix=("env", "-C", "/")) as node:
