@@ -60,7 +60,7 @@ class StoreRun(msgspec.Struct, kw_only=True):
     beside_delayed_ms: dict[str, list[float]] = {}
     """Medians without delayed messages and with them, by request."""
     events: dict[str, dict[str, Figures]] = {}
-    """Of `benchmarks.jobs`, by variant and event."""
+    """The figures of `benchmarks.jobs`, by variant and event."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -67,7 +67,7 @@ DONE = Verdict("done")
 
 
 def verdict_on(error: BaseException, message: StoredMessage, backoff_s: float) -> Verdict:
-    """For a handler that has raised."""
+    """What the store is told of a message whose handler has raised this error."""
     while isinstance(error, BaseExceptionGroup):  # out of a TaskGroup; a real failure goes first
         _, failures = error.split((RetryLater, GiveUp))
         error = (failures or error).exceptions[0]

@@ -32,7 +32,7 @@ ALONE: Final = 2
 
 
 class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The deliveries of one message to one consumer. A `limit` is the store's `attempts`; 0: there is none."""
+    """The deliveries of one message to one consumer. A `limit` is the store's `attempts`; 0: unlimited."""
 
     count: int = 0
     stage: Stage = WAITING
@@ -56,7 +56,7 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.count - 1 - self.excused - self.postponed
 
     def cause_of_death(self, limit: int) -> str:
-        """For a message that is due again: why it is a dead letter; empty: it is none."""
+        """For a message that is due again: why it is a dead letter; empty: it is delivered again."""
         if limit and self.stage == ALONE and self.count - self.postponed >= limit:  # so the earlier silences were its own, too
             return SILENT
         if limit and self.stage == OUT and self.excused >= MOST_EXCUSED:
