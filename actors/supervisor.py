@@ -133,7 +133,7 @@ class SupervisorActor(MajulaActor):
             self._audit_copies.written(message, sender)
         elif (child := self._roles_by_address.get(sender)) is not None:
             self._on_child(message, child[0])
-        else:
+        elif not isinstance(message, Drained):  # see `DrainStage.notifies`
             _log.warning("%s: %s from %s, which is not its child", self.role, type(message).__name__, sender)
 
     def _on_child(self, message: Message, role: Role) -> None:
@@ -218,8 +218,8 @@ class SupervisorActor(MajulaActor):
                         self._send_to(role, Ping(sequence=sequence))
                     case StopChild(role=role):
                         self._send_to(role, Stop())
-                    case DrainChild(role=role, deadline_s=deadline_s):
-                        self._send_to(role, Drain(deadline_s=deadline_s))
+                    case DrainChild():
+                        self._drain(effect)
                     case SendSettings(role=role):
                         self._send_to(role, self._new)
                     case SendRoles(roles=roles, to=to, to_watcher=to_watcher):
@@ -277,6 +277,13 @@ class SupervisorActor(MajulaActor):
         known = {role: number for role, number in incarnations.items() if role in own or roles.kind_of(role) in settings.varying}
         settings = msgspec.structs.replace(settings, watcher=self._watcher, incarnations=known, unstored=self._unstored)
         return msgspec.msgpack.encode(settings)
+
+    def _drain(self, effect: DrainChild) -> None:
+        drain = Drain(effect.deadline_s, effect.only_quiesces)
+        if effect.role in self._addresses:
+            self._send_to(effect.role, drain)
+        elif (entry := self._core.roles.entries.get(effect.role)) is not None:
+            self.send(entry.address, drain)
 
     def _send_to(self, role: Role, message: Message) -> None:
         """Send a message to a child. If it is gone or does not read, the pings will detect that."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -56,24 +57,25 @@ class NatsActor(MajulaActor):
         self._incoming: IncomingCalls
         self._duty: tuple[Exporter, Importer] | None = None
         self._was_connected = False
+        self._is_ending = False
         self._node_problem = self._duty_problem = ""
         self._refusal = ("", 0.0)  # what the server forbids, and until when that is a problem
         self.spawn(self._run(), name="bridge")
 
-    async def on_drain(self, deadline: float) -> None:
-        if self._client is None or not self._connection.is_connected:
-            return
-        from nats.errors import Error  # noqa: PLC0415 - an extra
-
-        nats = self._connection.client()
-        try:
+    async def on_quiesce(self, deadline: float) -> None:
+        self._is_ending = True
+        if self._client is not None:
             await self._incoming.drain()
-            await self._client.drain_function(NATS)
-            if self._duty is not None:
-                await self._duty[0].until_sent()
-        except (Error, MajulaError):
-            self._counts.lose("duty", "", 0)
-        await nats.is_confirmed()
+
+    async def on_drain(self, deadline: float) -> None:
+        if self._client is None:
+            return
+        with suppress(MajulaError):  # the callers get the errors of their calls
+            await self._client.drain_function(NATS, timeout_s=deadline - self.loop.time())
+        if self._duty is not None and self._connection.is_connected:
+            await self._duty[0].until_sent()
+        if self._connection.is_connected:
+            await self._connection.client().is_confirmed()
 
     async def on_stop(self) -> None:
         if self._client is not None:
@@ -195,7 +197,8 @@ class NatsActor(MajulaActor):
     async def _subscribe(self, nats: NatsClient) -> None:
         self._refusal = ("", 0.0)
         await self._outgoing.subscribe(nats)
-        await self._incoming.subscribe(nats)
+        if not self._is_ending:
+            await self._incoming.subscribe(nats)
 
     def _connection_changed(self) -> None:
         connection = self._connection

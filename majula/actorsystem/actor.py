@@ -96,6 +96,13 @@ class MajulaActor(Actor):
         """End what callers have started with a right that they no longer have. An actor that serves an operation with
         `outlasts_request` gets this call after its start and after each withdrawal. Calls may overlap."""
 
+    async def on_quiesce(self, deadline: float) -> None:
+        """Accept no new work from outside the mesh, and return when such work is finished. Go on serving the node's own programs.
+
+        The gateways still serve meanwhile. It is called before `on_drain`, for the roles that `majula.runner.plan.DATA_DRAIN`
+        names. If it takes long, `on_drain` begins beside it. Cancelled at `deadline` (loop time).
+        """
+
     async def on_drain(self, deadline: float) -> None:
         """Accept no new work, and return when the work in flight is finished. Cancelled at `deadline` (loop time)."""
 

@@ -338,13 +338,15 @@ class ActorMailbox:
         return figures
 
     def _drain(self, drain: Drain, sender: Address) -> None:
-        self.spawn(self._run_drain(drain.deadline_s, sender), "on_drain")
+        self.spawn(self._run_drain(drain, sender), "on_drain")
 
-    async def _run_drain(self, deadline_s: float, sender: Address) -> None:
+    async def _run_drain(self, drain: Drain, sender: Address) -> None:
+        deadline_s = drain.deadline_s
+        finish = self.actor.on_quiesce if drain.only_quiesces else self.actor.on_drain
         if self.state == State.RUNNING:
             try:
                 async with asyncio.timeout(deadline_s):
-                    await self.actor.on_drain(self.loop.time() + deadline_s)
+                    await finish(self.loop.time() + deadline_s)
             except TimeoutError:
                 _log.warning("%s: not drained within %.1f s", self.actor.role, deadline_s)
         self.endpoint.send_message(sender, self.local_id, Drained())

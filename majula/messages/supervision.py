@@ -143,6 +143,8 @@ class Drain(Message, frozen=True, array_like=True, tag="supervision.Drain"):
     """Accept no new work, and finish what is in flight within `deadline_s` seconds. The answer is Drained."""
 
     deadline_s: float
+    only_quiesces: bool = False
+    """Only work from outside the mesh is meant; another Drain follows."""
 
 
 class Stop(Message, frozen=True, array_like=True, tag="supervision.Stop"):

@@ -38,6 +38,7 @@ from majula.messages.config import Listening, Settings
 from majula.messages.supervision import Children, ChildSpec
 from majula.runner.listeners import Listener
 from majula.supervision import PingSettings, SupervisorSettings, shutdown_s, with_settings
+from majula.supervision.drain import DrainStage
 
 SUPERVISOR = "majula.actors.supervisor.SupervisorActor"
 
@@ -57,6 +58,21 @@ KEEPING: Mapping[Role, str] = {roles.CONFIG: "majula.actors.config.actor.ConfigA
 
 OBSERVING: Mapping[Role, str] = {roles.TELEMETRY: "majula.actors.telemetry.TelemetryActor"}
 """Starts before the actors that it observes. The node works without it."""
+
+DATA_DRAIN = (
+    # Visitors and calls from NATS. The programs that serve them may need all the rest.
+    DrainStage(0.0, drains=(roles.PROXY_MANAGER,), quiesces=(roles.TUNNEL, roles.NATS)),
+    # The bridge is a client of a gateway, and can withdraw its function only while that serves.
+    DrainStage(0.45, drains=(roles.NATS,)),
+    # Candidates stay on duty while clients can publish, because exports and captures are duties. Gateways wait for their leave.
+    DrainStage(0.5, drains=(roles.kind_of(roles.GATEWAYS),), notifies=(roles.ELECTION_GROUP,)),
+    DrainStage(0.75, drains=(roles.kind_of(roles.RAFT_GROUPS),)),
+    # Running calls and requests of mapped paths may use a tunnel.
+    DrainStage(0.92, drains=(roles.TUNNEL, roles.TRANSFER)),
+)
+"""A node drains from the outside in. The stores and the links come last."""
+
+_ROOT_DRAIN = (DrainStage(0.0, 1.0, drains=(roles.DATA_SUPERVISOR,)),)
 
 # A host answers for many actors, and on a small machine, so it gets 3 s. One that hangs is killed within 5 s.
 _COMPACT_PINGS = PingSettings(interval_s=1.0, misses=3, is_aligned=True)
@@ -150,7 +166,7 @@ def make_plan(
     )
     fixed_actors = [SUPERVISOR, *keeping.values(), *observing.values(), *control.values(), gateway]
     return Plan(
-        root=SupervisorSettings(children=(*kept, *looking_on, *supervisors), is_root=True, pings=pings),
+        root=SupervisorSettings(children=(*kept, *looking_on, *supervisors), is_root=True, pings=pings, drain_stages=_ROOT_DRAIN),
         listeners=listeners,
         modules=_modules(fixed_actors, varying, transports),
     )
@@ -190,7 +206,8 @@ def _supervisor(
 ) -> ChildSpec:
     """Children that depend on the channels start last, so that clients do not wait for links, and stop first."""
     children = (*stays, *varying[role].children)
-    settings = SupervisorSettings(children=children, varying=VARYING[role], pings=pings, optional_host=LINKS_HOST)
+    stages = DATA_DRAIN if role == roles.DATA_SUPERVISOR else ()
+    settings = SupervisorSettings(children, varying=VARYING[role], drain_stages=stages, pings=pings, optional_host=LINKS_HOST)
     return ChildSpec(
         role=role,
         actor=SUPERVISOR,

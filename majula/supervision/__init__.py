@@ -7,6 +7,7 @@ Modules in reading order:
 - `registry`: the address of each running role, merged from all supervisors and published by the root.
 - `events`: the events and effects of the core.
 - `child`: the state of one child.
+- `drain`: the stages of a drain, and their times.
 - `core`: the decisions: start order, strategies, children that hang, quarantine, escalation, drain, stop.
 - `audit_copies`: the children's audit entries, until they are written.
 

@@ -37,7 +37,6 @@ class Child:
         self.missed = 0
         self.asked = False  # a ping is unanswered
         self.verdict = ""  # reason for killing it; its exit would only show "killed by SIGKILL"
-        self.draining = False
         self.is_leaving = False  # to be removed when it has ended
         self.statistics: dict[str, Figure] = {}
         self.queues: dict[Address, int] = {}
@@ -76,7 +75,6 @@ class Child:
         self.address = ""
         self.pid = 0
         self.verdict = ""
-        self.draining = False
         self.statistics = {}
         self.queues = {}
         self.findings = ()

@@ -13,7 +13,6 @@ order, one after the other.
 
 Children of a varying kind (`SupervisorSettings.varying`) depend on the configuration. If a change removes or replaces one, it
 stops independently of this order, so that it delays no other child if it hangs. A removed one is forgotten when it has ended.
-They drain after all other children, the last kind first.
 
 A child of `SupervisorSettings.optional_host` that keeps failing starts in a process of its own, where it ends no sibling. If the
 host is killed or hangs, nobody knows the culprit: then all its children count as failing, and so all move out before their
@@ -32,6 +31,7 @@ from majula.messages.base import Role
 from majula.messages.supervision import Children, ChildSpec, Escalate, Happening, Report, RoleEntry, Roles, RoleSubtree, Status
 from majula.supervision.budget import RestartBudget
 from majula.supervision.child import Child
+from majula.supervision.drain import StagedDrain
 from majula.supervision.events import (
     AllDrained,
     AllStopped,
@@ -42,7 +42,6 @@ from majula.supervision.events import (
     ChildExited,
     ChildReady,
     Create,
-    DrainChild,
     DrainRequested,
     Effect,
     Event,
@@ -64,8 +63,6 @@ from majula.supervision.events import (
 from majula.supervision.registry import RoleRegistry
 from majula.supervision.spec import SupervisorSettings, validate, with_settings
 
-# 0.25 s: time for the answer of a child that drains until the deadline.
-DRAIN_ALLOWANCE_S = 0.25
 # A timer that is late by so much shows that the supervisor itself has not run, as when the machine sleeps.
 _STOOD_STILL_S = 2.0
 
@@ -96,8 +93,7 @@ class SupervisorCore:
         self._taking_down: list[Child] = []  # in start order; the last one stops first
         self._tick_at = inf
         self._sequence = 0
-        self._drain_until = inf
-        self._to_drain: list[list[Child]] = []
+        self._drain: StagedDrain | None = None
         self._mode: Mode = "idle"
         self._effects: list[Effect] = []
         self._registry_changed = False
@@ -106,7 +102,8 @@ class SupervisorCore:
 
     def next_deadline(self) -> float:
         """The time for the next TimerFired; inf: none."""
-        return min(self._tick_at, self._drain_until, min((c.timer_at for c in self._children.values()), default=inf))
+        drain_at = inf if self._drain is None else self._drain.next_deadline()
+        return min(self._tick_at, drain_at, min((c.timer_at for c in self._children.values()), default=inf))
 
     def handle(self, event: Event, now: float) -> list[Effect]:
         """The effects of an event. Events of earlier incarnations and of unknown roles have none."""
@@ -244,7 +241,7 @@ class SupervisorCore:
             child.timer_at = inf
 
     def _stop(self, child: Child, now: float) -> None:
-        child.state, child.timer_at, child.draining = "stopping", now + child.spec.shutdown_s, False
+        child.state, child.timer_at = "stopping", now + child.spec.shutdown_s
         if child.address and child.spec.shutdown_s > 0:
             self._effects.append(StopChild(child.spec.role))
         else:
@@ -308,8 +305,7 @@ class SupervisorCore:
 
     def _on_drained(self, role: Role) -> None:
         child = self._children.get(role)
-        if child is not None and child.draining:
-            child.draining = False
+        if child is not None and self._drain is not None and self._drain.take_answer(role):
             self._report("child.drained", child)
 
     def _on_escalated(self, event: ChildEscalated, now: float) -> None:
@@ -332,28 +328,15 @@ class SupervisorCore:
                 self._effects.append(AllDrained())
             return
         self._mode = "draining"
-        self._drain_until = now + deadline_s + DRAIN_ALLOWANCE_S
-        varying = self._settings.varying
-        self._to_drain = [self._children_of_kind(kind) for kind in reversed(varying)]
-        fixed = [child for child in self._children.values() if roles.kind_of(child.spec.role) not in varying]
-        self._drain(fixed, deadline_s)
-
-    def _children_of_kind(self, kind: str) -> list[Child]:
-        return [child for child in self._children.values() if roles.kind_of(child.spec.role) == kind]
-
-    def _drain(self, children: list[Child], deadline_s: float) -> None:
-        for child in children:
-            if child.state == "running":
-                child.draining = True
-                self._effects.append(DrainChild(role=child.spec.role, deadline_s=deadline_s))
+        self._drain = StagedDrain(self._settings.drain_stages, deadline_s, now)
 
     def _on_stop(self, now: float) -> None:
         if self._mode in ("stopping", "stopped"):
             return
         self._mode = "stopping"
-        self._tick_at = self._drain_until = inf
+        self._tick_at = inf
+        self._drain = None
         for child in self._children.values():
-            child.draining = False
             if not child.is_alive:
                 child.state, child.timer_at = "stopped", inf
         self._take_down([child for child in self._children.values() if child.state in ("starting", "running")])
@@ -366,9 +349,6 @@ class SupervisorCore:
                 # Also during its start: `start_s` is for a child that answers pings and never gets ready.
                 if child.state in ("starting", "running") and child.address:
                     self._watch(child)
-        if now >= self._drain_until:
-            for child in self._children.values():
-                child.draining = False
         for child in self._children.values():
             if now < child.timer_at:
                 continue
@@ -469,13 +449,8 @@ class SupervisorCore:
 
     def _advance(self, now: float) -> None:
         """Continue the present work: drain, stop the next child, or else start those that are due."""
-        while self._mode == "draining" and self._to_drain and not self._is_draining() and now < self._drain_until:
-            # The other children need the links until they have drained.
-            self._drain(self._to_drain.pop(0), max(0.0, self._drain_until - now - DRAIN_ALLOWANCE_S))
-        if self._mode == "draining" and not self._is_draining():
-            self._drain_until = inf
-            self._mode = "drained"
-            self._effects.append(AllDrained())
+        if self._drain is not None:
+            self._advance_drain(self._drain, now)
         while self._taking_down:
             child = self._taking_down[-1]
             if child.state in ("starting", "running"):
@@ -489,8 +464,12 @@ class SupervisorCore:
             self._mode = "stopped"
             self._effects.append(AllStopped())
 
-    def _is_draining(self) -> bool:
-        return any(child.draining for child in self._children.values())
+    def _advance_drain(self, drain: StagedDrain, now: float) -> None:
+        self._effects += drain.advance([role for role, child in self._children.items() if child.state == "running"], now)
+        if drain.is_over:
+            self._drain = None
+            self._mode = "drained"
+            self._effects.append(AllDrained())
 
     def _start_those_due(self, now: float) -> None:
         earlier_are_ready = True

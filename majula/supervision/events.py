@@ -145,10 +145,11 @@ class StopChild(Struct, frozen=True):
 
 
 class DrainChild(Struct, frozen=True):
-    """Effect: send a Drain."""
+    """Effect: send a Drain to a child, or to another role of the registry."""
 
     role: Role
     deadline_s: float
+    only_quiesces: bool = False
 
 
 class SendSettings(Struct, frozen=True):

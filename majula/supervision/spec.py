@@ -13,6 +13,7 @@ from majula.messages.base import Address, Role
 from majula.messages.supervision import Children, ChildSpec, Restart, Strategy
 from majula.rates import next_tick
 from majula.supervision.budget import BudgetLimits
+from majula.supervision.drain import DrainStage
 
 _ROLE = re.compile(r"[a-z][a-z0-9_]*(:[A-Za-z0-9._-]{1,128})?")
 _DOTTED = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)+")
@@ -58,8 +59,9 @@ class SupervisorSettings(msgspec.Struct, frozen=True):
     incarnations: dict[Role, int] = msgspec.field(default_factory=dict)
     """The highest known one of each role below, from earlier starts of this supervisor."""
     varying: tuple[str, ...] = ()
-    """Kinds of children that depend on the configuration, and so start and stop while it runs; see `kind_of`. They drain after
-    all others, the last kind first."""
+    """Kinds of children that depend on the configuration, and so start and stop while it runs; see `kind_of`."""
+    drain_stages: tuple[DrainStage, ...] = ()
+    """The order of a drain; empty: all children drain side by side."""
     optional_host: str = ""
     """An isolation that only serves speed, so that a child leaves it if it keeps failing; empty: none."""
     pings: PingSettings = PingSettings()

@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from majula.messages.supervision import Children, ChildSpec
+from majula.runner.plan import DATA_DRAIN
 from majula.supervision import SpecError, SupervisorSettings, validate, with_settings
 from majula.supervision.events import ChildDrained, DrainRequested, SettingsReceived, StopRequested
 
@@ -156,7 +157,7 @@ def test_supervisor_that_drains_or_stops_starts_nobody_new() -> None:
 
 
 def test_they_drain_when_the_others_have() -> None:
-    found = world(A)
+    found = world(A, drain_stages=DATA_DRAIN)
     found.busy.add("gateway:1")
     found.feed(DrainRequested(deadline_s=5.0))
     assert found.said("link:a") == ["child.started"]
@@ -165,7 +166,7 @@ def test_they_drain_when_the_others_have() -> None:
 
 
 def test_a_kind_drains_before_those_that_it_needs() -> None:
-    found = World((*STAYS, A, spec("tunnel")), varying=("link", "tunnel"))
+    found = World((*STAYS, A, spec("tunnel")), varying=("link", "tunnel"), drain_stages=DATA_DRAIN[1:])
     found.begin()
     found.busy.add("tunnel")
     found.feed(DrainRequested(deadline_s=10.0))

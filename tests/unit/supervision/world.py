@@ -8,6 +8,7 @@ from majula.messages.base import Role
 from majula.messages.supervision import ChildSpec, Escalate, Report, Roles, RoleSubtree, Strategy
 from majula.supervision import SupervisorCore, SupervisorSettings
 from majula.supervision.budget import BudgetLimits
+from majula.supervision.drain import DrainStage
 from majula.supervision.events import (
     AllDrained,
     AllStopped,
@@ -47,6 +48,7 @@ class World:
         incarnations: dict[Role, int] | None = None,
         budget: BudgetLimits | None = None,
         varying: tuple[str, ...] = (),
+        drain_stages: tuple[DrainStage, ...] = (),
     ) -> None:
         self.now = 100.0
         settings = SupervisorSettings(
@@ -56,6 +58,7 @@ class World:
             incarnations=incarnations or {},
             budget=budget or BudgetLimits(),
             varying=varying,
+            drain_stages=drain_stages,
             optional_host="host:optional",
         )
         self.core = SupervisorCore(role="supervisor:root", settings=settings)
