@@ -46,6 +46,7 @@ from benchmarks import (
 from benchmarks.peers import command as peers
 from benchmarks.peers.records import PeersRun
 from benchmarks.peers.table import render as render_peers
+from benchmarks.routine import command as routine
 
 _INTERRUPTED = 130
 _QUESTIONS = {
@@ -79,6 +80,7 @@ _QUESTIONS = {
     "nats": nats,
     "console": console,
     "javascript": javascript,
+    "routine": routine,
     "before": before,
 }
 
@@ -171,6 +173,8 @@ def render(file: Path) -> str:
             return console.render(msgspec.json.decode(text, type=console.ConsoleRun))
         case "javascript":
             return javascript.render(msgspec.json.decode(text, type=javascript.JavaScriptRun))
+        case "routine":
+            return routine.render(msgspec.json.decode(text, type=routine.RoutineRun))
         case "before":
             return before.render(msgspec.json.decode(text, type=before.BeforeRun))
         case other:

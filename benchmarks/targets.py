@@ -262,6 +262,8 @@ STORE_DELAYED_TIME = Target(
 STORE_BACKLOG_MEMORY = Target(title="memory, large to small backlog", must=1.05, is_ceiling=True, unit=" x")
 JOBS_HARMED = Target(title="jobs lost, repeated or alone", must=0, is_ceiling=True)
 JOBS_RATE_BACK = Target(title="rate back after an orderly event", must=5, is_ceiling=True, unit=" s")
+ROUTINE_ERRORS = Target(title="errors that the event must not cause", must=0, is_ceiling=True)
+ROUTINE_LATE = Target(title="last pause ends after ready and linked", must=2, is_ceiling=True, unit=" s")
 JETSTREAM_APPEND = Target(title="CPU time of an append, to plain nats-py", must=3, is_ceiling=True, unit=" x")
 JETSTREAM_CONSUME = Target(title="CPU time of fetch and settle, to plain nats-py", must=1.5, is_ceiling=True, unit=" x")
 JETSTREAM_TAKEOVER = Target(title="appends go on after the leader's death", must=10, is_ceiling=True, unit=" s")

@@ -14,6 +14,7 @@ if sys.platform != "win32":
 LONG_FILES = (
     "tests/systems/test_main_path.py",
     "tests/cluster/test_findings.py",
+    "tests/cluster/test_routine.py",
     "tests/documents/test_from_nothing.py",
     "tests/documents/test_groups.py",
     "tests/cluster/test_restart.py",

@@ -45,6 +45,10 @@ class Failed(Exception):
 class Features:
     """Each method gets a rising number, and raises if the feature fails. on_progress: the named one is slow, but works."""
 
+    attempt_s = ATTEMPT_S
+    tunnel_port = TUNNEL_PORT
+    proxy_port = PROXY_PORT
+
     def __init__(self, client, machine, on_progress):
         self._client, self._machine, self._on_progress = client, machine, on_progress
         self._echoes = defaultdict(lambda: -1)
@@ -65,7 +69,7 @@ class Features:
             self._has_echo.notify_all()
 
     async def _round_trip(self, there, back, number):
-        async with asyncio.timeout(ATTEMPT_S):
+        async with asyncio.timeout(self.attempt_s):
             await self._client.publish(f"{there}.{self._machine}", number)
             async with self._has_echo:
                 await self._has_echo.wait_for(lambda: self._echoes[f"{back}.{self._machine}"] == number)
@@ -77,24 +81,24 @@ class Features:
         await self._round_trip("up", "down", number)
 
     async def calls(self, number):
-        _expect("calls", await self._client.call("double", {"number": number}, timeout_s=ATTEMPT_S), 2 * number)
+        expect("calls", await self._client.call("double", {"number": number}, timeout_s=self.attempt_s), 2 * number)
 
     async def streams(self, number):
         """A stream may fail, but never end early, skip an item or repeat one."""
         expected, items = list(range(number, number + _ITEMS_OF_STREAM)), []
         arguments = {"first": number, "pause_s": 0 if self.is_hurried else 0.05}
         try:
-            async for item in self._client.stream("count", arguments, timeout_s=ATTEMPT_S):
+            async for item in self._client.stream("count", arguments, timeout_s=self.attempt_s):
                 items.append(item)  # noqa: PERF401 - those before a failure count too
         finally:
-            _expect("streams", items, expected[: len(items)])
-        _expect("streams", items, expected)
+            expect("streams", items, expected[: len(items)])
+        expect("streams", items, expected)
 
     async def nats_calls(self, number):
-        _expect("nats_calls", await self._client.call("@nats.echo", {"n": number}, timeout_s=ATTEMPT_S), {"n": number})
+        expect("nats_calls", await self._client.call("@nats.echo", {"n": number}, timeout_s=self.attempt_s), {"n": number})
 
     async def messages(self, number):
-        _expect("messages", await self._client.send("home", number), "delivered")
+        expect("messages", await self._client.send("home", number), "delivered")
         report(Confirmed("messages", f"{self._machine}/{number}"))
 
     async def store(self, number):
@@ -112,12 +116,12 @@ class Features:
     async def _append(self, feature, store, number, **options):
         item = f"{self._machine}/{number}"
         job = {"item": item, "due_at": time.monotonic() + self._backlog_s}
-        await self._client.store(store).append("job", job, timeout_s=ATTEMPT_S, **options)
+        await self._client.store(store).append("job", job, timeout_s=self.attempt_s, **options)
         report(Confirmed(feature, item, time.monotonic()))
 
     async def raft(self, number):
         key = f"writes/{self._machine}/{number}"
-        written = await self._client.raft(GROUP).put(key, number, timeout_s=ATTEMPT_S)
+        written = await self._client.raft(GROUP).put(key, number, timeout_s=self.attempt_s)
         report(Confirmed("raft", f"{key}={number}@{written.revision}", written.revision))
         if written.revision <= self._revision:
             report(Broken(f"raft: revision {written.revision} came after {self._revision}"))
@@ -131,15 +135,16 @@ class Features:
 
     async def tcp(self, number):
         """A connection lasts for many uses, and waits while there is no path. It may be reset, but never end early."""
-        reader, writer = self._connection = self._connection or await asyncio.open_connection("127.0.0.1", TUNNEL_PORT)
+        reader, writer = self._connection = self._connection or await asyncio.open_connection("127.0.0.1", self.tunnel_port)
         sent, is_last = Random(number).randbytes(4_000), number % _ECHOES_OF_CONNECTION == 0
         try:
+            await writer.drain()  # raises a reset since the last use, for which uvloop's `write` has only a RuntimeError
             writer.write(sent)
             if is_last:
                 writer.write_eof()
-            _expect("tcp", _digest(await (reader.read() if is_last else reader.readexactly(len(sent)))), _digest(sent))
+            expect("tcp", _digest(await (reader.read() if is_last else reader.readexactly(len(sent)))), _digest(sent))
         except asyncio.IncompleteReadError as error:
-            report(Broken(f"tcp at {self._machine}: an orderly end after {len(error.partial)} of {len(sent)} bytes"))
+            report(Broken(f"tcp: an orderly end at {self._machine} after {len(error.partial)} of {len(sent)} bytes"))
             is_last = True
         except OSError:
             is_last = True
@@ -154,21 +159,24 @@ class Features:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             sock.setblocking(False)
             sock.bind(("127.0.0.1", 20_000 + number // 10 % 1_000))  # a new client now and then
-            sock.connect(("127.0.0.1", TUNNEL_PORT))
+            sock.connect(("127.0.0.1", self.tunnel_port))
             sock.send(sent)
-            async with asyncio.timeout(ATTEMPT_S):
+            async with asyncio.timeout(self.attempt_s):
                 while await loop.sock_recv(sock, 65_536) != sent:
                     pass  # a late answer to an earlier one
 
     async def proxy(self, number):
-        async with asyncio.timeout(ATTEMPT_S):
-            reader, writer = await asyncio.open_connection("127.0.0.1", PROXY_PORT)
+        expect("proxy", await self._visit("GET", number), f"/{number}")
+
+    async def _visit(self, method, number):
+        async with asyncio.timeout(self.attempt_s):
+            reader, writer = await asyncio.open_connection("127.0.0.1", self.proxy_port)
             with closing(writer):
-                writer.write(f"GET /{number} HTTP/1.0\r\nHost: {SITE}\r\n\r\n".encode())
+                writer.write(f"{method} /{number} HTTP/1.0\r\nHost: {SITE}\r\nContent-Length: 0\r\n\r\n".encode())
                 head, _, body = (await reader.read()).partition(b"\r\n\r\n")
         if not head.startswith(b"HTTP/1.1 200"):
             raise Failed(head.partition(b"\r\n")[0].decode())
-        _expect("proxy", body.decode(), f"/{number}")
+        return body.decode()
 
     async def files(self, number):
         """To `home`, and back through its slow uplink."""
@@ -179,7 +187,7 @@ class Features:
         await self._follow(self._client.upload("home", source, name))
         report(Confirmed("files", f"{_digest(content)}  {name}"))
         await self._follow(self._client.download("home", name, copy))
-        _expect("files", _digest(copy.read_bytes()), _digest(content))
+        expect("files", _digest(copy.read_bytes()), _digest(content))
         source.unlink()
         copy.unlink()
         if self.is_hurried:
@@ -198,6 +206,12 @@ class Features:
 
 
 async def answer_at_home(client):
+    receive_messages(client)
+    await offer_functions(client)
+    await client.subscribe("ping.*", lambda message: client.publish(message.topic.replace("ping", "pong"), message.payload))
+
+
+def receive_messages(client):
     last = defaultdict(lambda: -1)
 
     def received(message):
@@ -206,6 +220,10 @@ async def answer_at_home(client):
         last[message.source] = message.payload
         report(Found("messages", f"{message.source}/{message.payload}"))
 
+    client.on_message(received)
+
+
+async def offer_functions(client):
     def double(number: int) -> int:
         return 2 * number
 
@@ -214,10 +232,8 @@ async def answer_at_home(client):
             yield number
             await asyncio.sleep(pause_s)
 
-    client.on_message(received)
     await client.register("count", count)
     await client.register("double", double)
-    await client.subscribe("ping.*", lambda message: client.publish(message.topic.replace("ping", "pong"), message.payload))
 
 
 async def answer_at_vps(client):
@@ -250,6 +266,6 @@ def _digest(content):
     return hashlib.sha256(content).hexdigest()
 
 
-def _expect(feature, found, expected):
+def expect(feature, found, expected):
     if found != expected:
         report(Broken(f"{feature}: got {found!r} instead of {expected!r}"))

@@ -38,7 +38,7 @@ class Duty(msgspec.Struct, frozen=True, tag=True):
 
 
 class Broken(msgspec.Struct, frozen=True, tag=True):
-    """A program has seen what must never happen, such as a wrong byte."""
+    """A program has seen what must never happen, such as a wrong byte. what: begins with the feature or topic."""
 
     what: str
 

@@ -7,8 +7,11 @@ import socket
 import struct
 import sys
 from contextlib import asynccontextmanager, closing, suppress
+from functools import partial
 
 ECHO_PORT, WEB_PORT = 7000, 3000
+POST_S = 1.0
+"""How long the web server works on a POST."""
 
 
 async def _echo(reader, writer):
@@ -22,9 +25,12 @@ async def _echo(reader, writer):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 0, 0))
 
 
-async def _web(reader, writer):
+async def _web(reader, writer, on_post=None):
     with closing(writer), suppress(ConnectionError, asyncio.IncompleteReadError):
-        path = (await reader.readuntil(b"\r\n\r\n")).split()[1]
+        method, path, *_ = (await reader.readuntil(b"\r\n\r\n")).split()
+        if on_post and method == b"POST":
+            on_post(path.decode())
+            await asyncio.sleep(POST_S)
         writer.write(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s" % (len(path), path))
 
 
@@ -37,13 +43,13 @@ class _DatagramEcho(asyncio.DatagramProtocol):
 
 
 @asynccontextmanager
-async def echo_and_web(echo_port, web_port):
-    """All three services within this process."""
+async def echo_and_web(echo_port, web_port, on_post=None):
+    """All three services within this process. on_post: gets the path of each POST, which then takes `POST_S`."""
     datagrams, _ = await asyncio.get_running_loop().create_datagram_endpoint(_DatagramEcho, ("127.0.0.1", echo_port))
     with (
         closing(datagrams),
         closing(await asyncio.start_server(_echo, "127.0.0.1", echo_port)),
-        closing(await asyncio.start_server(_web, "127.0.0.1", web_port)),
+        closing(await asyncio.start_server(partial(_web, on_post=on_post), "127.0.0.1", web_port)),
     ):
         yield
 

@@ -1,0 +1,11 @@
+"""What programs see of routine work on a mesh: `python -m benchmarks routine`. docs/benchmarks.md has the method.
+
+Read in this order:
+
+- `events`    what an operator does, one function each, and the features that may fail by it.
+- `features`  which machine uses each feature, and where its items must arrive.
+- `programs`  the load, which extends that of `tests.netns.long_run`.
+- `mesh`      three machines with their nodes and programs.
+- `journal`   the errors and pauses that follow from the programs' records.
+- `command`   plays the events, and prints the tables.
+"""

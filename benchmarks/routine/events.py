@@ -1,0 +1,65 @@
+"""What an operator does. To add an event, write its function and list it in `EVENTS`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from benchmarks.routine.features import MACHINES
+from benchmarks.routine.mesh import Mesh, Program
+from majula.testing import free_ports
+from tests.netns.long_run.features import GROUP
+
+
+class Event(NamedTuple):
+    """cause: does it, and returns the monotonic time at which it was over. costs: the features that may report errors."""
+
+    cause: Callable[[Mesh], float]
+    costs: tuple[str, ...] = ()
+
+
+def restart(machine: str, mesh: Mesh) -> float:
+    """The node leads the Raft group, which is the harder case. A retained value changes once while the node is away."""
+    mesh.run("vps", f"raft lead {GROUP} {machine}")
+    began_at = time.monotonic()
+    command = mesh.start(machine, "restart")
+    stopped_at = mesh.wait_for_log(machine, "node.stopped", began_at)
+    for user in mesh.users:
+        if user.machine != machine:
+            user.order("switch")
+    mesh.finish(command)
+    return max(mesh.wait_for_log(machine, event, stopped_at) for event in ("node.ready", "link.up"))
+
+
+def replace_workers(mesh: Mesh) -> float:
+    """Each old worker gets SIGTERM as soon as its successor is ready."""
+    for place, old in enumerate(mesh.workers):
+        mesh.workers[place] = Program(mesh, old.kind, old.machine)
+        mesh.workers[place].wait_until_idle()
+        old.terminate()
+    return time.monotonic()
+
+
+def change_settings(mesh: Mesh) -> float:
+    """A limit of each node, a right, and a neighbour for the store, the tunnel and the site."""
+    service, tunnel = free_ports(2)
+    for machine in MACHINES:
+        mesh.run(machine, "config apply --set limits.connections=2000")
+    mesh.run("home", "store create mails")
+    mesh.run("home", f"expose {service} --to laptop")
+    mesh.run("laptop", f"tunnels add {tunnel} home:{mesh.echo_port} --name second")
+    mesh.run("vps", "allow home serve:wiki.example.org")
+    mesh.run("home", f"serve {mesh.web_port} --at vps --host wiki.example.org")
+    return time.monotonic()
+
+
+_OF_A_RESTART = ("calls", "streams", "publications", "retain", "lock")
+EVENTS = {
+    "restart-home": Event(partial(restart, "home"), (*_OF_A_RESTART, "tcp")),
+    "restart-laptop": Event(partial(restart, "laptop"), (*_OF_A_RESTART, "tcp")),
+    "restart-vps": Event(partial(restart, "vps"), (*_OF_A_RESTART, "proxy", "post")),
+    "workers": Event(replace_workers),
+    "settings": Event(change_settings),
+}

@@ -1,0 +1,114 @@
+"""The records of the programs around one event, and the errors and pauses that follow from them."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from itertools import pairwise
+
+import msgspec
+
+from benchmarks.routine.features import FEATURES, MACHINES
+from tests.netns.long_run.ledger import Ledger
+from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found, Record
+
+NOTICED_S = 1.0
+"""A shorter pause does not count as late: the pace of the load and a busy machine cause such pauses too."""
+NEVER_EXCUSED = ("wrong", "repeated", "never_resumed", "no_work")
+
+_Span = tuple[float, float]
+
+
+class Figures(msgspec.Struct, frozen=True, kw_only=True):
+    """Of one feature around one event.
+
+    done: the uses that worked; for displays and watches, the items that arrived. examples: the first error of each code.
+    late_s: when the last pause ended, from when the event was over; None: there was no pause to notice.
+    """
+
+    done: int
+    errors: dict[str, int]
+    examples: dict[str, str]
+    pause_s: float
+    late_s: float | None
+
+
+class Journal:
+    """Times are those of the monotonic clock at which the records were read."""
+
+    def __init__(self) -> None:
+        self._uses: dict[tuple[str, str], list[_Span]] = defaultdict(list)  # by feature and machine
+        self._confirmed_at: dict[tuple[str, str], dict[str, float]] = defaultdict(dict)  # likewise, and then by item
+        self._found_at: dict[tuple[str, str], dict[str, float]] = defaultdict(dict)
+        self._errors: dict[str, list[tuple[str, str]]] = defaultdict(list)  # code and text, by feature
+        self._duties = Ledger()
+
+    def add(self, machine: str, record: Record, now: float) -> None:
+        match record:
+            case Attempt(error=""):
+                self._uses[record.feature, machine].append((record.began_at, now - FEATURES[record.feature].work_s))
+            case Attempt():
+                code, _, text = record.error.partition(": ")
+                self._errors[record.feature].append((code, f"at {machine}: {text or code}"))
+            case Confirmed():
+                self._confirmed_at[record.feature, machine][record.item] = now
+            case Found() if record.item in self._found_at[record.feature, machine]:
+                self._errors[record.feature].append(("repeated", f"at {machine}: {record.item}"))
+            case Found():
+                self._found_at[record.feature, machine][record.item] = now
+            case Broken():
+                feature, _, text = record.what.partition(": ")
+                assert feature in FEATURES, record
+                self._errors[feature].append(("wrong", f"at {machine}: {text}"))
+            case Duty():
+                self._duties.add(record)
+
+    def works_since(self, since: float) -> bool:
+        """Whether each feature has worked everywhere, in a use that began after this time."""
+        return all(_has_begun(spans, since) for feature in FEATURES for _, spans in self._lanes(feature))
+
+    def has_all_arrived(self) -> bool:
+        """Publications may be lost, so nobody waits for them."""
+        return not any(any(self._missing(feature)) for feature in FEATURES if feature != "publications")
+
+    def figures(self, feature: str, *, began_at: float, over_at: float, stopped_at: float) -> Figures:
+        """The event lasted from `began_at` to `over_at`, and the load went on until `stopped_at`."""
+        errors = self._errors[feature] + [("lost", text) for text in self._missing(feature)]
+        if feature == "lock":
+            errors += [("wrong", overlap) for overlap in self._duties.violations()]
+        pauses: list[_Span] = []
+        for lane, spans in self._lanes(feature):
+            ends = sorted(end for _, end in spans)
+            if not ends or ends[0] > began_at:
+                errors.append(("no_work", lane))
+            elif not _has_begun(spans, over_at):
+                errors.append(("never_resumed", lane))
+            pauses += [(begin, end) for begin, end in (*spans, *pairwise([*ends, stopped_at])) if end > began_at]
+        uses = sum(len(self._uses[feature, machine]) for machine in MACHINES)
+        return Figures(
+            done=uses if FEATURES[feature].users else sum(len(spans) for _, spans in self._lanes(feature)),
+            errors=dict(Counter(code for code, _ in errors)),
+            examples=dict(reversed(errors)),
+            pause_s=max((end - begin for begin, end in pauses), default=0.0),
+            late_s=max((end - over_at for begin, end in pauses if end - begin >= NOTICED_S), default=None),
+        )
+
+    def _lanes(self, feature: str) -> Iterator[tuple[str, list[_Span]]]:
+        """The successes of each user, and of each pair of sender and receiver. One that works must not hide another."""
+        for user in FEATURES[feature].users:
+            yield f"at {user}", self._uses[feature, user]
+        for lane, confirmed_at, found_at in self._deliveries(feature):
+            yield lane, [(min(at, found_at[item]), found_at[item]) for item, at in confirmed_at.items() if item in found_at]
+
+    def _missing(self, feature: str) -> Iterator[str]:
+        for lane, confirmed_at, found_at in self._deliveries(feature):
+            yield from (f"{lane}: {item}" for item in confirmed_at if item not in found_at)
+
+    def _deliveries(self, feature: str) -> Iterator[tuple[str, dict[str, float], dict[str, float]]]:
+        for sender in FEATURES[feature].users or MACHINES:
+            for receiver in FEATURES[feature].receivers:
+                yield f"from {sender} to {receiver}", self._confirmed_at[feature, sender], self._found_at[feature, receiver]
+
+
+def _has_begun(spans: list[_Span], since: float) -> bool:
+    return any(begin > since for begin, _ in spans)

@@ -1,0 +1,181 @@
+"""`python -m benchmarks.routine.programs KIND ARGUMENT...`: a program of one machine, which prints the long run's records.
+
+Each program reports `Idle` once it is ready. No program repeats what has failed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+
+import majula
+from benchmarks.routine.features import FEATURES, PACE_S
+from tests.netns.long_run.features import GROUP, STORE, Failed, Features, expect, offer_functions, receive_messages
+from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found, Idle, report
+from tests.netns.long_run.services import echo_and_web
+
+_JOB_S, _LOCK_S = 0.1, 0.1
+_SLOTS = 32  # so that the backlog after a pause does not count as a longer pause
+_HANGS_S = 65.0  # beyond every default timeout
+
+
+class Load(Features):
+    """The uses that the long run lacks."""
+
+    attempt_s = 30.0  # of plain calls, streams and visitors; all else has its default timeout
+
+    async def retried(self, number: int) -> None:
+        result = await self._client.call("double", {"number": number}, idempotent=True, retry=majula.Retry())
+        expect("retried", result, 2 * number)
+
+    async def jobs(self, number: int) -> None:
+        item = f"{self._machine}/{number}"
+        await self._client.store(STORE).append("job", item)
+        report(Confirmed("jobs", item))
+
+    async def publications(self, number: int) -> None:
+        item = f"{self._machine}/{number}"
+        await self._client.publish("news", item)
+        report(Confirmed("publications", item))
+
+    async def retain(self, number: int, name: str = "counter") -> None:
+        topic = f"state.{self._machine}.{name}"
+        await self._client.publish(topic, number, retain=True, ack=True)
+        report(Confirmed("display", f"{topic}/{number}"))
+
+    async def keys(self, number: int) -> None:
+        group, key = self._client.raft(GROUP), f"writes/{self._machine}/{number}"
+        await group.put(key, number, expected=0)  # a write that is applied twice gets `conflict`
+        report(Confirmed("watches", key))
+        expect("keys", (await group.get(key)).value, number)
+
+    async def lock(self, number: int) -> None:
+        async with self._client.raft(GROUP).lock("stock") as lock:
+            began_at = time.monotonic()
+            await asyncio.sleep(_LOCK_S)
+            report(Duty(lock.token, began_at, min(time.monotonic(), lock.valid_until)))
+            if not lock.is_valid:
+                raise Failed("lock_lost")
+
+    async def post(self, number: int) -> None:
+        expect("post", await self._visit("POST", number), f"/{number}")
+        report(Confirmed("post", f"/{number}"))
+
+
+class User:
+    """Uses the features of a machine with one client, and receives what the others send."""
+
+    def __init__(self, client: majula.Client, machine: str, load: Load) -> None:
+        self._client = client
+        self._machine = machine
+        self._load = load
+        self._numbers: dict[str, Iterator[int]] = defaultdict(lambda: itertools.count(1))
+        self._shown: dict[str, int] = defaultdict(int)
+        self._is_working = False
+
+    async def follow(self, orders: asyncio.StreamReader) -> None:
+        """`start` begins the work, and `stop` lets it finish. `switch` changes a retained value that nothing else changes."""
+        receive_messages(self._client)
+        await self._client.subscribe("news", lambda message: report(Found("publications", message.payload)), sync=True)
+        await self._client.subscribe("state.>", self._show, retained=True, sync=True)
+        async with asyncio.TaskGroup() as tasks:
+            watch = tasks.create_task(self._watch())
+            report(Idle(self._machine))
+            async for order in orders:
+                match order.strip():
+                    case b"start":
+                        self._is_working = True
+                        tasks.create_task(self._work())
+                    case b"stop":
+                        self._is_working = False
+                    case b"switch":
+                        await self._use("retain", "switch")
+            watch.cancel()
+
+    def _show(self, message: majula.Message) -> None:
+        """A display may skip values, so a value stands for all before it."""
+        shown = self._shown[message.topic]
+        if message.payload < shown:
+            report(Broken(f"display: {message.topic} went back from {shown} to {message.payload}"))
+        for number in range(shown + 1, message.payload + 1):
+            report(Found("display", f"{message.topic}/{number}"))
+        self._shown[message.topic] = max(shown, message.payload)
+
+    async def _watch(self) -> None:
+        try:
+            async for change in self._client.raft(GROUP).watch("writes/"):
+                report(Found("watches", change.key))
+        except majula.MajulaError as error:
+            report(Attempt(self._machine, "watches", time.monotonic(), _described(error)))
+
+    async def _work(self) -> None:
+        await asyncio.gather(*(self._repeat(name) for name, feature in FEATURES.items() if self._machine in feature.users))
+        report(Idle(self._machine))
+
+    async def _repeat(self, feature: str) -> None:
+        async with asyncio.TaskGroup() as uses:
+            while self._is_working:
+                use = uses.create_task(self._use(feature))
+                if FEATURES[feature].is_serial:
+                    await use
+                await asyncio.sleep(PACE_S)
+
+    async def _use(self, feature: str, *arguments: str) -> None:
+        began_at = time.monotonic()
+        try:
+            async with asyncio.timeout(_HANGS_S):
+                await getattr(self._load, feature)(next(self._numbers[feature]), *arguments)
+        except (majula.MajulaError, OSError, Failed) as error:
+            report(Attempt(self._machine, feature, began_at, _described(error)))
+        else:
+            report(Attempt(self._machine, feature, began_at))
+
+
+def _described(error: Exception) -> str:
+    """`CODE: TEXT`."""
+    if isinstance(error, Failed):
+        return str(error).removeprefix("HTTP/1.1 ") or "no_answer"
+    return f"{error.code if isinstance(error, majula.MajulaError) else type(error).__name__}: {error}"
+
+
+async def _user(machine: str, tunnel_port: str, proxy_port: str) -> None:
+    orders = asyncio.StreamReader()
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
+    async with majula.connect(client_id=machine) as client:
+        load = Load(client, machine, on_progress=None)
+        load.tunnel_port = int(tunnel_port)
+        load.proxy_port = int(proxy_port)
+        await User(client, machine, load).follow(orders)
+
+
+async def _provider(machine: str) -> None:
+    async with majula.connect() as client:
+        await offer_functions(client)
+        report(Idle(machine))
+        await client.run_until_stopped()
+
+
+async def _consumer(machine: str) -> None:
+    async def work(message: majula.StoredMessage) -> None:
+        await asyncio.sleep(_JOB_S)
+        report(Found("jobs", message.payload))
+
+    async with majula.connect() as client:
+        await client.store(STORE).consume("workers", work, concurrency=_SLOTS)
+        report(Idle(machine))
+        await client.run_until_stopped()
+
+
+async def _services(machine: str, echo_port: str, web_port: str) -> None:
+    async with echo_and_web(int(echo_port), int(web_port), lambda path: report(Found("post", path))):
+        report(Idle(machine))
+        await asyncio.Event().wait()
+
+
+if __name__ == "__main__":
+    program = {"user": _user, "provider": _provider, "consumer": _consumer, "services": _services}[sys.argv[1]]
+    majula.run(program(*sys.argv[2:]))
