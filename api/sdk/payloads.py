@@ -12,7 +12,7 @@ from majula.api.sdk.conversion import converter_of
 from majula.errors import InvalidRequest
 from majula.wire import jsontext
 from majula.wire.headers import JSON, RAW, Encoding
-from majula.wire.models import Unfit, plain
+from majula.wire.models import Unfit, encodable, plain
 from majula.wire.values import BASE64, REFUSAL_DATA_BYTES, Encoded, decode_value, encode_value, from_exact_json, to_json
 
 Codec = Literal["msgpack", "json"]
@@ -41,6 +41,7 @@ def _as_json(value: object) -> tuple[Encoding, bytes]:
     if type(value) is Encoded:
         return value.encoding, value.data
     try:
+        value = encodable(value)
         data = _encode_json(value)
     except (TypeError, OverflowError, ValueError, RecursionError) as error:
         raise InvalidRequest(f"this value cannot be sent: {error}") from None

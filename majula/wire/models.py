@@ -1,29 +1,32 @@
 """Pydantic's models (version 2) in payloads. Pydantic is never imported here: a program that has a model has loaded it.
 
-A model travels as the map of its JSON form, so that any receiver reads it. Bytes, arrays and NaN stay what they are, and a secret
-travels as its value. Neither of Pydantic's two modes writes or reads exactly that. So both directions use its Python mode, and
-make up the difference by the model's core schema.
+A model travels as the map of its JSON form, so that any receiver reads it. Bytes, arrays, NaN and the keys of maps stay what
+they are, and a secret travels as its value. Neither of Pydantic's two modes writes or reads exactly that. Its Python mode reads
+all models, and writes those that may have such values. The model's core schema makes up the difference; see also `serializers`.
 """
 
 from __future__ import annotations
 
+import copy
+import dataclasses
 import inspect
+import operator
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import Enum
-from functools import lru_cache
+from functools import lru_cache, partial
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
 
 from majula.wire.arrays import is_numpy, plain_array
+from majula.wire.serializers import SCALARS, Schema, fits_json, serializer_of
 
 Place = tuple[str | int, ...]
 """Keys and indexes that lead to a part of a value."""
-
-_Schema = dict[str, Any]
 
 _MAX_ERRORS = 32
 _TEXT_CHARACTERS = 256
@@ -69,11 +72,13 @@ def plain(value: Any) -> Any:
     """
     if is_numpy(type(value)):
         return plain_array(value)
+    if hasattr(type(value), "__pydantic_root_model__"):
+        return _dumper_of(value.__class__)(value)
+    if type(value).__name__ == "SerializationIterator":  # Pydantic's dump of an `Iterable`
+        return list(value)
     if "pydantic_core" in sys.modules and not isinstance(value, type | Iterator):
-        if hasattr(type(value), "__pydantic_root_model__"):
-            return _plain_model(value)
         if hasattr(type(value), "get_secret_value"):  # its JSON form is asterisks
-            return value.get_secret_value()
+            return encodable(value.get_secret_value())
         if hasattr(type(value), "unicode_string") or type(value).__module__ == "ipaddress":  # URLs and addresses
             return str(value)
         if isinstance(value, deque):
@@ -83,71 +88,96 @@ def plain(value: Any) -> Any:
     raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
 
 
-class _Dump(msgspec.Struct, frozen=True):
-    """How a class is dumped so that it accepts its own dump.
+def encodable(value: Any) -> Any:
+    """The value for an encoder with the hook `plain`. msgspec asks no hook about a dataclass, so Pydantic's are dumped before.
 
-    text_fields: those that encode their bytes themselves, as `Base64Bytes` does.
+    Raises:
+        TypeError, ValueError, RecursionError: it cannot be sent.
     """
+    return _dump_models(value) if "pydantic.dataclasses" in sys.modules else value
 
-    by_alias: bool
-    round_trip: bool
-    text_fields: frozenset[str]
+
+def _dump_models(value: Any) -> Any:
+    """The value with a dump in place of each model; the same object if it has none."""
+    return value if type(value) in SCALARS else _dumper_of(value.__class__)(value)
 
 
 @lru_cache(maxsize=1_024)
-def _dump_of(model: Any) -> _Dump:
+def _dumper_of(kind: Any) -> Callable[[Any], Any]:
+    """`_dump_models` for the instances of one class."""
+    if hasattr(kind, "__pydantic_fields__"):
+        return _model_dumper(kind)
+    if issubclass(kind, dict):
+        return _dump_in_map
+    if issubclass(kind, list | tuple | set | frozenset | deque):
+        return _dump_in_items
+    if issubclass(kind, msgspec.Struct):
+        return partial(_dump_in_fields, kind.__struct_fields__, msgspec.structs.force_setattr)
+    if fields := dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else getattr(kind, "__attrs_attrs__", ()):
+        return partial(_dump_in_fields, tuple(field.name for field in fields), object.__setattr__)
+    return lambda value: value
+
+
+def _dump_in_items(items: Any) -> Any:
+    if SCALARS.issuperset(map(type, items)):
+        return items
+    dumped = [_dump_models(item) for item in items]
+    return items if all(map(operator.is_, items, dumped)) else dumped
+
+
+def _dump_in_map(items: dict[Any, Any]) -> Any:
+    changed = {}
+    for key, value in items.items():
+        if type(value) not in SCALARS and (dumped := _dump_models(value)) is not value:
+            changed[key] = dumped
+    return {**items, **changed} if changed else items
+
+
+def _dump_in_fields(names: tuple[str, ...], assign: Callable[[Any, str, Any], None], record: Any) -> Any:
+    result = record
+    for name in names:
+        value = getattr(record, name, None)
+        if type(value) not in SCALARS and (dumped := _dump_models(value)) is not value:
+            if result is record:
+                result = copy.copy(record)
+            assign(result, name, dumped)
+    return result
+
+
+def _model_dumper(kind: Any) -> Callable[[Any], Any]:
+    pydantic = sys.modules["pydantic"]
+    adapter = pydantic.TypeAdapter(kind)
+    schema = dict(adapter.core_schema)
+    options = _dump_options(schema)
+    has_own_dump = issubclass(kind, pydantic.BaseModel) and kind.model_dump is not pydantic.BaseModel.model_dump
+    if fits_json(schema) and not has_own_dump:
+        return partial(adapter.serializer.to_python, mode="json", fallback=plain, **options)
+    dump = serializer_of(schema, _dump_models).to_python
+
+    def dump_by_method(model: Any) -> Any:
+        """The class's own `model_dump` may leave fields out. It runs on a copy that has the changed serializer."""
+        twin = copy.copy(model)
+        vars(twin)["__pydantic_serializer__"] = SimpleNamespace(to_python=lambda _, **given: dump(model, **given))
+        return _builtins(twin.model_dump(**options))
+
+    return dump_by_method if has_own_dump else lambda model: _builtins(dump(model, **options))
+
+
+def _dump_options(model: Schema) -> dict[str, bool]:
+    """How a class is dumped so that it accepts its own dump."""
     by_alias = True
     round_trip = False  # leaves out computed fields, and keeps `Json` fields text
-    text_fields: set[str] = set()
-    for schema in _schemas(dict(model.__pydantic_core_schema__)):
+    for schema in _schemas(model):
         takes_extra = schema.get("config", {}).get("extra_fields_behavior", "ignore") != "ignore"
         if schema["type"] == "json" or (takes_extra and any(inner.get("computed_fields") for inner in _schemas(schema))):
             round_trip = True
         for name, field in _fields(schema):
-            written = field.get("serialization_alias", name)
-            by_alias &= written in _keys(name, field)
-            if any(map(_encodes_itself, _schemas(field))):
-                text_fields |= {name, written}
-    return _Dump(by_alias, round_trip, frozenset(text_fields))
-
-
-def _plain_model(model: Any) -> Any:
-    how = _dump_of(model.__class__)
-    dumped = model.model_dump(by_alias=how.by_alias, round_trip=how.round_trip)
-    if how.text_fields:
-        dumped = _with_text(dumped, how.text_fields, is_text="root" in how.text_fields)
-    try:
-        return _builtins(dumped)
-    except TypeError as error:
-        try:
-            as_json = model.model_dump(mode="json", by_alias=how.by_alias, round_trip=how.round_trip)
-        except ValueError:
-            raise error from None
-        return _completed(dumped, as_json)
+            by_alias &= field.get("serialization_alias", name) in _keys(name, field)
+    return {"by_alias": by_alias, "round_trip": round_trip}
 
 
 def _builtins(value: Any) -> Any:
     return msgspec.to_builtins(value, builtin_types=_BYTES, enc_hook=plain)
-
-
-def _with_text(dumped: Any, text_fields: frozenset[str], *, is_text: bool) -> Any:
-    if isinstance(dumped, dict):
-        return {key: _with_text(one, text_fields, is_text=is_text or key in text_fields) for key, one in dumped.items()}
-    if isinstance(dumped, list | tuple):
-        return [_with_text(one, text_fields, is_text=is_text) for one in dumped]
-    return dumped.decode() if is_text and isinstance(dumped, bytes) else dumped
-
-
-def _completed(dumped: Any, as_json: Any) -> Any:
-    """The dump, with the JSON form of the parts whose serializer works only for JSON."""
-    if isinstance(dumped, dict) and isinstance(as_json, dict) and len(dumped) == len(as_json):
-        return dict(zip(as_json, map(_completed, dumped.values(), as_json.values()), strict=True))
-    if isinstance(dumped, list | tuple) and isinstance(as_json, list) and len(dumped) == len(as_json):
-        return list(map(_completed, dumped, as_json))
-    try:
-        return _builtins(dumped)
-    except TypeError:
-        return as_json
 
 
 # --- receiving
@@ -178,7 +208,7 @@ class ModelConverter:
         try:
             # In a tuple, because an adapter refuses a configuration for a class that may have its own.
             adapter = pydantic.TypeAdapter(tuple[annotation], config={"arbitrary_types_allowed": True})
-            self._schema: _Schema = dict(adapter.core_schema)
+            self._schema: Schema = dict(adapter.core_schema)
         except (pydantic.PydanticUserError, NameError) as error:
             raise TypeError(str(error).partition("\n")[0]) from None
         self._core = sys.modules["pydantic_core"]
@@ -200,7 +230,7 @@ class ModelConverter:
         except self._core.ValidationError as error:
             raise _unfit(error, ()) from None
 
-    def _restored(self, schema: _Schema, value: Any, place: Place, is_strict: bool) -> Any:
+    def _restored(self, schema: Schema, value: Any, place: Place, is_strict: bool) -> Any:
         """The value with the parts that have changed their form for the wire, as Pydantic's Python mode expects them."""
         is_strict = _is_strict(schema, is_strict)
         restored = self._restored_parts(schema, value, place, is_strict)
@@ -212,7 +242,7 @@ class ModelConverter:
                 return self._validator(schema).validate_python(restored, strict=False)
         return restored
 
-    def _restored_parts(self, schema: _Schema, value: Any, place: Place, is_strict: bool) -> Any:
+    def _restored_parts(self, schema: Schema, value: Any, place: Place, is_strict: bool) -> Any:
         kind = schema["type"]
         if kind == "is-instance" or (kind == "bytes" and isinstance(value, str)):
             return self._other(schema.get("cls", bytes), value, place)
@@ -235,7 +265,7 @@ class ModelConverter:
             return value
         return self._restored(inner, value, place, is_strict)
 
-    def _restored_items(self, schema: _Schema, items: Any, place: Place, is_strict: bool) -> Any:
+    def _restored_items(self, schema: Schema, items: Any, place: Place, is_strict: bool) -> Any:
         schemas = schema.get("items_schema") or {"type": "any"}
         schemas = schemas if isinstance(schemas, list) else [schemas]
         last = len(schemas) - 1
@@ -245,7 +275,7 @@ class ModelConverter:
         except TypeError:  # an item of a set cannot be hashed
             return restored
 
-    def _restored_choice(self, schema: _Schema, value: Any, place: Place, is_strict: bool) -> Any:
+    def _restored_choice(self, schema: Schema, value: Any, place: Place, is_strict: bool) -> Any:
         choices = schema["choices"].values() if isinstance(schema["choices"], dict) else schema["choices"]
         choices = [choice[0] if isinstance(choice, tuple) else choice for choice in choices]
         failure = None
@@ -258,7 +288,7 @@ class ModelConverter:
                     break
         raise failure or Unfit("Expected nothing", place[1:])
 
-    def _likeness(self, schema: _Schema, value: Any) -> int:
+    def _likeness(self, schema: Schema, value: Any) -> int:
         """How likely a member of a union is the one of a value. It runs none of the program's validators."""
         schema = self._innermost(schema)
         if schema["type"] not in _WITH_FIELDS or not isinstance(value, dict):
@@ -275,7 +305,7 @@ class ModelConverter:
             known += bool(given)
         return known
 
-    def _inner(self, schema: _Schema) -> _Schema | None:
+    def _inner(self, schema: Schema) -> Schema | None:
         """The schema that gets the same value."""
         if schema["type"] == "definition-ref":
             return self._definitions.get(schema["schema_ref"])
@@ -283,12 +313,12 @@ class ModelConverter:
             return None
         if schema["type"] in ("lax-or-strict", "json-or-python"):  # the Python forms of these test for the finished instance
             return schema.get("lax_schema") or schema.get("json_schema")
-        inner: _Schema | None = schema.get("schema")
+        inner: Schema | None = schema.get("schema")
         if inner is not None and schema["type"] == "function-before" and inner["type"] == "bytes":
             return None  # the program's validator reads the text
         return inner
 
-    def _innermost(self, schema: _Schema) -> _Schema:
+    def _innermost(self, schema: Schema) -> Schema:
         while (inner := self._inner(schema)) is not None:
             schema = inner
         return schema
@@ -302,7 +332,7 @@ class ModelConverter:
             errors = unfit.errors or [{"type": "value_error", "loc": list(unfit.place), "msg": unfit.reason}]
             raise Unfit(unfit.reason, unfit.place, errors).within(_place(place)) from None
 
-    def _key(self, schema: _Schema | None, key: Any) -> Any:
+    def _key(self, schema: Schema | None, key: Any) -> Any:
         """JSON makes text of every key."""
         schema = self._innermost(schema or {"type": "any"})
         if schema["type"] == "enum":
@@ -312,7 +342,7 @@ class ModelConverter:
                 return self._validator(schema).validate_python(key, strict=False)
         return key
 
-    def _strict_dataclass(self, schema: _Schema, fields: dict[str, Any], place: Place) -> Any:
+    def _strict_dataclass(self, schema: Schema, fields: dict[str, Any], place: Place) -> Any:
         """Its schema takes only an instance, but the schema of its arguments takes a map."""
         try:
             self._validator(self._innermost(schema), schema.get("config")).validate_python(fields, **self._options)
@@ -320,7 +350,7 @@ class ModelConverter:
         except self._core.ValidationError as error:
             raise _unfit(error, place) from None
 
-    def _validator(self, schema: _Schema, config: object = None) -> Any:
+    def _validator(self, schema: Schema, config: object = None) -> Any:
         if id(schema) not in self._validators:
             own = {key: part for key, part in schema.items() if key != "ref"}
             whole = self._schema | {"schema": own} if self._schema["type"] == "definitions" else own
@@ -352,7 +382,7 @@ def _place(steps: tuple[Any, ...]) -> Place:
 # --- core schemas
 
 
-def _schemas(part: Any) -> Iterator[_Schema]:
+def _schemas(part: Any) -> Iterator[Schema]:
     """All schemas for validation in a part of a core schema."""
     if isinstance(part, dict):
         is_schema = isinstance(part.get("type"), str)
@@ -366,30 +396,30 @@ def _schemas(part: Any) -> Iterator[_Schema]:
             yield from _schemas(inner)
 
 
-def _fields(schema: _Schema) -> list[tuple[str, _Schema]]:
+def _fields(schema: Schema) -> list[tuple[str, Schema]]:
     if schema["type"] == "dataclass-args":
         return [(field["name"], field) for field in schema["fields"]]
     return list(schema["fields"].items()) if schema["type"] in _WITH_FIELDS else []
 
 
-def _keys(name: str, field: _Schema) -> list[str]:
+def _keys(name: str, field: Schema) -> list[str]:
     """The keys under which a field is accepted."""
     alias = field.get("validation_alias", name)
     paths = [[alias]] if isinstance(alias, str) else alias if isinstance(alias[0], list) else [alias]
     return [*(path[0] for path in paths if len(path) == 1), name]
 
 
-def _changes_form(schema: _Schema) -> bool:
+def _changes_form(schema: Schema) -> bool:
     """Whether Pydantic's Python mode may not take a value of this schema as it comes from the wire."""
     has_members = any(isinstance(one, Enum) for one in schema.get("expected", ()))
     has_other_keys = schema.get("keys_schema", {}).get("type") in ("enum", "definition-ref")
     return schema["type"] in ("bytes", "is-instance") or has_members or has_other_keys or _is_strict(schema, False)
 
 
-def _is_strict(schema: _Schema, inherited: bool) -> bool:
+def _is_strict(schema: Schema, inherited: bool) -> bool:
     return bool(schema.get("strict", schema["config"].get("strict") if "config" in schema else inherited))
 
 
-def _encodes_itself(schema: _Schema) -> bool:
+def _encodes_itself(schema: Schema) -> bool:
     function = schema.get("function")
     return isinstance(function, dict) and hasattr(getattr(function["function"], "__self__", None), "encoder")

@@ -15,7 +15,7 @@ import msgspec
 from majula.errors import InvalidRequest
 from majula.wire import jsontext
 from majula.wire.headers import JSON, MSGPACK, RAW, Encoding, Fault
-from majula.wire.models import plain
+from majula.wire.models import encodable, plain
 
 _encode_msgpack = msgspec.msgpack.Encoder(enc_hook=plain).encode
 _decode_msgpack = msgspec.msgpack.Decoder().decode
@@ -47,7 +47,7 @@ def encode_value(value: object) -> tuple[Encoding, bytes]:
     if isinstance(value, bytearray | memoryview):
         return RAW, bytes(value)
     try:
-        return MSGPACK, _encode_msgpack(value)
+        return MSGPACK, _encode_msgpack(encodable(value))
     except (TypeError, OverflowError, ValueError, RecursionError) as error:
         raise InvalidRequest(f"this value cannot be sent: {error}") from None
 

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 import pytest_asyncio
 from numpy.typing import NDArray
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, field_serializer
 
 import majula
 from majula.errors import InvalidRequest, RemoteError
@@ -28,19 +28,28 @@ DATA = {"left": [1, None]}
 class Order(BaseModel):
     number: int = Field(gt=0)
     blob: bytes = b"\xff"
+    card: str = "*"
+
+    @field_serializer("card", when_used="json")
+    def mask(self, card: str) -> str:
+        return "*"
 
 
-ORDER = Order(number=1)
+ORDER = Order(number=1, card="1234")
 ARRAY = np.array([1, np.nan], np.float32)
 BOTH = tuple[Order, NDArray[np.float32]]
 
 
 def is_both(value: BOTH) -> bool:
-    return value[0] == ORDER and value[1].tobytes() == ARRAY.tobytes()
+    return value[0] == Order(number=1) and value[1].tobytes() == ARRAY.tobytes()
 
 
 async def quote(order: Order, weights: NDArray[np.float32]) -> BOTH:
     return order, weights
+
+
+async def orders() -> AsyncIterator[BOTH]:
+    yield ORDER, ARRAY
 
 
 async def refuse() -> None:
@@ -72,6 +81,8 @@ async def test_calls_carry_models_arrays_and_the_data_of_refusals(mesh: Mesh, wa
         await provider.register(f"quote {way}", quote)
         await provider.register(f"refuse {way}", refuse, sync=True)
         assert is_both(await caller.call(f"quote {way}", {"order": ORDER, "weights": ARRAY}, type=BOTH))
+        await provider.register(f"orders {way}", orders, sync=True)
+        assert [is_both(item) async for item in caller.stream(f"orders {way}", type=BOTH)] == [True]
         with pytest.raises(InvalidRequest, match="greater than 0") as raised:
             await caller.call(f"quote {way}", {"order": {"number": 0}, "weights": []})
         assert raised.value.data == [
@@ -111,7 +122,7 @@ async def test_topics_messages_stores_and_keys_carry_models_and_arrays(mesh: Mes
 
 async def test_a_caller_by_http_sends_lists_and_gets_the_data_of_a_refusal(mesh: Mesh) -> None:
     async with aiohttp.ClientSession(mesh.nodes["a"].url()) as http:
-        arguments = {"order": {"number": 1, "blob": "/g=="}, "weights": [0]}
+        arguments = {"order": {"number": 1, "blob": "/g==", "card": "*"}, "weights": [0]}
         response = await http.post("/majula/v1/calls", json={"function": "quote", "arguments": arguments})
         assert (await response.json())["result"] == [arguments["order"], {"dtype": "<f4", "shape": [1], "data": "AAAAAA=="}]
 
@@ -165,11 +176,11 @@ async def test_the_synchronous_client_checks_partials_and_local_classes(mesh: Me
 
         with majula.sync.connect(mesh.nodes["a"].address()) as client:
             client.rpc(functools.partial(take, database="full"))
-            assert client.call("take", Line(ORDER), type=Order) == ORDER
+            assert client.call("take", Line(ORDER), type=Order) == Order(number=1)
             with pytest.raises(InvalidRequest, match="full") as raised:
                 client.call("take", Line(Order(number=2)))
             assert raised.value.data == DATA
             client.raft("keys").put("sync", ORDER)
-            assert [line.value for line in client.raft("keys").scan("sync", type=Order)] == [ORDER]
+            assert [line.value for line in client.raft("keys").scan("sync", type=Order)] == [Order(number=1)]
 
     await asyncio.to_thread(program)
