@@ -157,19 +157,28 @@ def field_keys(annotation: Any) -> frozenset[str]:
     if not isinstance(kind, type):
         return frozenset()
     if issubclass(kind, msgspec.Struct):
-        return frozenset(kind.__struct_encode_fields__)
+        return frozenset(filter(None, (*kind.__struct_encode_fields__, kind.__struct_config__.tag_field)))
     if fields := getattr(kind, "__pydantic_fields__", None) or getattr(kind, "model_fields", None):
         if getattr(kind, "__pydantic_root_model__", False):
             return field_keys(fields["root"].annotation)
-        aliases = [alias for field in fields.values() for alias in (field.alias, field.validation_alias)]
-        return frozenset([*fields, *(alias for alias in aliases if isinstance(alias, str))])
+        fields = fields | getattr(kind, "model_computed_fields", {})
+        return frozenset(fields).union(*map(_aliases, fields.values()))
     if dataclasses.is_dataclass(kind):
         return frozenset(field.name for field in dataclasses.fields(kind))
     if hasattr(kind, "__attrs_attrs__"):
         return frozenset(field.name for field in kind.__attrs_attrs__)
     if hasattr(kind, "__required_keys__"):  # a TypedDict
-        return frozenset(kind.__annotations__)
+        return frozenset(kind.__annotations__).union(*map(_aliases, _constraints(kind)))
     return frozenset()
+
+
+def _aliases(field: Any) -> Iterator[str]:
+    """The other keys of a `Field` of Pydantic. Of an `AliasPath`, that is the first step."""
+    for name in ("alias", "validation_alias", "serialization_alias"):
+        alias: Any = getattr(field, name, None)
+        for choice in getattr(alias, "choices", [alias]):
+            if choice is not None:
+                yield choice if isinstance(choice, str) else choice.path[0]
 
 
 def _slot(convert: _Convert) -> Any:
@@ -258,7 +267,7 @@ def _is_record(part: Any) -> bool:
 def _is_for_pydantic(annotation: Any) -> bool:
     """Pydantic also gets the containers around its types, because it reports all their errors; but not what it would overlook."""
     kind = get_origin(annotation) or annotation
-    if is_pydantic(kind) or (not _is_record(annotation) and _has_constraints(kind)):
+    if is_pydantic(kind) or (not _is_record(annotation) and _constraints(kind)):
         return True
     if get_origin(annotation) is Annotated and any(map(is_pydantic, get_args(annotation)[1:])):
         return True
@@ -267,18 +276,18 @@ def _is_for_pydantic(annotation: Any) -> bool:
     return len(others) < len(parts) and not any(is_numpy(one) or _is_record(one) or type(one) is msgspec.Meta for one in others)
 
 
-def _has_constraints(kind: Any) -> bool:
-    """Whether a TypedDict, NamedTuple or dataclass has a field with Pydantic's metadata, which msgspec would ignore."""
+def _constraints(kind: Any) -> list[Any]:
+    """Pydantic's metadata in the fields of a TypedDict, NamedTuple or dataclass, which msgspec would ignore."""
     has_fields = isinstance(kind, type) and (issubclass(kind, dict | tuple) or dataclasses.is_dataclass(kind))
     if not has_fields or not _is_resolvable(kind):
-        return False
+        return []
     parts = [part for hint in get_type_hints(kind, include_extras=True).values() for part in _parts(hint)]
-    return any(is_pydantic(part) and not isinstance(part, type) for part in parts)
+    return [part for part in parts if is_pydantic(part) and not isinstance(part, type)]
 
 
 def _needs_slot(annotation: Any, seen: set[type]) -> bool:
     for part in _parts(annotation):
-        if _is_foreign(part) or _has_constraints(part):
+        if _is_foreign(part) or _constraints(part):
             return True
         if _is_record(part) and part not in seen:
             seen.add(part)

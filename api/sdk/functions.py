@@ -1,8 +1,9 @@
 """Derives the description of an offered function from its signature, and converts payloads to its arguments.
 
-A map whose keys are parameter names becomes keyword arguments. A function with one parameter gets any other payload as it is.
-None calls a function that needs no argument. Annotated parameters are checked and converted. A function whose only
-parameter is annotated as `Encoded` gets the payload undecoded. What a partial has bound is no parameter.
+A map whose keys are parameter names becomes keyword arguments. A function with one parameter gets any other payload as it is,
+but a map of arguments is never taken for a model. None calls a function that needs no argument. Annotated parameters are checked
+and converted. A function whose only parameter is annotated as `Encoded` gets the payload undecoded. What a partial has bound is
+no parameter.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ class Function(msgspec.Struct, frozen=True):
     whole_by_name: bool = False
     """The parameter `whole` follows a keyword of a partial, so it cannot be passed by position."""
     whole_keys: frozenset[str] = frozenset()
-    """The fields of the type of the parameter `whole`, if one of them is named like the parameter."""
+    """The fields and aliases of the type of the parameter `whole`; empty: it is no model."""
     bound: frozenset[str] = frozenset()
     """Parameters that a partial has filled; a caller cannot set them."""
 
@@ -74,10 +75,10 @@ class Function(msgspec.Struct, frozen=True):
         if type(payload) is dict and self.fits(payload):
             if not self.converters:
                 return (), payload
-            return self._bind_either(payload) if self.whole_keys else self._bind_names(payload)
+            return self._bind_either(payload) if self.whole in self.whole_keys else self._bind_names(payload)
         if payload is None and not self.required:
             return (), {}
-        if self.whole:
+        if self.whole and not (self.whole_keys and self._is_map_of_arguments(payload)):
             return self._bind_whole(payload) if self.converters or self.whole_by_name else ((payload,), {})
         raise InvalidRequest(f"{self.name} takes a map with {self._expected()}")
 
@@ -89,6 +90,14 @@ class Function(msgspec.Struct, frozen=True):
         return self.required <= keys and (
             keys <= self.names or (self.takes_any and all(isinstance(key, str) and key not in self.bound for key in keys))
         )
+
+    def _is_map_of_arguments(self, payload: Any) -> bool:
+        """Whether a map names parameters, and not the fields of the model. The model would ignore it, and get its defaults."""
+        if type(payload) is not dict:
+            return False
+        if self.whole in payload:
+            return self.whole not in self.whole_keys
+        return not self.names.isdisjoint(payload) and self.whole_keys.isdisjoint(payload)
 
     def _bind_names(self, payload: dict[str, Any]) -> _Arguments:
         keywords = {}
@@ -199,7 +208,7 @@ def describe(call: Callable[..., Any], *, name: str = "", note: str = "", idempo
         threads=getattr(call, "majula_threads", 0),
         convert_others=converters.get(others),
         whole_by_name=whole_by_name,
-        whole_keys=whole_keys if whole in whole_keys else frozenset(),
+        whole_keys=whole_keys,
         bound=frozenset(bound_keywords | (declared.keys() - signature.parameters.keys())),
     )
 

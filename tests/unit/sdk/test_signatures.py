@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import functools
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
+import attrs
 import msgspec
 import pydantic
 import pytest
+import typing_extensions
 
 from majula.api.sdk.functions import describe
 from majula.errors import InvalidRequest
@@ -225,6 +227,97 @@ def test_an_unfit_argument_is_not_taken_for_a_value_with_all_defaults():
 
     with pytest.raises(InvalidRequest):
         answer(search, {"model": {"query": 5}})
+
+
+# --- an argument that the function does not have
+
+
+@dataclass
+class Selection:
+    owner: str = ""
+
+
+class RenamedSelection(msgspec.Struct, rename={"selection": "owner"}):
+    selection: str = ""
+
+
+class ModelSelection(pydantic.BaseModel):
+    owner: str = ""
+
+
+@attrs.define
+class AttrsSelection:
+    owner: str = ""
+
+
+class MappedSelection(TypedDict, total=False):
+    owner: str
+
+
+def archive_of(kind: Any) -> Callable[..., Any]:
+    def archive(selection=None, *, is_dry: bool = False):
+        return selection
+
+    archive.__annotations__["selection"] = kind
+    return archive
+
+
+SELECTIONS = [Selection, RenamedSelection, ModelSelection, AttrsSelection, MappedSelection, pydantic.RootModel[ModelSelection]]
+
+
+@pytest.mark.parametrize("kind", [*SELECTIONS, Selection | None, ModelSelection | Model, Annotated[Selection | int, "a note"]])
+def test_a_map_with_an_unknown_argument_is_not_taken_for_the_model(kind):
+    archive = archive_of(kind)
+    sent = {"owner": "ann"}
+    for known in ({"selection": sent}, {"selection": None}, {"selection": sent, "is_dry": True}, {"is_dry": True}):
+        with pytest.raises(InvalidRequest, match=r"takes a map with \[selection\], \[is_dry\]"):
+            answer(archive, known | {"notify": True})
+    for payload in ({"selection": sent, "is_dry": True}, sent | {"new_field": 1}):
+        assert decode_value(*encode_value(answer(archive, payload))) == sent
+
+
+@pytest.mark.parametrize("kind", [Any, dict, dict[str, int] | None])
+def test_a_parameter_that_is_no_model_gets_a_map_with_its_name_whole(kind):
+    assert answer(archive_of(kind), {"selection": 1, "notify": 2}) == {"selection": 1, "notify": 2}
+
+
+@pytest.mark.parametrize(
+    ("alias", "value"),
+    [
+        (pydantic.Field(alias="selection"), "ann"),
+        (pydantic.Field(validation_alias="selection"), "ann"),
+        (pydantic.Field(validation_alias=pydantic.AliasPath("selection", "by")), {"by": "ann"}),
+        (pydantic.Field(validation_alias=pydantic.AliasChoices("by", "selection")), "ann"),
+        (pydantic.Field(validation_alias=pydantic.AliasChoices("by", pydantic.AliasPath("selection", 0))), ["ann"]),
+    ],
+)
+def test_an_alias_may_be_named_like_the_parameter(alias, value):
+    owner = Annotated[str, alias]
+    payload = {"selection": value, "new_field": 1}
+    record = pydantic.dataclasses.dataclass(make_dataclass("Aliased", [("owner", owner)]))
+    for kind in (pydantic.create_model("Aliased", owner=owner), record):
+        assert answer(archive_of(kind), payload).owner == "ann"
+    assert answer(archive_of(typing_extensions.TypedDict("Aliased", {"owner": owner})), payload) == {"owner": "ann"}
+
+
+def test_any_key_that_a_model_writes_may_be_named_like_the_parameter():
+    class Tagged(msgspec.Struct, tag_field="selection"):
+        owner: str
+
+    class Renamed(msgspec.Struct, rename={"owner": "selection"}):
+        owner: str
+        days: int = 0
+
+    class Generated(ModelSelection, alias_generator=str.lower):
+        Selection: int = 0
+
+    class Computed(ModelSelection):
+        @pydantic.computed_field
+        def selection(self) -> int:
+            return 1
+
+    for kind in (Tagged, Renamed, Generated, Computed):
+        assert answer(archive_of(kind), kind(owner="ann")) == kind(owner="ann")
 
 
 @pytest.mark.parametrize("annotation", [Iterator[Order], AsyncIterator[Order], Generator[Order, None, None]])
