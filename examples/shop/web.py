@@ -1,7 +1,7 @@
 """The shop's web service: `uvicorn web:app`."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from typing import Annotated
 
 import numpy as np
@@ -10,6 +10,7 @@ from fastapi.responses import JSONResponse, StreamingResponse
 from models import Order, Price
 
 import majula
+from majula.errors import NoProvider
 
 
 @asynccontextmanager
@@ -23,7 +24,8 @@ app = FastAPI(lifespan=lifespan)
 
 @app.exception_handler(majula.MajulaError)
 async def failed(request: Request, error: majula.MajulaError) -> JSONResponse:
-    return JSONResponse(error.to_dict(), error.status)
+    status = 503 if isinstance(error, NoProvider) else error.status  # its own 404 would blame the visitor
+    return JSONResponse(error.to_dict(), status)
 
 
 @app.post("/quote")
@@ -38,4 +40,13 @@ async def forecast(item: str, weeks: Annotated[int, Query(ge=1, le=52)] = 3) -> 
 
 @app.get("/advice/{item}")
 async def advice(item: str) -> StreamingResponse:
-    return StreamingResponse(app.state.client.stream("advise", {"item": item}, type=str), media_type="text/plain")
+    words = app.state.client.stream("advise", {"item": item}, type=str)
+    first = await anext(words, "")  # before the status leaves, so that a failure can still change it
+
+    async def all_words() -> AsyncIterator[str]:
+        async with aclosing(words):
+            yield first
+            async for word in words:
+                yield word
+
+    return StreamingResponse(all_words(), media_type="text/plain")

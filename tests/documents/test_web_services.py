@@ -115,6 +115,16 @@ async def test_the_shop_works_as_its_readme_says(node: SyncNode, tmp_path: Path)
     await follow(document("examples/shop/README.md"), tmp_path / "shop", node, ["quote", "forecast", "advise"])
 
 
+async def test_the_shop_answers_503_without_a_worker(node: SyncNode, tmp_path: Path) -> None:
+    shop = shutil.copytree(REPOSITORY / "examples" / "shop", tmp_path / "shop")
+    (port,) = free_ports(1)
+    async with in_background(f"uvicorn web:app --port {port}", shop, node) as server, aiohttp.ClientSession() as http:
+        await until_listening(str(port), server)
+        for route in ("advice", "forecast"):
+            async with http.get(f"http://127.0.0.1:{port}/{route}/bolt") as response:
+                assert (response.status, (await response.json())["code"]) == (503, "no_provider")
+
+
 APPLICATION = """
 import os, queue, majula
 client = majula.sync.connect(per_process=True)
