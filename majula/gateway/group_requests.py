@@ -5,6 +5,7 @@
 
 The table `groups` says who leads. A member that does not lead answers `not_leader`, before it does anything. Then the request
 waits for a leader that has not refused it yet, at most 2 s. A write also waits for room while a majority of disks is full.
+A gateway that has just started first waits for the links to a majority.
 
 If the path to the leader breaks, it is not known whether a write was carried out. It is sent again all the same: each write has
 an id, and a group applies an id once. An answer can take another path, whose loss only the leader's node notices. So a request to
@@ -68,8 +69,9 @@ from majula.wire.outcomes import NOT_APPLIED, UNKNOWN, outcome_of, with_outcome
 
 # Seconds for which a request waits for a leader. After a crash there is a new one within 0.6 s (median), and within 2 s else.
 LEADER_S: Final = 2.0
-# A gateway that has just started may not have heard of all groups. Until then it refuses none as unknown.
-_SETTLING_S: Final = 5.0
+# A gateway that has just started may not have heard of all groups. Until then it refuses none as unknown,
+# or for its missing members.
+SETTLING_S: Final = 5.0
 # A request to another node is sent again when its answer is so late: twice within `ANSWER_S`.
 _SILENCE_S: Final = 4.0
 # All requests are searched for late ones at most this often.
@@ -161,7 +163,7 @@ class GroupRequests:
         """Not later than the first `wait_until` of those that wait."""
         self._repeat_at = inf
         self._kept_bytes = 0
-        self._settled_at = now + _SETTLING_S
+        self._settled_at = now + SETTLING_S
         self._writer = f"{random.getrandbits(80):020x}"
         self._writes = self._repeated = 0
 
@@ -470,8 +472,10 @@ class GroupRequests:
         if pending.id in self._waiting:
             return
         # A leader that has lost its majority notices it after up to 2 s. Do not add another 2 s to that.
-        has_majority = self.groups.has_majority(pending.target)
-        asked.wait_until = max(now, (now if has_majority else asked.began_at) + LEADER_S)
+        if self.groups.has_majority(pending.target):
+            asked.wait_until = now + LEADER_S
+        else:
+            asked.wait_until = max(now, asked.began_at + LEADER_S, self._settled_at)
         self._chores.are_due = True
         self._waiting[pending.id] = pending
         self._wait_until = min(self._wait_until, asked.wait_until)

@@ -11,7 +11,7 @@ from majula.auth import grants_of
 from majula.auth.remote_policy import RemoteRule
 from majula.errors import MajulaError
 from majula.gateway.accounts import Identity
-from majula.gateway.group_requests import LEADER_S
+from majula.gateway.group_requests import LEADER_S, SETTLING_S
 from majula.gateway.settings import GatewayLimits
 from majula.messages.operations import OperationRequest, answered, refused
 from majula.raft import operations as raft
@@ -168,6 +168,7 @@ def test_write_is_sent_again_if_its_path_has_lost_a_link() -> None:
 
 def test_group_without_a_leader_is_unavailable_after_two_seconds_and_says_who_is_missing() -> None:
     cluster = Cluster(leader="a")
+    cluster.advance(SETTLING_S)
     client = cluster["c"].client()
     cluster.lose("a")
     cluster.lose("b")
@@ -210,8 +211,20 @@ def test_gateway_that_has_just_started_waits_until_it_hears_of_a_group() -> None
     cluster["d"].switches[0].group_requests.apply({k: v for k, v in changes.items() if v}, (), cluster["d"].now)
     cluster.settle()
     assert [role for role, _ in cluster["a"].asked] == ["raft_group:stock"]
-    cluster.advance(LEADER_S)
+    cluster.advance(SETTLING_S)
     assert error(clients[1]).code == "unavailable"
+
+
+def test_gateway_that_has_just_started_waits_longer_for_the_links_to_a_majority() -> None:
+    cluster = Cluster(leader="a")
+    client = cluster["c"].client()
+    cluster.lose("a")
+    cluster.lose("b")
+    put(client)
+    cluster.advance(SETTLING_S - 0.01)
+    assert client.frames() == []
+    cluster.advance(0.02)
+    assert error(client).code == "unavailable"
 
 
 @pytest.mark.parametrize("node", ["a", "b"])
