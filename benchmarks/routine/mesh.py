@@ -36,11 +36,11 @@ def comes_true(is_true: Callable[[], object], within_s: float = PATIENCE_S) -> b
 class Program:
     """A process of `programs`. A thread passes its records on, each with its time."""
 
-    def __init__(self, mesh: Mesh, kind: str, machine: str, *ports: int) -> None:
+    def __init__(self, mesh: Mesh, kind: str, machine: str, *numbers: int) -> None:
         self.kind = kind
         self.machine = machine
         name = f"{kind}-{machine}"
-        command = mesh.at(machine, python("benchmarks.routine.programs", kind, machine, *map(str, ports)))
+        command = mesh.at(machine, python("benchmarks.routine.programs", kind, machine, *map(str, numbers)))
         self._process = mesh.scope.worker(command, name=name).process
         self._log = mesh.scope.log(name)
         self._records = mesh.records
@@ -87,7 +87,8 @@ class Mesh:
         self.workers: list[Program] = []
         self.echo_port = self.web_port = 0  # of the services at home
 
-    def set_up(self) -> None:
+    def set_up(self, timeout_s: int = 0) -> None:
+        """timeout_s: of retried calls, appends and keys; 0: their defaults."""
         self._join()
         echo, web, tunnel, http, https = free_ports(5)
         self.echo_port = echo
@@ -101,7 +102,7 @@ class Mesh:
         self.run("home", f"expose {echo} --to laptop")
         self.run("laptop", f"tunnels add {tunnel} home:{echo}")
         self.workers = [Program(self, "provider", "home"), Program(self, "consumer", "laptop")]
-        self.users = [Program(self, "user", machine, tunnel, http) for machine in MACHINES]
+        self.users = [Program(self, "user", machine, tunnel, http, timeout_s) for machine in MACHINES]
         for program in (*self.workers, *self.users):
             program.wait_until_idle()
 

@@ -26,15 +26,17 @@ _HANGS_S = 65.0  # beyond every default timeout
 class Load(Features):
     """The uses that the long run lacks."""
 
-    attempt_s = 30.0  # of plain calls, streams and visitors; all else has its default timeout
+    attempt_s = 30.0  # of plain calls, streams and visitors
+    timeout: dict[str, float]
+    """Arguments of retried calls, appends and keys; empty: they have their default timeouts."""
 
     async def retried(self, number: int) -> None:
-        result = await self._client.call("double", {"number": number}, idempotent=True, retry=majula.Retry())
+        result = await self._client.call("double", {"number": number}, idempotent=True, retry=majula.Retry(), **self.timeout)
         expect("retried", result, 2 * number)
 
     async def jobs(self, number: int) -> None:
         item = f"{self._machine}/{number}"
-        await self._client.store(STORE).append("job", item)
+        await self._client.store(STORE).append("job", item, **self.timeout)
         report(Confirmed("jobs", item))
 
     async def publications(self, number: int) -> None:
@@ -49,9 +51,9 @@ class Load(Features):
 
     async def keys(self, number: int) -> None:
         group, key = self._client.raft(GROUP), f"writes/{self._machine}/{number}"
-        await group.put(key, number, expected=0)  # a write that is applied twice gets `conflict`
+        await group.put(key, number, expected=0, **self.timeout)  # a write that is applied twice gets `conflict`
         report(Confirmed("watches", key))
-        expect("keys", (await group.get(key)).value, number)
+        expect("keys", (await group.get(key, **self.timeout)).value, number)
 
     async def lock(self, number: int) -> None:
         async with self._client.raft(GROUP).lock("stock") as lock:
@@ -142,13 +144,14 @@ def _described(error: Exception) -> str:
     return f"{error.code if isinstance(error, majula.MajulaError) else type(error).__name__}: {error}"
 
 
-async def _user(machine: str, tunnel_port: str, proxy_port: str) -> None:
+async def _user(machine: str, tunnel_port: str, proxy_port: str, timeout_s: str) -> None:
     orders = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
     async with majula.connect(client_id=machine) as client:
         load = Load(client, machine, on_progress=None)
         load.tunnel_port = int(tunnel_port)
         load.proxy_port = int(proxy_port)
+        load.timeout = {"timeout_s": int(timeout_s)} if int(timeout_s) else {}
         await User(client, machine, load).follow(orders)
 
 

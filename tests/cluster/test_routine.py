@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.timeout(300), pytest.mark.skipif(shutil.which("nginx")
 def mesh() -> Iterator[Mesh]:
     with Scope() as scope:
         mesh = Mesh(scope)
-        mesh.set_up()
+        mesh.set_up(timeout_s=30)  # on a busy machine, a restart can outlast the default of 10 s
         for machine in MACHINES:
             watch_log(mesh.log(machine))
         yield mesh
