@@ -1,0 +1,66 @@
+"""The journal of `benchmarks.routine` finds the harm that no program reports by itself."""
+
+import pytest
+
+from benchmarks.routine.command import Outcome, forbidden_errors
+from benchmarks.routine.features import MACHINES
+from benchmarks.routine.journal import Figures, Journal
+from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found
+
+
+def steady(feature: str, *, home_is_silent: tuple[float, float] = (0, 0)) -> Journal:
+    """Two uses a second at each machine, for 20 s."""
+    journal = Journal()
+    for machine in MACHINES:
+        for now in (step / 2 for step in range(40)):
+            if machine != "home" or not home_is_silent[0] < now < home_is_silent[1]:
+                journal.add(machine, Attempt(machine, feature, now), now)
+                journal.add(machine, Confirmed(feature, f"{machine}/{now}"), now)
+                journal.add("laptop", Found(feature, f"{machine}/{now}"), now)
+    return journal
+
+
+def figures(journal: Journal, feature: str) -> Figures:
+    return journal.figures(feature, began_at=5, over_at=10, stopped_at=20)
+
+
+def test_steady_work_has_no_error_and_is_not_late() -> None:
+    assert figures(steady("jobs"), "jobs") == Figures(done=120, errors={}, examples={}, pause_s=0.5, late_s=None)
+
+
+def test_machines_that_work_do_not_hide_the_pause_of_another() -> None:
+    found = figures(steady("calls", home_is_silent=(6, 13)), "calls")
+    assert (found.errors, found.pause_s, found.late_s) == ({}, 7, 3)
+
+
+def test_one_job_that_others_overtake_is_a_pause() -> None:
+    journal = steady("jobs")
+    journal.add("vps", Confirmed("jobs", "slow"), 6)
+    assert not journal.has_all_arrived()
+    journal.add("laptop", Found("jobs", "slow"), 36)
+    assert journal.has_all_arrived()
+    assert figures(journal, "jobs").late_s == 26
+
+
+@pytest.mark.parametrize(("silence", "code"), [((-1, 99), "no_work"), ((6, 99), "never_resumed")])
+def test_no_event_excuses_a_feature_that_stands_still(silence: tuple[float, float], code: str) -> None:
+    journal = steady("calls", home_is_silent=silence)
+    journal.add("home", Attempt("home", "calls", 7, "no_provider: nobody offers it"), 7)
+    outcome = Outcome(5, {"calls": figures(journal, "calls")})
+    assert forbidden_errors("restart-home", outcome) == {("calls", code): 1}
+    assert forbidden_errors("settings", outcome) == {("calls", code): 1, ("calls", "no_provider"): 1}
+
+
+def test_lost_repeated_and_wrong_items_are_errors() -> None:
+    journal = steady("jobs")
+    journal.add("vps", Confirmed("jobs", "gone"), 6)
+    journal.add("laptop", Found("jobs", "vps/1.0"), 7)
+    journal.add("home", Broken("jobs: got 1 instead of 2"), 8)
+    assert figures(journal, "jobs").errors == {"lost": 1, "repeated": 1, "wrong": 1}
+
+
+def test_two_holders_of_the_lock_are_an_error() -> None:
+    journal = steady("lock")
+    journal.add("vps", Duty("1", 6, 8), 8)
+    journal.add("home", Duty("2", 7, 9), 9)
+    assert figures(journal, "lock").errors == {"wrong": 1}
