@@ -70,6 +70,10 @@ class NatsServer:
             self._process.kill()
             self._process.wait()
 
+    def announce_end(self) -> None:
+        """Enter lame duck mode. It closes its connections after `lame_duck_grace_period`."""
+        self._process.send_signal(signal.SIGUSR2)
+
     def freeze(self) -> None:
         self._process.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, self.pid, os.WSTOPPED)

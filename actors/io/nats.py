@@ -2,6 +2,9 @@
 
 Each connection has a new client of nats-py. Its own reconnection would send what it had buffered, so a call could run long
 after its caller had given up.
+
+A server in lame duck mode accepts nobody, and closes its connections some time later. Such a connection serves until another one
+is ready. Then it is retired: it stays open for the answers under way, until the server closes it.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ import re
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from importlib import metadata
 from importlib.util import find_spec
 from itertools import cycle, pairwise
@@ -53,7 +56,7 @@ class NatsConnection:
     Args:
         name: of the client, for the servers' monitoring.
         on_connect: awaited with the client of each new connection, before `client` returns it. Subscriptions end with their
-            connection, so they are made here.
+            connection, so they are made here. Those that bring new work should end when their client is `retired`.
         on_change: called when a connection is ready or has ended, and when `problem` changes.
         on_error: called with what nats-py reports of a connection that stays: a server's refusal, a slow consumer.
     Attributes:
@@ -67,7 +70,7 @@ class NatsConnection:
         settings: NatsSettings,
         *,
         name: str,
-        on_connect: Callable[[Client], Awaitable[None]] = _nothing,
+        on_connect: Callable[[SingleUseClient], Awaitable[None]] = _nothing,
         on_change: Callable[[], None] = lambda: None,
         on_error: Callable[[Exception], None] = lambda _: None,
     ) -> None:
@@ -77,6 +80,7 @@ class NatsConnection:
         self._settings, self._name = settings, name
         self._on_connect, self._on_change, self._on_error = on_connect, on_change, on_error
         self._client: SingleUseClient | None = None
+        self._pause_s = _FIRST_PAUSE_S
         self._is_ready = asyncio.Event()
         self._refusal = ("", 0.0)
 
@@ -112,27 +116,47 @@ class NatsConnection:
         if problem := await asyncio.to_thread(_problem_of_packages, self._settings):
             self._report(problem)
             return
-        loop = asyncio.get_running_loop()
         servers = random.sample(self._settings.servers, len(self._settings.servers))
-        pause_s = _FIRST_PAUSE_S
-        for server in cycle(servers):
-            began_at = loop.time()
-            was_up = await self._use(server)
-            if was_up and loop.time() - began_at > _STABLE_S:
-                pause_s = _FIRST_PAUSE_S
-            # Jitter, because all sites lose a server at the same moment.
-            await asyncio.sleep(pause_s * random.uniform(0.5, 1) / len(servers))  # noqa: S311
-            pause_s = min(pause_s * 1.5, _LONGEST_PAUSE_S)
+        async with asyncio.TaskGroup() as connections:
+            for server in cycle(servers):
+                if client := await self._connect(server):
+                    connections.create_task(self._use(client, server))
+                    await self._until(client.is_ending)
+                # Jitter, because all sites lose a server at the same moment.
+                await asyncio.sleep(self._pause_s * random.uniform(0.5, 1) / len(servers))  # noqa: S311
+                self._pause_s = min(self._pause_s * 1.5, _LONGEST_PAUSE_S)
 
-    async def _use(self, server: str) -> bool:
-        """Connect, and return when the connection has ended. False: there was none."""
+    async def _until(self, end: asyncio.Event) -> None:
+        """Wait for the end of a new connection, or for its announcement. A stable connection resets the pause."""
+        began_at = time.monotonic()
+        await end.wait()
+        if time.monotonic() - began_at > _STABLE_S:
+            self._pause_s = _FIRST_PAUSE_S
+
+    async def _use(self, client: SingleUseClient, server: str) -> None:
+        """Make this the present connection, and return when it has ended."""
+        if self._client is not None:
+            self._client.retired.set()
+        self._client, self.server, self.problem = client, server, ""
+        self._is_ready.set()
+        try:
+            self._on_change()
+            await self._until(client.ended)
+        finally:
+            if self._client is client:
+                self._client, self.server = None, ""
+            await _close(client)
+        if self._client is None and not self.problem:
+            self._report(f"the connection to NATS at {server} has ended: {_reason(client.last_error)}")
+
+    async def _connect(self, server: str) -> SingleUseClient | None:
+        """A new connection that is ready; None: the attempt has failed."""
         from nats.errors import Error, NoServersError  # noqa: PLC0415 - an extra
 
         from majula.actors.io.nats_client import SingleUseClient  # noqa: PLC0415
 
         client = SingleUseClient()
         failure: Exception | None = None
-        self._refusal = ("", 0.0)
 
         async def note(error: Exception) -> None:
             nonlocal failure
@@ -142,29 +166,22 @@ class NatsConnection:
             if client.is_connected and not isinstance(error, OSError):
                 self._on_error(error)
 
-        try:
+        async with AsyncExitStack() as unless_ready:
+            unless_ready.push_async_callback(_close, client)
             try:
                 async with asyncio.timeout(_SETUP_S):
                     await client.connect(server, error_cb=note, **await asyncio.to_thread(self._options, server))
+                    self._refusal = ("", 0.0)
                     await self._on_connect(client)
                     if not await client.is_confirmed():
                         raise client.last_error or ConnectionResetError()
             except (Error, OSError, ValueError) as error:
                 cause = failure if isinstance(error, NoServersError) and failure else error
-                self._report(f"cannot connect to NATS at {server}: {_reason(cause)}")
-                return False
-            self._client, self.server = client, server
-            self._is_ready.set()
-            self._report("")
-            await client.ended.wait()
-            self._client, self.server = None, ""
-            self._report(f"the connection to NATS at {server} has ended: {_reason(client.last_error)}")
-            return True
-        finally:
-            self._client, self.server = None, ""
-            if client.options and not client.ended.is_set():
-                with suppress(Error, OSError):  # it is broken already
-                    await client.close()
+                if self._client is None:
+                    self._report(f"cannot connect to NATS at {server}: {_reason(cause)}")
+                return None
+            unless_ready.pop_all()
+        return client
 
     def _options(self, server: str) -> dict[str, Any]:
         """Reads the files, so that each connection has their present contents."""
@@ -193,6 +210,14 @@ class NatsConnection:
         if problem != self.problem:
             self.problem = problem
             self._on_change()
+
+
+async def _close(client: SingleUseClient) -> None:
+    from nats.errors import Error  # noqa: PLC0415 - an extra
+
+    if client.options and not client.ended.is_set():
+        with suppress(Error, OSError):  # it is broken already
+            await client.close()
 
 
 def refusal_text(action: str, subject: str) -> str:

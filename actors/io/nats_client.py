@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from nats.aio.client import Client
@@ -14,6 +14,7 @@ from nats.aio.subscription import Subscription
 from nats.errors import Error, SlowConsumerError
 from nats.protocol.parser import Parser
 
+from majula.actors.io.waiting import until_first
 from majula.api.tls import verifying_context
 from majula.nats.headers import read_headers
 
@@ -27,11 +28,15 @@ class SingleUseClient(Client):
 
     Attributes:
         ended: set as soon as the connection is given up.
+        is_ending: set when the server announces its end (lame duck mode), and with `ended`.
+        retired: set when another connection has replaced this one, and with `ended`.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.ended = asyncio.Event()
+        self.is_ending = asyncio.Event()
+        self.retired = asyncio.Event()
         self._ps = MessageParser(self)
 
     async def is_confirmed(self) -> bool:
@@ -48,6 +53,26 @@ class SingleUseClient(Client):
     async def stop_interest(self, subscription: Subscription) -> None:
         """The server sends no more, but what is under way still arrives. The PING of nats-py's `drain` would overtake this."""
         await self._send_unsubscribe(subscription._id)
+
+    async def finish(self, subscriptions: Sequence[Subscription]) -> None:
+        """End the subscriptions when their callbacks have got all that the server has sent, or the connection has ended."""
+
+        async def drain() -> None:
+            with suppress(Error):  # the connection has ended
+                for subscription in subscriptions:
+                    await self.stop_interest(subscription)
+                await self.is_confirmed()
+                for subscription in subscriptions:
+                    await subscription.drain()  # type: ignore[no-untyped-call]
+
+        if self.is_connected:
+            await until_first(drain(), self.ended.wait())
+
+    async def abandon(self, subscriptions: Sequence[Subscription]) -> None:
+        """End the subscriptions at once."""
+        for subscription in subscriptions:
+            with suppress(Error):  # it has ended already, alone or with the connection
+                await subscription.unsubscribe()
 
     async def connect(self, *arguments: Any, **options: Any) -> None:
         with _keeping_cancellation():
@@ -69,6 +94,8 @@ class SingleUseClient(Client):
         """A server may demand TLS at a `nats://` address. nats-py would then make a context of its own."""
         if initial_connection and info.get("tls_required") and "tls" not in self.options:
             self.options["tls"] = await asyncio.to_thread(verifying_context)
+        if info.get("ldm"):
+            self.is_ending.set()
         await super()._process_info(info, initial_connection)
 
     async def _process_pong(self) -> None:
@@ -80,6 +107,8 @@ class SingleUseClient(Client):
     async def _close(self, status: int, do_cbs: bool = True) -> None:
         """nats-py first writes all that waits: a frozen server would hold it for ever, and get old messages when it thaws."""
         self.ended.set()
+        self.is_ending.set()
+        self.retired.set()
         self._pending, self._pending_data_size = [], 0
         if (writer := getattr(self._transport, "_io_writer", None)) is not None:
             writer.transport.abort()

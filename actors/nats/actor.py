@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from majula import findings
 from majula.actors.io.nats import REFUSAL_SHOWN_S, VIOLATION, NatsConnection, refusal_text
 from majula.actors.io.own_client import connect_own
+from majula.actors.io.waiting import until_first
 from majula.actors.nats.calls import OPEN_CALLS, IncomingCalls, OutgoingCalls
 from majula.actors.nats.counts import Counts
 from majula.actors.nats.topics import Exporter, Importer
@@ -29,7 +30,7 @@ from majula.rates import EventThrottle
 from majula.wire.reserved import NATS
 
 if TYPE_CHECKING:
-    from nats.aio.client import Client as NatsClient
+    from majula.actors.io.nats_client import SingleUseClient
 
 _STANDBY_AWAY_S = 3  # without NATS, a bridge on standby leaves the election after this time
 _HOLDER_AWAY_S = 6  # later, so that the holder finds only candidates that have a connection
@@ -57,15 +58,15 @@ class NatsActor(MajulaActor):
         self._incoming: IncomingCalls
         self._duty: tuple[Exporter, Importer] | None = None
         self._was_connected = False
-        self._is_ending = False
+        self._is_ending = asyncio.Event()
         self._node_problem = self._duty_problem = ""
         self._refusal = ("", 0.0)  # what the server forbids, and until when that is a problem
         self.spawn(self._run(), name="bridge")
 
     async def on_quiesce(self, deadline: float) -> None:
-        self._is_ending = True
+        self._is_ending.set()
         if self._client is not None:
-            await self._incoming.drain()
+            await self._incoming.until_answered()
 
     async def on_drain(self, deadline: float) -> None:
         if self._client is None:
@@ -137,7 +138,7 @@ class NatsActor(MajulaActor):
         settings = self._settings
         client = await connect_own(self, settings.socket, on_state=self._node_changed, concurrency=OPEN_CALLS)
         self._outgoing = OutgoingCalls(settings, client, self._connection, self._counts)
-        self._incoming = IncomingCalls(self, settings, client, self._counts)
+        self._incoming = IncomingCalls(self, settings, client, self._connection, self._counts, is_ending=self._is_ending)
         self._client = client
         await client.register(NATS, self._outgoing.call)
         self.spawn(self._connection.run(), name="connection")
@@ -164,24 +165,17 @@ class NatsActor(MajulaActor):
         shared = (self._settings, client, self._connection, self._counts)
         self._duty = (Exporter(*shared), Importer(*shared))
         self._counts.lose("duty", "", 0)  # nobody can have counted what was published since the last duty
-        parts = [asyncio.create_task(part.run()) for part in self._duty]
-        tasks = [*parts, asyncio.create_task(duty.lost())]
         try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            for task in done:
-                task.result()
+            await until_first(*(part.run() for part in self._duty), duty.lost())
         finally:
             self._duty = None
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _until_unfit(self, client: Client) -> None:
         """Return when this bridge should leave the duty to one that reaches NATS. The last one stays, and buffers exports."""
         away_s = 0
         while True:
             if self._connection.is_connected:
-                await self._connection.client().ended.wait()
+                await self._connection.client().retired.wait()
                 away_s = 0
             await asyncio.sleep(1)
             away_s += 1
@@ -194,11 +188,10 @@ class NatsActor(MajulaActor):
 
     # --- the two connections
 
-    async def _subscribe(self, nats: NatsClient) -> None:
+    async def _subscribe(self, nats: SingleUseClient) -> None:
         self._refusal = ("", 0.0)
         await self._outgoing.subscribe(nats)
-        if not self._is_ending:
-            await self._incoming.subscribe(nats)
+        await self._incoming.subscribe(nats)
 
     def _connection_changed(self) -> None:
         connection = self._connection

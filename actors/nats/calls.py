@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING
 
 from majula.actors.io.nats import NatsConnection, check_size
+from majula.actors.io.waiting import until_first
 from majula.actors.nats.counts import Counts
 from majula.actorsystem.actor import MajulaActor
 from majula.api.sdk.client import Client
@@ -34,6 +36,8 @@ if TYPE_CHECKING:
     from nats.aio.msg import Msg
     from nats.aio.subscription import Subscription
 
+    from majula.actors.io.nats_client import SingleUseClient
+
 OPEN_CALLS = 4_096
 """In each direction. Further ones get `overloaded`."""
 
@@ -54,7 +58,8 @@ class OutgoingCalls:
         self._open: dict[str, tuple[str, asyncio.Future[Msg]]] = {}  # by the subject of the reply
 
     async def subscribe(self, nats: NatsClient) -> None:
-        self._inbox = nats.new_inbox()
+        """All connections have the same inbox, so a reply still arrives after a move to another server."""
+        self._inbox = self._inbox or nats.new_inbox()
         await nats.subscribe(f"{self._inbox}.*", cb=self._take_reply)
 
     async def call(self, arguments: Encoded) -> Encoded:
@@ -119,30 +124,50 @@ class OutgoingCalls:
 
 
 class IncomingCalls:
-    """From NATS to the mesh. All bridges of a site share them."""
+    """From NATS to the mesh. All bridges of a site share them.
 
-    def __init__(self, actor: MajulaActor, settings: BridgeSettings, client: Client, counts: Counts) -> None:
+    Args:
+        is_ending: once it is set, no further request is taken.
+    """
+
+    def __init__(
+        self,
+        actor: MajulaActor,
+        settings: BridgeSettings,
+        client: Client,
+        connection: NatsConnection,
+        counts: Counts,
+        *,
+        is_ending: asyncio.Event,
+    ) -> None:
         self._actor, self._settings, self._client, self._counts = actor, settings, client, counts
+        self._connection = connection
+        self._is_ending = is_ending
         self._prefix = subjects.calls_prefix(settings.connection.site)
-        self._nats: NatsClient
-        self._subscriptions: list[Subscription] = []
+        self._listening: set[asyncio.Task[None]] = set()  # one for each connection
         self._running: set[asyncio.Task[None]] = set()
         self._running_bytes = 0
 
-    async def subscribe(self, nats: NatsClient) -> None:
+    async def subscribe(self, nats: SingleUseClient) -> None:
+        if self._is_ending.is_set():
+            return
         queue = subjects.queue_group(self._settings.connection.site)
-        self._nats = nats
-        self._subscriptions = [await nats.subscribe(self._prefix + one, queue, self._take) for one in self._settings.functions]
+        take = partial(self._take, nats)
+        subscriptions = [await nats.subscribe(self._prefix + one, queue, take) for one in self._settings.functions]
+        task = self._actor.spawn(self._listen(nats, subscriptions), name="calls from NATS")
+        self._listening.add(task)
+        task.add_done_callback(self._listening.discard)
 
-    async def drain(self) -> None:
-        """Take no further request, and answer those that have come."""
-        for subscription in self._subscriptions:
-            if self._nats.is_connected:
-                await subscription.drain()  # type: ignore[no-untyped-call]
-        if self._running:
-            await asyncio.wait(self._running)
+    async def until_answered(self) -> None:
+        """Wait for `is_ending`, and for the replies to all requests that have come."""
+        while tasks := self._listening | self._running:
+            await asyncio.wait(tasks)
 
-    async def _take(self, request: Msg) -> None:
+    async def _listen(self, nats: SingleUseClient, subscriptions: list[Subscription]) -> None:
+        await until_first(nats.retired.wait(), self._is_ending.wait())
+        await nats.finish(subscriptions)
+
+    async def _take(self, nats: NatsClient, request: Msg) -> None:
         try:
             subjects.check_reply(request.reply)
         except CallerError as error:
@@ -151,24 +176,24 @@ class IncomingCalls:
         if len(self._running) >= OPEN_CALLS or self._running_bytes > _OPEN_BYTES:
             busy = Overloaded(f"the bridge of {self._settings.connection.site} serves too many calls", retry_after_s=0.1)
             self._counts.refuse(request.subject, busy)
-            await self._reply(request, *envelopes.pack_error(busy))
+            await self._reply(nats, request, *envelopes.pack_error(busy))
             return
         self._running_bytes += _size(request)
-        task = self._actor.spawn(self._serve(request), name="call from NATS")
+        task = self._actor.spawn(self._serve(nats, request), name="call from NATS")
         self._running.add(task)
         task.add_done_callback(self._running.discard)
 
-    async def _serve(self, request: Msg) -> None:
+    async def _serve(self, nats: NatsClient, request: Msg) -> None:
         self._counts.calls_served += 1
         try:
-            data, headers = await self._result_of(request)
+            data, headers = await self._result_of(nats, request)
         except MajulaError as error:
             data, headers = envelopes.pack_error(error)
         finally:
             self._running_bytes -= _size(request)
-        await self._reply(request, data, headers)
+        await self._reply(nats, request, data, headers)
 
-    async def _result_of(self, request: Msg) -> tuple[bytes, dict[str, str]]:
+    async def _result_of(self, nats: NatsClient, request: Msg) -> tuple[bytes, dict[str, str]]:
         """Payload and headers of the reply. What cannot cross is counted; an error of the function is not."""
         headers = envelopes.spelled(request.headers)
         try:
@@ -180,17 +205,22 @@ class IncomingCalls:
         try:
             result = await _call(self._client, function, arguments, timeout_s, headers)
             data, headers = envelopes.pack(result.encoding, result.data, None)
-            check_size(self._nats, data, headers)
+            check_size(self._replying(nats), data, headers)
         except TooLarge as error:
             self._counts.refuse(request.subject, error)
             raise
         return data, headers
 
-    async def _reply(self, request: Msg, data: bytes, headers: dict[str, str]) -> None:
-        if len(data) + 200 > self._nats.max_payload and envelopes.ERROR in headers:
+    def _replying(self, nats: NatsClient) -> NatsClient:
+        """The connection of the request while it lasts, because a server's `allow_responses` holds only there."""
+        return self._connection.client() if self._connection.is_connected and not nats.is_connected else nats
+
+    async def _reply(self, nats: NatsClient, request: Msg, data: bytes, headers: dict[str, str]) -> None:
+        nats = self._replying(nats)
+        if len(data) + 200 > nats.max_payload and envelopes.ERROR in headers:
             data = b"{}"  # the code alone fits
-        if self._nats.is_connected:
-            await self._nats.publish(request.reply, data, headers=headers)
+        if nats.is_connected:
+            await nats.publish(request.reply, data, headers=headers)
 
 
 def _size(request: Msg) -> int:

@@ -22,6 +22,7 @@ from majula.wire.reserved import NATS
 
 if TYPE_CHECKING:
     from nats.aio.msg import Msg
+    from nats.aio.subscription import Subscription
 
     from majula.actors.io.nats_client import SingleUseClient
 
@@ -51,6 +52,7 @@ class Exporter:
         self._settings, self._client, self._connection, self._counts = settings, client, connection, counts
         self._numbering = Numbering(secrets.token_hex(6))
         self._waiting: deque[tuple[Message, str, int]] = deque()
+        self._last_used: SingleUseClient | None = None
         self._has_work, self._is_idle = asyncio.Event(), asyncio.Event()
 
     async def run(self) -> None:
@@ -93,6 +95,9 @@ class Exporter:
         self.waiting_bytes += size
 
     async def _send_some(self, nats: SingleUseClient) -> None:
+        if self._last_used is not None and self._last_used is not nats:
+            await self._last_used.is_confirmed()  # else these messages could overtake those of the retired connection
+        self._last_used = nats
         site = self._settings.connection.site
         for _ in range(_TURN):
             if not self._waiting or not nats.is_connected:
@@ -122,26 +127,30 @@ class Importer:
         self._order = Order()
 
     async def run(self) -> None:
-        """Import until cancelled."""
-        while True:
-            nats = await self._connection.connected()
-            limits: dict[str, Any] = {
-                "pending_msgs_limit": _BURST_MESSAGES,
-                "pending_bytes_limit": _BURST_BYTES + nats.max_payload,
-            }
-            subscriptions = []
-            try:
-                for pattern in self._settings.imports:
-                    if nats.is_connected:
-                        subscription = await nats.subscribe(pattern, queue_group(self._site), self._take, **limits)
-                        subscriptions.append(subscription)
-                self.is_subscribed = await nats.is_confirmed()
-                await nats.ended.wait()
-            finally:
-                self.is_subscribed = False
-                for subscription in subscriptions:
-                    if nats.is_connected:
-                        await subscription.unsubscribe()
+        """Import until cancelled. A retired connection imports until the next one does."""
+        subscribed: dict[SingleUseClient, list[Subscription]] = {}
+        try:
+            while True:
+                nats = await self._connection.connected()
+                retired = list(subscribed)
+                await self._subscribe(nats, subscribed.setdefault(nats, []))
+                for former in retired:
+                    await former.finish(subscribed[former])
+                    del subscribed[former]
+                await nats.retired.wait()
+                self.is_subscribed = nats.is_connected
+        finally:
+            self.is_subscribed = False
+            for nats, subscriptions in subscribed.items():
+                await nats.abandon(subscriptions)
+
+    async def _subscribe(self, nats: SingleUseClient, subscriptions: list[Subscription]) -> None:
+        limits: dict[str, Any] = {"pending_msgs_limit": _BURST_MESSAGES, "pending_bytes_limit": _BURST_BYTES + nats.max_payload}
+        for pattern in self._settings.imports:
+            if nats.is_connected:
+                subscription = await nats.subscribe(pattern, queue_group(self._site), self._take, **limits)
+                subscriptions.append(subscription)
+        self.is_subscribed = await nats.is_confirmed()
 
     async def _take(self, message: Msg) -> None:
         topic, headers = message.subject, envelopes.spelled(message.headers)

@@ -153,7 +153,7 @@ class StreamApi:
         """Up to `batch` messages, as soon as there is one, and the status by which the server ended the pull.
 
         The status is empty if the batch is full or the server fell silent. `max_bytes` does not count for a batch of 1.
-        Once `until` is done, the pull ends with what the server has sent.
+        Once `until` is done or the connection is retired, the pull ends with what the server has sent.
         The consumer's limits may make the batch smaller, and the wait shorter.
 
         Raises:
@@ -199,7 +199,7 @@ class StreamApi:
         with self._client() as client:
             inbox = client.new_inbox()
             subscription = await client.subscribe(inbox, cb=receive)
-            ends = [ended, until, lost := asyncio.create_task(client.ended.wait())]
+            ends = [ended, until, retired := asyncio.create_task(client.retired.wait())]
             try:
                 subject = f"{self._prefix}.CONSUMER.MSG.NEXT.{self._stream}.{consumer}"
                 await client.publish(subject, msgspec.json.encode(request), inbox)
@@ -207,13 +207,16 @@ class StreamApi:
                 while not any(end.done() for end in ends) and heard < len(messages):  # a slow line may take longer
                     heard = len(messages)
                     await asyncio.wait(ends, timeout=wait_s + ANSWER_S, return_when=asyncio.FIRST_COMPLETED)
-                if until.done() and not ended.done():
+                has_moved = retired.done() and client.is_connected
+                if (until.done() or has_moved) and not ended.done():
                     await client.stop_interest(subscription)
+                    if has_moved:  # the next request takes another connection
+                        await client.is_confirmed()
                     # This request makes the consumer drop the pull. Server 2.9 would skip a retried message that meets it.
                     with contextlib.suppress(Unavailable):
                         await self.ask("CONSUMER.INFO", consumer)
             finally:
-                lost.cancel()
+                retired.cancel()
                 if not client.is_closed:
                     await subscription.unsubscribe()
         return messages, ended.result() if ended.done() else ""
