@@ -194,13 +194,14 @@ class StoreActor(MajulaActor):
                 self._functions.problem = ""  # the dead letters have expired, or their consumer is forgotten
 
     async def _watch(self) -> None:
+        await self._measure(is_routine=True)
         while True:
-            await self._measure(is_routine=True)
-            self._report_unread()
             await asyncio.sleep(_LOOK_S)
             if self._is_connected:
                 with suppress(MajulaError):  # a lost gateway is a problem of its own, and the last answer holds
                     await self._look_for_others()
+            await self._measure(is_routine=True)
+            self._report_unread()
             problem = self._problem()
             if problem and problem != self._reported:
                 self.event("store.problem", store=self._store.name, reason=problem)
