@@ -10,6 +10,7 @@ import ssl
 import time
 from collections.abc import Callable
 from itertools import chain, count
+from math import inf
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -32,7 +33,7 @@ from majula.api.tls import verifying_context
 from majula.errors import NotFound, ProtocolError, Unavailable
 from majula.identity.trust import Trust
 from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED
-from majula.link.dialing import Backoff
+from majula.link.dialing import REBOOT_S, STABLE_S, Backoff
 from majula.link.handshake import CAPABILITIES, HANDSHAKE_S
 from majula.link.settings import SignalingClientSettings
 from majula.messages.link import Duplicated, Expelled, Registered
@@ -234,15 +235,18 @@ class SignalingClient:
         settings = self._settings
         loop = self._actor.loop
         backoff = self._backoff
+        expected_until = -inf  # the server may only be restarting
         while True:
             began_at = loop.time()
             is_copy = False  # another machine with this node's key was there first
+            is_refused = False
             try:
                 problem = await self._connect()
             except NotReached as error:
                 problem = str(error)
             except HandshakeRefused as error:
                 problem = describe(error)
+                is_refused = True
                 is_copy = error.code == DUPLICATE_KEY
                 if error.code == KEY_REMOVED:  # the relay may have closed before a peer could say so
                     for role in filter(roles.has_streams, self._actor.roles()):
@@ -256,7 +260,10 @@ class SignalingClient:
             if problem != self.problem:
                 self._actor.event("signaling.unreachable", url=settings.url, reason=problem)
                 self._set_problem(problem)
-            pause_s = backoff.slow() if is_copy else backoff.failed(open_s=open_s)
+            if open_s >= STABLE_S:
+                expected_until = loop.time() + REBOOT_S
+            is_expected = loop.time() < expected_until and not is_refused
+            pause_s = backoff.slow() if is_copy else backoff.failed(open_s=open_s, is_expected=is_expected)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._has_woken.wait()

@@ -51,16 +51,21 @@ class Backoff:
         """The machine has slept: earlier failures say nothing, and the next ones may only mean that it has no network yet."""
         self._failures, self._quick_attempts = 0, QUICK_ATTEMPTS
 
-    def failed(self, *, open_s: float = 0.0) -> float:
-        """Seconds to wait. open_s: how long the connection was open before it failed."""
+    def failed(self, *, open_s: float = 0.0, is_expected: bool = False) -> float:
+        """Seconds to wait.
+
+        Args:
+            open_s: how long the connection was open before it failed.
+            is_expected: the peer should be back soon; see `REBOOT_S`.
+        """
         if open_s >= STABLE_S:
             self._failures = 0
         elif open_s > 0.0:
             self._failures = min(self._failures, UNSTABLE_FAILURES)
         pause_s: float = min(self._most_s, FIRST_S * 2.0 ** min(self._failures, 16))
         self._failures += 1
-        if self._quick_attempts:
-            self._quick_attempts -= 1
+        if self._quick_attempts or is_expected:
+            self._quick_attempts = max(0, self._quick_attempts - 1)
             pause_s = min(pause_s, QUICK_S)
         return pause_s * self._random.uniform(0.5, 1.0)
 
@@ -156,12 +161,11 @@ class Dialer:
         """The attempt has failed, or the connection has ended. Returns the seconds until the next attempt."""
         slot = self._slots[number]
         open_s = now - slot.opened_at if slot.opened_at >= 0 else 0.0
-        pause_s = slot.backoff.slow() if code in SLOW else slot.backoff.failed(open_s=open_s)
         if open_s >= STABLE_S:
             self._expected_until = now + REBOOT_S
-        if code == "unreachable" and now < self._expected_until:
-            pause_s = min(pause_s, QUICK_S * self._random.uniform(0.5, 1.0))
-        elif code == "unreachable" and now - slot.began_at >= UNANSWERED_S:
+        is_expected = code == "unreachable" and now < self._expected_until
+        pause_s = slot.backoff.slow() if code in SLOW else slot.backoff.failed(open_s=open_s, is_expected=is_expected)
+        if code == "unreachable" and now - slot.began_at >= UNANSWERED_S:
             pause_s = min(pause_s, UNANSWERED_S * self._random.uniform(0.5, 1.0))
         self._duplicates = self._duplicates + 1 if code == "duplicate" else 0
         if self._stale_s and self._duplicates:

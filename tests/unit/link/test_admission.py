@@ -155,6 +155,11 @@ def test_pauses_grow_to_ten_seconds_and_differ_by_half(seed: int) -> None:
         assert most_s / 2 <= backoff.failed() <= most_s
 
 
+def test_pauses_stay_within_a_second_only_while_the_peer_is_expected() -> None:
+    backoff = Backoff(Random(1))
+    assert max(backoff.failed(is_expected=True) for _ in range(20)) <= 1.0 < backoff.failed()
+
+
 def test_a_connection_that_stood_begins_the_count_anew() -> None:
     backoff = Backoff(Random(1))
     for _ in range(10):
