@@ -24,6 +24,7 @@ from majula.api.http.parameters import body_limit
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, internal_error, raw_refusal
 from majula.api.http.routes import is_call_path
 from majula.api.http.rules import Rules, bearer_of, cors_headers, refusal
+from majula.api.http.service_connection import reset
 from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.api.websocket.handshake import Opening, open_websocket, wants_websocket
 from majula.errors import InvalidRequest, MajulaError, Overloaded
@@ -158,6 +159,7 @@ class HttpConnection(asyncio.Protocol):
         self._owner.tally.connections = len(self._owner.connections)
         if self._mapped is not None:
             self._mapped.close()
+            self._mapped.may_be_cut.set()
             self._mapped = None
         if self._framework is not None:
             self._framework.connection_lost(error)
@@ -410,7 +412,14 @@ class HttpConnection(asyncio.Protocol):
             self._ends_at = self._now() + LINGER_S
             self._transport.close()
 
+    async def finish_mapped_request(self) -> None:
+        """Wait for the response to a request of a mapped path, unless that is a WebSocket or an event stream."""
+        if self._mapped is not None:
+            await self._mapped.may_be_cut.wait()
+
     def abort(self) -> None:
-        """Close the connection at once."""
-        if self._transport is not None:
+        """Close the connection at once. A part of a mapped response must not look complete."""
+        if self._transport is not None and self._mapped is not None:
+            reset(self._transport)
+        elif self._transport is not None:
             self._transport.abort()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import re
 import ssl
 from collections.abc import Callable
 from functools import lru_cache
@@ -26,6 +27,7 @@ SILENT_S = 600.0
 """Seconds without a byte in either direction until the request ends; also the default of proxies."""
 
 _READ_BYTES = 1 << 18
+_EVENT_STREAM = re.compile(rb"\r\ncontent-type:[ \t]*text/event-stream", re.IGNORECASE)
 
 _verifying = lru_cache(maxsize=1)(verifying_context)
 
@@ -42,6 +44,8 @@ class MappedRequest:
         requests: the reader of the connection, right after the head.
         refuse: answers with an error, and ends the connection.
         linger: ends the connection while the client still sends.
+    Attributes:
+        may_be_cut: set when the response turns out to have no end of its own. The owner sets it at the end of the connection.
     """
 
     def __init__(
@@ -59,6 +63,7 @@ class MappedRequest:
         self.is_writable.set()
         self._has_data.set()  # what came with the head
         self._has_switched = False
+        self.may_be_cut = asyncio.Event()
         self._moved_at = context.loop.time()
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -150,6 +155,8 @@ class MappedRequest:
             if status == 101 or status >= 200:
                 self._has_switched = status == 101 and may_switch(head)
                 self._is_answered.set()
+                if status == 101 or _EVENT_STREAM.search(returned):
+                    self.may_be_cut.set()
             await self._return(returned)
         while data := await service.read(_READ_BYTES):
             await self._return(data)

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import msgspec
 from aiohttp import web
 
-from majula.errors import Unavailable, from_code
+from majula.errors import Draining, Unavailable, from_code
 from majula.gateway.accounts import Identity
 from majula.gateway.exchange import Exchange, OnAnswer
 from majula.gateway.permissions import check_operation, is_left_to_role
@@ -37,6 +37,10 @@ IDENTITY: web.RequestKey[Identity] = web.RequestKey("identity", Identity)
 
 CALL_SUBMITTED: web.RequestKey[bool] = web.RequestKey("call_submitted", bool)
 """Set when the switch has the request's call, and counts how it ends. The middleware counts calls that fail before that."""
+
+
+LONG_POLLS: web.AppKey[set[RequestSession]] = web.AppKey("long_polls")
+"""The sessions of requests that only wait for news. A drain interrupts them."""
 
 
 def identity_of(http: web.BaseRequest) -> Identity | None:
@@ -88,6 +92,7 @@ class RequestSession:
         self._context = context
         self._http = http
         self._exchange = exchange
+        self._answer: asyncio.Future[tuple[AnyHeader, bytes]] | None = None
 
     @property
     def client_id(self) -> str:
@@ -109,6 +114,7 @@ class RequestSession:
             MajulaError: the gateway refused the request.
         """
         answer: asyncio.Future[tuple[AnyHeader, bytes]] = self._context.loop.create_future()
+        self._answer = answer
 
         def on_answer(header: AnyHeader, body: bytes) -> None:
             if not answer.done():
@@ -126,13 +132,21 @@ class RequestSession:
             raise from_code(answered.code, answered.message, answered.detail)
         return answered, content
 
+    def interrupt(self) -> None:
+        """Let a waiting `ask` raise Draining."""
+        if self._answer is not None and not self._answer.done():
+            self._answer.set_exception(Draining("this gateway is stopping; ask again"))
+
 
 @asynccontextmanager
-async def attached(context: GatewayContext, http: web.Request, label: str = "") -> AsyncIterator[RequestSession]:
+async def attached(
+    context: GatewayContext, http: web.Request, label: str = "", *, is_long_poll: bool = False
+) -> AsyncIterator[RequestSession]:
     """A session for the time of a request. At the end an open call is cancelled.
 
     Args:
         label: used as client id; empty: the gateway makes one.
+        is_long_poll: see `LONG_POLLS`.
 
     Raises:
         Draining, Overloaded: the gateway accepts no more clients.
@@ -140,8 +154,12 @@ async def attached(context: GatewayContext, http: web.Request, label: str = "") 
     """
     exchange = Exchange(context.switch)
     exchange.open(attach_for(context, http, exchange, label=label))
+    session = RequestSession(context, http, exchange)
+    if is_long_poll:
+        http.app[LONG_POLLS].add(session)
     try:
-        yield RequestSession(context, http, exchange)
+        yield session
     finally:
+        http.app[LONG_POLLS].discard(session)
         context.switch.end(exchange.session, context.loop.time())
         context.wake()

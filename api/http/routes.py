@@ -98,6 +98,9 @@ SHORT_PATHS: Mapping[str, str] = {f"{BASE}/info": "node.info"}
 PAGES = frozenset({HEALTH, DOCUMENT_PATH, METRICS_PATH, *SHORT_PATHS, *ENTRANCES, *HTML_PATHS})
 """Paths that a link on another site may open, such as the list of targets in Prometheus. They only show something."""
 
+# Not the status of a candidate: when its node drains, the answer tells it that its duty has ended.
+_POLLING = frozenset({"raft.changes", "transfers.list", "debug.tap"})
+
 
 def is_remote(operation: Operation) -> bool:
     """Whether another node can answer the operation, named by the parameter `node`."""
@@ -195,7 +198,8 @@ def _requested(operation: Operation) -> RestHandler:
 
     async def serve(context: GatewayContext, http: web.Request, request: Any) -> web.StreamResponse:
         asked = WireRequest(0, operation.name, JSON, _node_of(http, request))
-        async with attached(context, http) as asker:
+        is_long_poll = operation.name in _POLLING and operation.wait_s(request) > 0
+        async with attached(context, http, is_long_poll=is_long_poll) as asker:
             with default_outcome(UNKNOWN, is_write=operation.name in WRITES):
                 header, body = await asker.ask(asked, msgspec.json.encode(request), wait_s=operation.wait_s(request))
         if operation.answer is None or not isinstance(header, Reply):

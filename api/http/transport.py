@@ -15,7 +15,7 @@ from majula.api.console_address import CONSOLE_PATH
 from majula.api.http.calls import STARTED_CALLS, StartedCalls
 from majula.api.http.connection import IDLE_S, Answering, HttpConnection, HttpTally
 from majula.api.http.pages import API_ROOTS, DOCUMENTATION_PATH, PAGE_FILES
-from majula.api.http.request_session import CALL_SUBMITTED, IDENTITY
+from majula.api.http.request_session import CALL_SUBMITTED, IDENTITY, LONG_POLLS, RequestSession
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, error_headers, internal_error
 from majula.api.http.routes import CERTIFYING, HEALTH, METRICS_PATH, PAGES, has_effects, is_call_path, make_routes
 from majula.api.http.rules import Rules, bearer_of, check_site_is_proven, cors_headers, make_rules, wants_page
@@ -65,6 +65,7 @@ class HttpTransport:
         self._socket: socket.socket | None = None
         self._sweep_timer: asyncio.TimerHandle | None = None
         self._in_flight = 0
+        self._long_polls: set[RequestSession] = set()
         self._idle = asyncio.Event()
         self._idle.set()
 
@@ -78,6 +79,7 @@ class HttpTransport:
         app = web.Application(middlewares=[self._answer])
         app.add_routes(make_routes(context))
         self._sessions = app[SESSIONS] = Sessions(context)
+        app[LONG_POLLS] = self._long_polls
         self._calls = app[STARTED_CALLS] = StartedCalls(context)
         app.on_response_prepare.append(self._on_response_prepare)
         self._runner = web.AppRunner(app, access_log=None, handler_cancellation=True)
@@ -121,7 +123,7 @@ class HttpTransport:
         )
 
     async def drain(self, deadline: float) -> None:
-        """See `Transport`. Event streams end at once; WebSockets stay until the switch ends them."""
+        """See `Transport`. Event streams and long polls end at once; WebSockets stay until the switch ends them."""
         self.is_draining = True
         # The runner holds a copy of this socket, which would go on listening if ours were only closed.
         if self._socket is not None and self._server is not None and stop_listening(self._socket):
@@ -130,12 +132,16 @@ class HttpTransport:
             connection.drain()
         for websocket in list(self.websockets):
             websocket.drain()
+        for poll in self._long_polls:
+            poll.interrupt()
         if self._sessions is not None and self._calls is not None:
             self._sessions.drain()
             self._calls.drain()
         try:
             async with asyncio.timeout(max(0.0, deadline - self.context.loop.time())):
                 await self._idle.wait()
+                for connection in list(self.connections):
+                    await connection.finish_mapped_request()
         except TimeoutError:
             log.warning("drain.deadline_passed", extra={"requests": self._in_flight})
 
