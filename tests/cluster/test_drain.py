@@ -10,6 +10,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from majula.api.http.sessions import SECRET_HEADER
 from majula.testing import Mesh, Node
 from tests.cluster.test_nats_bridge import on_duty, section
 from tests.nats_servers import NatsServers
@@ -87,12 +88,15 @@ async def test_idle_connections_of_every_kind_do_not_prolong_the_stop():
             stack.callback(writer.close)
         await stack.enter_async_context(http.ws_connect("/majula/ws/idle"))
         await stack.enter_async_context(http.get("/majula/v1/topics/quiet/messages", raise_for_status=True))
+        session = await (await http.post("/majula/v1/sessions", json={})).json()
+        events = f"/majula/v1/sessions/{session['session']}/events"
+        await stack.enter_async_context(http.get(events, headers={SECRET_HEADER: session["secret"]}, raise_for_status=True))
         polls = asyncio.gather(
             http.get("/majula/v1/raft/g/changes?after=0&prefix=quiet&wait_s=60"),
             http.post("/majula/v1/debug/roles/topic_manager/tap", json={"for_s": 60, "limit": 1024}),
             http.get("/majula/v1/transfers?wait_s=60"),
         )
-        await until_requests(node, 4)
+        await until_requests(node, 5)
         await (await http.get("/majula/health")).read()  # its connection is kept alive
         node.process.terminate()
         assert [(await poll.json())["code"] for poll in await polls] == ["draining"] * 3
