@@ -7,7 +7,8 @@
 
 Losses are contiguous here: paths keep the order, and a broken path loses everything from some message on. So if no receipt comes,
 the cursor goes back to `base`, and skips messages that the receiver holds already. The burst starts small and doubles with every
-receipt. So an absent receiver gets one frame at a time, and a returning one is served at full speed after a few round trips.
+receipt. So a silent receiver gets one frame at a time, and a returning one is served at full speed after a few round trips.
+If a gateway says that the receiver is absent, the flow probes with one message, and does so more often.
 
 If the sender names no node, the gateways find the receiver. A node that has sent a receipt gets the messages behind it, too
 (`place`), so that none goes to two clients of one id. The gateways search again when all messages have their receipts, or when no
@@ -24,7 +25,7 @@ from typing import Literal
 
 import msgspec
 
-from majula.flow.limits import FlowLimits
+from majula.flow.limits import DEFAULT_TTL_S, FlowLimits
 from majula.rates import RoundTrip
 from majula.wire.frames import MESSAGE_PREFIX_BYTES, encode_run
 from majula.wire.headers import Encoding, Receipt, Send
@@ -41,15 +42,21 @@ TIMEOUT_FIRST_S = 0.5
 TIMEOUT_LEAST_S = 0.2
 """Longer than the pauses of a busy loop, to avoid needless retransmissions."""
 TIMEOUT_MOST_S = 2.0
-"""A returning receiver waits no longer than this, and one that is absent for an hour costs 1,800 frames."""
+"""A receiver that is silent or overloaded for an hour costs 1,800 frames."""
 
 REFUSED_FIRST_S = 0.05
 """Pause after the first refusal. By then all gateways know a new client, and a reconnecting one is back."""
+
+PROBE_S = 0.25
+"""Longest pause between probes for an absent receiver. It takes two to find one that has returned at another node."""
+PROBING_S = DEFAULT_TTL_S
+"""A message that has waited longer is repeated only every `TIMEOUT_MOST_S`."""
 
 LARGE_BYTES_PER_S = 2 << 20
 """A message that is larger than its flow's buffer has the time that it takes at this rate, before it is retransmitted."""
 
 NO_ROUTE = frozenset({"no_route", "no_such_node"})
+ABSENT = NO_ROUTE | {"unavailable", "draining"}
 
 SEVERAL = "\n"
 """Between the names in `source_node` of a refusal, if clients of several nodes have the id; the names have no line feed."""
@@ -101,6 +108,7 @@ class Outflow:
         "_is_known",
         "_limits",
         "_noticed",
+        "_refusals",
         "_retry_at",
         "_rtt",
         "_sampled_at",
@@ -136,11 +144,12 @@ class Outflow:
         self._transmitted = 1  # one more than the highest sequence ever transmitted
         self._burst = limits.messages
         self._retry_at = inf
-        self._backoff = 0
+        self._backoff = 0  # doublings of the timeout
+        self._refusals = 0
         self.expires_at = inf  # not after the first deadline of an entry
         self.code = ""  # of the last refusal, if no acknowledgement came since
         self._is_known = False
-        self._away_since = inf
+        self._away_since = inf  # the first of the `NO_ROUTE` refusals in a row
         self._noticed = 0
         self._sampled_to, self._sampled_at = 0, inf
         self._rtt = RoundTrip()
@@ -230,7 +239,8 @@ class Outflow:
 
     def retransmit(self) -> None:
         """The path to the receiver has changed: retransmit all unacknowledged messages."""
-        self._backoff = 0
+        self._backoff = self._refusals = 0
+        self._away_since = inf
         self._go_back()
 
     def _owes_notice(self) -> bool:
@@ -266,8 +276,8 @@ class Outflow:
             if up_to >= self._sampled_to and self._sampled_at < inf:
                 self._rtt.sample(now - self._sampled_at)
                 self._sampled_at = inf
-            self._backoff = 0
-            self._burst = min(self._burst * 2, self._limits.messages)
+            self._backoff = self._refusals = 0
+            self._burst = min(max(self._burst * 2, FIRST_BURST), self._limits.messages)
         for sequence in receipt.received:
             at = sequence - self.base
             if 0 <= at < self._transmitted - self.base:
@@ -295,19 +305,26 @@ class Outflow:
         if receipt.up_to < self.base or not self.entries:
             return
         self.code = receipt.code
-        if self.code in NO_ROUTE and not self.node:
-            self._away_since = min(self._away_since, now)
-            if now >= self._away_since + self._limits.unknown_s:
-                self.place = ""
+        self._away_since = min(self._away_since, now) if self.code in NO_ROUTE else inf
+        if now >= self._away_since + self._limits.unknown_s:
+            self.place = self.node
         if self._has_no_route():
-            self.expires_at = min(self.expires_at, self.entries[0].queued_at + self._unknown_s())
+            self.expires_at = min(self.expires_at, self._unrouted_at(self.entries[0]))
         if not self.is_halted:
             self.is_halted = True
             self._cursor = self.base
-            self._burst = FIRST_BURST
+            self._burst = 1 if self.code in ABSENT and self._refusals else FIRST_BURST  # the first only begins the search
             self._sampled_at = inf
-            self._retry_at = now + min(TIMEOUT_MOST_S, REFUSED_FIRST_S * 2.0 ** min(self._backoff, 8)) * jitter
-            self._backoff += 1
+            self._retry_at = now + self._refused_pause_s(now) * jitter
+            self._backoff = 0 if self.code in ABSENT else self._backoff + 1  # a returning path may lose the first probe
+            self._refusals += 1
+
+    def _refused_pause_s(self, now: float) -> float:
+        pause_s = min(TIMEOUT_MOST_S, REFUSED_FIRST_S * 2.0 ** min(self._refusals, 8))
+        probe = self.entries[0]
+        if self.code in ABSENT and now < probe.queued_at + PROBING_S:
+            return min(pause_s, PROBE_S + len(probe.data) / LARGE_BYTES_PER_S)
+        return pause_s
 
     def end(self) -> list[Hashable]:
         """A receipt with a refusal that is final. Returns the tickets of all transmitted messages."""
@@ -343,7 +360,7 @@ class Outflow:
             if self.entries:
                 if not self.is_halted:
                     self._backoff += 1
-                self._burst = FIRST_BURST
+                    self._burst = FIRST_BURST
                 self._go_back()
         return expired, unrouted
 
@@ -357,14 +374,13 @@ class Outflow:
     def _expire(self, now: float, expired: list[Hashable], unrouted: list[Hashable]) -> None:
         is_unrouted = self._has_no_route()
         late = unrouted if is_unrouted else expired
-        unknown_s = self._unknown_s() if is_unrouted else inf
         base = self.base
         next_at = inf
         for entry in self.entries:
             if entry.is_over:
                 continue
             # Computed exactly as in `deadline`, so that rounding never makes the timer early.
-            given_up_at = min(entry.deadline, entry.queued_at + unknown_s)
+            given_up_at = min(entry.deadline, self._unrouted_at(entry)) if is_unrouted else entry.deadline
             if given_up_at <= now:
                 self._settle(entry, late)
             else:
@@ -374,9 +390,12 @@ class Outflow:
         if self.base > base and self._transmitted > self.base:
             self._noticed = -1
 
-    def _unknown_s(self) -> float:
-        """The first frames are refused while the gateway searches the receiver. A large one delays the second attempt."""
-        return self._limits.unknown_s + self.large_bytes / LARGE_BYTES_PER_S
+    def _unrouted_at(self, entry: Entry) -> float:
+        """When a message to an unknown receiver is given up. Time without a connection does not count.
+
+        The first frames are refused while the gateway searches the receiver. A large one delays the second attempt.
+        """
+        return max(entry.queued_at, self._away_since) + self._limits.unknown_s + self.large_bytes / LARGE_BYTES_PER_S
 
     def _has_no_route(self) -> bool:
         return self.code in NO_ROUTE and not self._is_known
@@ -401,5 +420,5 @@ class Outflow:
         if not entries:
             self._retry_at = self.expires_at = inf
             self.place = self.node
-            self._backoff = 0
+            self._backoff = self._refusals = 0
             self.is_halted = False

@@ -9,11 +9,11 @@ from random import Random
 
 from majula.errors import InvalidRequest, Overloaded, TooLarge
 from majula.flow.limits import MAX_NUMBER, MAX_TTL_S, FlowLimits, headers_size
-from majula.flow.outflow import NO_ROUTE, RUN_BYTES, SEVERAL, Entry, Outflow, State, Verdict
+from majula.flow.outflow import ABSENT, RUN_BYTES, SEVERAL, Entry, Outflow, State, Verdict
 from majula.wire.frames import MESSAGE_PREFIX_BYTES
 from majula.wire.headers import Encoding, Receipt, Send
 
-PASSING = NO_ROUTE | {"overloaded", "unavailable", "draining"}
+PASSING = ABSENT | {"overloaded"}
 """Temporary codes of receipts, after which the sender tries again."""
 
 RETRY_AFTER_S = 0.05

@@ -6,7 +6,8 @@ answered, the message is refused with `no_route`, and its flow sends it again af
 
     one node has the client      messages go there until that node says that the client has left
     several nodes have it        `no_route` names them, and the message has failed; the next search may begin after 1 s
-    no node has it               `no_route`; the next search may begin after 1 s, then 2, 4, and 8 s
+    no node has it               `no_route`; the next search may begin after 1 s, then 2, 4, and 8 s; but after 0.2 s while
+                                 the clients of a node that has just become reachable may be connecting again
     it left this node in the     `no_route`: it is probably connecting again, and another client of this id must not get its
     last 3 s                     messages
 """
@@ -32,6 +33,8 @@ _RETURN_S = 3.0
 # Nodes without an answer count as not having the client: several round trips around the world.
 _WAIT_S = 0.5
 _PAUSE_FIRST_S, _PAUSE_MOST_S = 1.0, 8.0
+# Shorter than the pause between the probes of a flow.
+_PAUSE_RETURNING_S = 0.2
 # Clients whose search, or whose end, is remembered, some 300 bytes each. The oldest is forgotten.
 _CLIENTS = 16_384
 # Questions under way for all searches, but one search may always ask all nodes.
@@ -78,7 +81,7 @@ class EmptyDirectory:
 class _Search:
     """A question to other nodes, whether they have a client."""
 
-    __slots__ = ("began_at", "former", "is_over", "missing", "nodes", "pause_s", "version")
+    __slots__ = ("began_at", "former", "is_over", "last_node", "missing", "nodes", "pause_s", "version")
 
     def __init__(self, now: float, pause_s: float, version: int, former: list[str]) -> None:
         self.began_at = now
@@ -88,6 +91,8 @@ class _Search:
         """The only node that the last search found; it counts until this one is over."""
         self.nodes: list[str] = []
         """Those that have the client."""
+        self.last_node = ""
+        """Where this or an earlier search last found the client."""
         self.missing = 0
         """Answers that have not come."""
         self.is_over = False
@@ -140,25 +145,38 @@ class ClientSearch:
         """A node says that this client is not there."""
         search = self._searches.get(client)
         if search is not None and node in search.nodes:
-            del self._searches[client]
+            search.nodes = []
+            search.began_at = -inf  # the next search may begin at once
+
+    def last_node(self, client: str) -> str:
+        """The other node at which this client was last found; empty: none is known."""
+        search = self._searches.get(client)
+        return search.last_node if search is not None else ""
 
     # --- inside
 
     def _is_outdated(self, search: _Search, now: float) -> bool:
         if len(search.nodes) == 1 and search.nodes[0] in self._mesh.hops:
             return False
+        if not search.nodes and self._is_early(search):
+            return now >= search.began_at + (_WAIT_S if search.missing else _PAUSE_RETURNING_S)
         # Other nodes may have become reachable.
         pause_s = search.pause_s if search.version == self._mesh.version else _PAUSE_FIRST_S
         return now >= search.began_at + pause_s
+
+    def _is_early(self, search: _Search) -> bool:
+        """Whether the search began before the clients of a returning node had time to connect."""
+        return search.began_at < self._mesh.news_at + _RETURN_S
 
     def _begin(self, client: str, last: _Search | None, now: float) -> _Search | None:
         nodes = [node for node in self._mesh.hops if not self._policy.rights(node).grants.denial("send", client)]
         if self._questions and self._questions + len(nodes) > _QUESTIONS:
             return last
         last_nodes = last.nodes if last is not None else []
-        pause_s = _PAUSE_FIRST_S if last is None or last_nodes else min(2 * last.pause_s, _PAUSE_MOST_S)
+        pause_s = _PAUSE_FIRST_S if last is None or last_nodes or self._is_early(last) else min(2 * last.pause_s, _PAUSE_MOST_S)
         # Several nodes would end the messages. One of these clients may have left since.
         search = _Search(now, pause_s, self._mesh.version, last_nodes if len(last_nodes) == 1 else [])
+        search.last_node = self.last_node(client)
         self._searches.pop(client, None)
         self._searches[client] = search
         if len(self._searches) > _CLIENTS:
@@ -185,3 +203,4 @@ class ClientSearch:
             return
         if is_here:
             search.nodes.append(node)
+            search.last_node = node

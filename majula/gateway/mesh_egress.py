@@ -47,6 +47,10 @@ _ROUTES = 4_096
 # Seconds after which an overflow that could not leave is tried again. A queue that was full is half empty by then.
 _BLOCKED_S = 0.25
 
+# A node that has become unreachable is expected back for as long as a restart may take.
+_EXPECTED_S = 30.0
+_EXPECTED_NODES = 1_024
+
 
 class ForwardingChanges(msgspec.Struct):
     """The effects of a new forwarding table."""
@@ -85,6 +89,9 @@ class MeshEgress:
         self.hops: dict[str, Hop] = {}
         self.version = 0
         """Grows when former routes become invalid."""
+        self.news_at = -inf
+        """When a gateway of another node last became reachable."""
+        self._gone_at: dict[str, float] = {}  # of unreachable nodes, oldest first
         self.dropped_messages = 0
         """Publications to neighbours whose queue was full, and to nodes that cannot be reached."""
         self.send_to_link: Callable[[Role, bytes], bool] = lambda link, frame: False
@@ -127,11 +134,20 @@ class MeshEgress:
                 continue
             if node != self._node_id:
                 self._put(node, hop, changes, now)
+        if changes.is_news:
+            self.news_at = now
+        self._gone_at |= dict.fromkeys(changes.nodes_gone, now)
+        while len(self._gone_at) > _EXPECTED_NODES:
+            del self._gone_at[next(iter(self._gone_at))]
         if changes.is_rerouted:
             self.version += 1
             self._routes.clear()
             self._reroute()
         return changes
+
+    def is_expected(self, node: str, now: float) -> bool:
+        """Whether a node has been unreachable for so short a time that it may be restarting."""
+        return now < self._gone_at.get(node, -inf) + _EXPECTED_S
 
     def cost(self, node: str) -> float | None:
         """The cost of the path to a node; None: it cannot be reached."""
@@ -334,6 +350,7 @@ class MeshEgress:
     def _put(self, node: str, hop: Hop, changes: ForwardingChanges, now: float) -> None:
         old = self.hops.get(node)
         self.hops[node] = hop
+        self._gone_at.pop(node, None)
         distance = self._distances.get(node)
         if distance is None:
             self._distances[node] = Distance(hop.cost, hop.load)

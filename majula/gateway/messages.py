@@ -5,6 +5,7 @@
                        -> a client of another node  the same frame to the node's ingress gateway, which does the same;
                                                    `client_search` finds the node if the client names none
                        -> unknown client id         RECEIPT `no_route`
+                       -> its node has just gone    RECEIPT `unavailable`, if the flow is new and would soon give up
                        -> full queue                RECEIPT `overloaded`; the sender's flow tries again
     client -> RECEIPT  -> the flow's sender, or (`via`) the gateway that runs the flow for it
 
@@ -23,9 +24,9 @@ from math import inf
 from random import Random
 
 from majula.auth.remote_policy import RemotePolicy, Rights
-from majula.errors import InvalidRequest, NoSuchNode, Overloaded, PermissionDenied, ProtocolError, TooLarge
+from majula.errors import InvalidRequest, NoSuchNode, Overloaded, PermissionDenied, ProtocolError, TooLarge, Unavailable
 from majula.flow.operations import BroadcastRequest, FindAnswer, FindRequest, SendRequest
-from majula.flow.outflow import SEVERAL
+from majula.flow.outflow import NO_ROUTE, SEVERAL
 from majula.gateway.chores import Chores
 from majula.gateway.client_search import ClientDirectory, ClientSearch
 from majula.gateway.egress import Egress
@@ -452,11 +453,21 @@ class PrivateMessages:
                 return True
         return False
 
+    def _awaits_node(self, header: Send, now: float) -> bool:
+        """Whether these are the first messages from a client here to one whose node may be restarting. A flow that has had a
+        receipt waits by itself, and needs `no_route` to look for its receiver at other nodes."""
+        if header.oldest > 1 or header.source_node != self._node_id:
+            return False
+        node = self.search.last_node(header.target) if header.node == self._node_id else header.node
+        return self._mesh.is_expected(node, now)
+
     def _refuse(self, header: Send, frame: bytes, code: str, now: float) -> None:
         """Tell the flow's sender why this run was refused. An empty run needs no answer."""
         count = count_run(frame_body(frame))
         if not count:
             return
+        if code in NO_ROUTE and self._awaits_node(header, now):
+            code = Unavailable.code
         if code == _NO_ROUTE:
             self._unrouted += 1
         else:

@@ -176,7 +176,7 @@ class Sending:
     def send(self, session: Session, header: Request, asked: SendRequest, body: bytes, now: float) -> None:
         """`messages.send`. Raises the error for the client."""
         check_name(asked.client, what="client")
-        self._check(session, header, asked)
+        self._check(session, header, asked, now)
         if asked.node not in ("", self._node_id) and (
             scope := self.policy.rights(asked.node).grants.denial("send", asked.client)
         ):
@@ -208,7 +208,7 @@ class Sending:
         self, session: Session, header: Request, asked: BroadcastRequest, body: bytes, now: float, *, clients: Iterable[str]
     ) -> None:
         """`messages.broadcast` to these clients. Raises the error for the client."""
-        self._check(session, header, asked)
+        self._check(session, header, asked, now)
         if not 0.0 < asked.ttl_s <= 3_600.0:
             raise InvalidRequest("ttl_s is more than 0 and at most 3600")
         if len(self._broadcasts) >= _BROADCASTS:
@@ -304,11 +304,12 @@ class Sending:
 
     # --- inside
 
-    def _check(self, session: Session, header: Request, asked: SendRequest | BroadcastRequest) -> None:
+    def _check(self, session: Session, header: Request, asked: SendRequest | BroadcastRequest, now: float) -> None:
         if asked.node not in ("", self._node_id):
             if session.node:
                 raise NoSuchNode("a request from another node is for this one", node=asked.node[:128])
-            self._mesh.require_ingress(asked.node)
+            if isinstance(asked, BroadcastRequest) or not self._mesh.is_expected(asked.node, now):
+                self._mesh.require_ingress(asked.node)
         if not 0.0 <= asked.wait_s <= _WAIT_LIMIT_S:
             raise InvalidRequest(f"wait_s is 0 to {_WAIT_LIMIT_S:g}")
         if asked.headers and sum(len(text.encode()) for pair in asked.headers.items() for text in pair) > _HEADERS_BYTES:

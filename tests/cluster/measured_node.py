@@ -42,7 +42,7 @@ LOWERED = {
     "auth.remote_policy": {"_NODES": 1},
     "gateway.calls": {"PLANS_LIMIT": 1, "_PEER_PLANS": 1},
     "gateway.client_search": {"_CLIENTS": 1},
-    "gateway.mesh_egress": {"_ROUTES": 1},
+    "gateway.mesh_egress": {"_ROUTES": 1, "_EXPECTED_NODES": 1},
     "gateway.mesh_ingress": {"_KNOWN": 1, "_SENDERS": 4},
     "gateway.peers": {"_NODES_AWAY": 1},
     "gateway.routes": {"CACHE_LIMIT": 1},

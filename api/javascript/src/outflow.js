@@ -23,10 +23,14 @@ const SEND_RUN_BYTES = 64 << 10;
 const RECEIPT_MS = 200; // longer than the pauses of a busy receiver
 const REFUSED_MS = 50; // by then all gateways know a new client
 const REPEAT_LIMIT_MS = 2000;
+const PROBE_MS = 250; // an absent receiver gets one message at a time, so often
+const PROBE_BYTES_PER_MS = 2048; // a large probe prolongs the pause
+const PROBING_MS = 60_000; // a message that has waited longer is repeated only every REPEAT_LIMIT_MS
 const UNKNOWN_MS = 5000; // a receiver that has never answered is given up after so long without a route
 
 const NO_ROUTE_CODES = ["no_route", "no_such_node"];
-const PASSING_CODES = [...NO_ROUTE_CODES, "overloaded", "unavailable", "draining"];
+const ABSENT_CODES = [...NO_ROUTE_CODES, "unavailable", "draining"];
+const PASSING_CODES = [...ABSENT_CODES, "overloaded"];
 
 /**
  * A message keeps its place until those before it have their outcome.
@@ -57,6 +61,7 @@ export class Outflow {
   #offset = 0;
   #burst = WINDOW_MESSAGES;
   #failures = 0;
+  #probes = 0;
   #isHalted = false; // from a refusal to the next attempt
   #isKnown = false; // the receiver has acknowledged something
   #refusal = ""; // the last code, if no receipt has come since
@@ -121,7 +126,8 @@ export class Outflow {
   resume() {
     const isOver = (/** @type {Entry} */ { data }) => data.length > this.#session.limits.message_bytes;
     this.#giveUp([...this.#entries.values()].filter(isOver), () => this.#tooLarge());
-    this.#failures = 0;
+    this.#failures = this.#probes = 0;
+    this.#awaySince = Infinity;
     this.#repeat();
   }
 
@@ -174,8 +180,8 @@ export class Outflow {
     }
     this.#advance();
     if (this.#base > base) {
-      this.#failures = 0;
-      this.#burst = Math.min(2 * this.#burst, WINDOW_MESSAGES);
+      this.#failures = this.#probes = 0;
+      this.#burst = Math.min(Math.max(2 * this.#burst, FIRST_BURST), WINDOW_MESSAGES);
       if (!this.isIdle) this.#awaitReceipt();
     }
     if (wasHalted) this.#repeat(); // the receiver is back
@@ -212,34 +218,47 @@ export class Outflow {
     }
     if (this.isIdle) return;
     this.#isHalted = true;
-    this.#repeatAfter(REFUSED_MS, leftMs > 0 ? Math.min(leftMs, REPEAT_LIMIT_MS) : REPEAT_LIMIT_MS);
+    if (ABSENT_CODES.includes(this.#refusal)) this.#probeLater(now, leftMs > 0 ? leftMs : Infinity);
+    else this.#repeatAfter(REFUSED_MS);
+  }
+
+  /**
+   * @param {number} now
+   * @param {number} limitMs
+   */
+  #probeLater(now, limitMs) {
+    const { queuedAt, data } = /** @type {Entry} */ (this.#entries.get(this.#base));
+    const probeMs = now < queuedAt + PROBING_MS ? PROBE_MS + data.length / PROBE_BYTES_PER_MS : Infinity;
+    const pauseMs = Math.min(REFUSED_MS * 2 ** this.#probes, probeMs, limitMs, REPEAT_LIMIT_MS);
+    const burst = this.#probes ? 1 : FIRST_BURST; // the first refusal only begins the search
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.#repeat(burst), pauseMs);
+    this.#probes += 1;
+    this.#failures = 0; // a returning path may lose the first probe
   }
 
   /** The time for a receipt begins when the gateway has read the message, which takes long on a slow line. */
   #awaitReceipt() {
     clearTimeout(this.#timer);
     const timer = setTimeout(() => this.#session.ping(() => {
-      if (this.#timer === timer) this.#repeatAfter(RECEIPT_MS, REPEAT_LIMIT_MS);
+      if (this.#timer === timer) this.#repeatAfter(RECEIPT_MS);
     }), RECEIPT_MS);
     this.#timer = timer;
   }
 
-  /**
-   * @param {number} firstMs doubles with each failure.
-   * @param {number} limitMs
-   */
-  #repeatAfter(firstMs, limitMs) {
+  /** @param {number} firstMs doubles with each failure. */
+  #repeatAfter(firstMs) {
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#repeat(), Math.min(limitMs, firstMs * 2 ** this.#failures));
+    this.#timer = setTimeout(() => this.#repeat(), Math.min(REPEAT_LIMIT_MS, firstMs * 2 ** this.#failures));
     this.#failures += 1;
   }
 
-  #repeat() {
+  #repeat(burst = FIRST_BURST) {
     clearTimeout(this.#timer);
     this.#timer = undefined;
     this.#isHalted = false;
     this.#cursor = this.#base;
-    if (this.#transmitted > this.#base) this.#burst = FIRST_BURST;
+    if (this.#transmitted > this.#base) this.#burst = burst;
     this.transmit();
   }
 
@@ -269,7 +288,7 @@ export class Outflow {
     clearTimeout(this.#timer);
     this.#timer = undefined;
     this.#place = this.#node;
-    this.#failures = 0;
+    this.#failures = this.#probes = 0;
     this.#awaySince = Infinity;
     this.#isHalted = false;
   }

@@ -104,6 +104,35 @@ test("a receiver that was never there is given up after five seconds, one that h
   assert.deepEqual(outcomes, ["no_route", "delivered", "delivered"]);
 });
 
+for (const [code, isProbed] of [["no_such_node", true], ["unavailable", true], ["overloaded", false]]) {
+  test(`after ${code}, a flow ${isProbed ? "probes often with one message, for a minute" : "repeats seldom"}`, async (t) => {
+    let isThere = true;
+    const refused = [];
+    const { ann, gateways, pass } = await pair(t, ([type, target, , flow, sequence]) => {
+      if (type !== SEND || isThere) return false;
+      refused.push(sequence);
+      queueMicrotask(() => gateways[0].socket.deliver([RECEIPT, "ann", "", flow, sequence, [], "", code, target]));
+      return true;
+    });
+    const refusedIn = async (ms) => {
+      refused.length = 0;
+      await pass(ms);
+      return refused.filter((sequence) => sequence === 2).length;
+    };
+    await ann.send("bob", 1);
+    isThere = false;
+    const sent = [2, 3].map((number) => ann.send("bob", number, { ttlMs: 600_000, headers: { own: "frame" } }));
+    await pass(10_000);
+    const early = await refusedIn(10_000);
+    assert.ok(isProbed ? early >= 30 && early <= 40 && !refused.includes(3) : early <= 5, `${refused}`);
+    await pass(45_000);
+    assert.ok((await refusedIn(10_000)) <= 5);
+    isThere = true;
+    await pass(2100);
+    assert.deepEqual(await Promise.all(sent), ["delivered", "delivered"]);
+  });
+}
+
 test("a message that is too large on its way fails alone", async (t) => {
   const { ann, bob, gateways, pass } = await pair(t, ([type, target, , flow, sequence, , , encoding]) => {
     const isLarge = type === SEND && encoding === 0;

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from itertools import pairwise
 from math import inf
 
 import pytest
@@ -10,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from majula.errors import InvalidRequest, Overloaded
-from majula.flow import FlowLimits, message_id
+from majula.flow import FlowLimits, Sender, message_id
 from majula.flow.outflow import FIRST_BURST, TIMEOUT_FIRST_S
 from tests.unit.flow.ends import fire, receipt, sender, sequences, told
 
@@ -456,3 +457,61 @@ def test_every_message_has_one_verdict_whatever_receipts_say(steps: list[tuple[s
     verdicts |= told(ann)
     assert verdicts.keys() == set(range(1, ticket + 1))
     assert ann.statistics()["waiting_bytes"] == 0
+
+
+def refused_until(ann: Sender, code: str, until: float) -> dict[float, list[int]]:
+    """Refuse all frames. Returns the messages of each attempt, by its time."""
+    attempts = {}
+    while (now := ann.next_deadline()) <= until:
+        ann.on_timer(now)
+        if frames := ann.frames(now):
+            attempts[now] = sequences(frames)
+            ann.receive(receipt(frames[0], attempts[now][-1], code=code), now)
+    return attempts
+
+
+def waiting_for_bob(data: bytes = b"") -> Sender:
+    """Bob has acknowledged the first of three messages."""
+    ann = sender()
+    for _ in range(3):
+        ann.send("bob", data, 0.0, ttl_s=600)
+    ann.receive(receipt(ann.frames(0.0)[0], 1), 0.0)
+    return ann
+
+
+@pytest.mark.parametrize("code", ["no_route", "no_such_node", "unavailable"])
+def test_an_absent_receiver_is_probed_with_one_message_often_for_a_minute_and_then_seldom(code: str) -> None:
+    ann = waiting_for_bob()
+    refused_until(ann, code, 1)
+    probes = refused_until(ann, code, 60)
+    assert all(messages == [2] for messages in probes.values())
+    assert all(0.25 <= later - earlier < 0.32 for earlier, later in pairwise(probes))
+    assert 24 <= len(refused_until(ann, code, 120)) <= 31
+
+
+@pytest.mark.parametrize(("code", "size", "most"), [("overloaded", 0, 15), ("no_route", 1 << 20, 40)])
+def test_a_slow_receiver_or_a_large_message_has_longer_pauses(code: str, size: int, most: int) -> None:
+    ann = waiting_for_bob(bytes(size))
+    refused_until(ann, code, 10)
+    assert 0 < len(refused_until(ann, code, 40)) <= most
+
+
+def test_a_lost_probe_is_repeated_soon() -> None:
+    ann = waiting_for_bob()
+    refused_until(ann, "no_route", 10)
+    fire(ann, 10.4)
+    assert ann.frames(10.4)
+    fire(ann, 11.1)
+    assert ann.frames(11.1)
+
+
+def test_time_without_a_connection_does_not_count_towards_no_route() -> None:
+    ann = sender()
+    ann.suspend()
+    ann.send("bob", b"", 0.0, ticket=1)
+    ann.resume(20.0)
+    ann.receive(receipt(ann.frames(20.0)[0], 1, code="no_route"), 20.0)
+    refused_until(ann, "no_route", 24.9)
+    assert told(ann) == {}
+    refused_until(ann, "no_route", 25.0)
+    assert told(ann) == {1: "no_route"}

@@ -95,6 +95,50 @@ def test_a_client_that_has_moved_to_another_node_is_found_there() -> None:
     assert private(moved) == [b"5"]
 
 
+@pytest.mark.parametrize("node", ["", "b"])
+@pytest.mark.parametrize(("sender", "away_s"), [("ann", 2), ("ann", 9), ("ann", 50), ("new", 2), ("new", 25)])
+def test_messages_continue_soon_after_the_restart_of_the_receivers_node(sender: str, away_s: float, node: str) -> None:
+    mesh = Mesh(3)
+    senders = {name: mesh["a"].client(name, speaks_flows=False) for name in ("ann", "new")}
+    bob = mesh["b"].client("bob", speaks_flows=False)
+    assert told(mesh, senders["ann"], node=node)["state"] == "written"
+    bob.leave()
+    request = Request(0, "messages.send", JSON)
+    senders[sender].send(request, msgspec.json.encode({"client": "bob", "message": 6, "node": node}))
+    mesh.advance(0.5)
+    mesh.cut("a", "b")
+    senders[sender].send(request, msgspec.json.encode({"client": "bob", "message": 7, "node": node}))
+    mesh.advance(away_s)
+    mesh.connect("a", "b")
+    mesh.connect("b", "a")
+    mesh.advance(1)
+    bob = mesh["b"].client("bob", speaks_flows=False)
+    mesh.advance(0.65)
+    assert private(bob) == [b"6", b"7"]
+
+
+def test_a_client_whose_node_stays_away_has_no_route_after_half_a_minute() -> None:
+    mesh = Mesh(2)
+    ann, new, late = (mesh["a"].client(name, speaks_flows=False) for name in ("ann", "new", "late"))
+    mesh["b"].client("bob", speaks_flows=False)
+    assert told(mesh, ann)["state"] == "written"
+    mesh.cut("a", "b")
+    assert told(mesh, new, client="nobody")["state"] == "no_route"
+    assert told(mesh, new, after_s=28)["state"] == "pending"
+    assert told(mesh, late)["state"] == "no_route"
+
+
+def test_searches_for_a_client_that_stays_away_become_rare() -> None:
+    mesh = Mesh(2)
+    ann, bob = mesh["a"].client("ann", speaks_flows=False), mesh["b"].client("bob", speaks_flows=False)
+    assert told(mesh, ann)["state"] == "written"
+    bob.leave()
+    assert told(mesh, ann, after_s=20)["state"] == "pending"
+    mesh.forwards()
+    mesh.advance(32)
+    assert 0 < sum(sent[2].destinations == ("b",) for sent in mesh.forwards()) <= 4
+
+
 def test_nodes_that_do_not_answer_delay_a_search_by_half_a_second() -> None:
     mesh = Mesh(3)
     ann, bob = mesh["a"].client("ann", speaks_flows=False), mesh["c"].client("bob", speaks_flows=False)
