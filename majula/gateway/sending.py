@@ -37,6 +37,8 @@ from majula.wire.sizes import too_large
 
 # A client that reconnects is back within a second. A caller that waits 2 s must learn that no client has the id.
 _UNKNOWN_S = 1.5
+# After a gateway's start, the links of its node may be on their way for so long.
+_LINKING_S = 5.0
 _FLOWS = 16_384
 # Bytes under way of one client; all clients together have 64 MiB.
 _SOURCE_BYTES = 16 << 20
@@ -79,7 +81,7 @@ _answer_of_msgpack = msgspec.msgpack.Decoder(BroadcastAnswer).decode
 class _Waiting:
     """A client that waits for the outcome of its message or broadcast. `is_over`: it has its answer."""
 
-    __slots__ = ("answer", "deadline", "is_over", "request", "session")
+    __slots__ = ("answer", "deadline", "is_over", "node", "request", "session")
 
     def __init__(self, session: Session, request: Request, answer: SendAnswer, deadline: float) -> None:
         self.session = session
@@ -87,6 +89,7 @@ class _Waiting:
         self.answer = answer  # the answer at the deadline
         self.deadline = deadline
         self.is_over = False
+        self.node = ""  # the named one, if it was unreachable from the beginning
 
 
 class _Broadcast:
@@ -168,8 +171,13 @@ class Sending:
         self._waits_of: dict[Session, dict[_Waiting, None]] = {}
         self._broadcasts: list[_Broadcast] = []
         self._retry_at = inf
+        self._linking_until = -inf
         self._order = 0
         self._has_news = False  # there may be outcomes
+
+    def expect_links(self, now: float) -> None:
+        """The gateway has just started, so a node that it does not know may be reachable in a moment."""
+        self._linking_until = now + _LINKING_S
 
     # --- requests
 
@@ -203,6 +211,8 @@ class Sending:
         self._held[source] = held + size
         answer = SendAnswer(message_id(flow, sequence), "pending")
         ticket.waiting = self._wait(session, header, answer, asked.wait_s, now)
+        if ticket.waiting is not None and asked.node not in self._mesh.hops:
+            ticket.waiting.node = asked.node
 
     def broadcast(
         self, session: Session, header: Request, asked: BroadcastRequest, body: bytes, now: float, *, clients: Iterable[str]
@@ -308,7 +318,7 @@ class Sending:
         if asked.node not in ("", self._node_id):
             if session.node:
                 raise NoSuchNode("a request from another node is for this one", node=asked.node[:128])
-            if isinstance(asked, BroadcastRequest) or not self._mesh.is_expected(asked.node, now):
+            if isinstance(asked, BroadcastRequest) or not self._may_wait_for_node(header, asked, now):
                 self._mesh.require_ingress(asked.node)
         if not 0.0 <= asked.wait_s <= _WAIT_LIMIT_S:
             raise InvalidRequest(f"wait_s is 0 to {_WAIT_LIMIT_S:g}")
@@ -320,6 +330,10 @@ class Sending:
             and (self._waits >= _WAITING or len(self._waits_of.get(session, ())) >= _WAITING_OF_ONE)
         ):
             raise Overloaded("too many requests wait for the outcome of their messages", retry_after_s=1.0)
+
+    def _may_wait_for_node(self, header: Request, asked: SendRequest, now: float) -> bool:
+        learns_of_failure = bool(header.request) and asked.wait_s > _UNKNOWN_S
+        return self._mesh.is_expected(asked.node, now) or (now < self._linking_until and learns_of_failure)
 
     def _message(self, encoding: Encoding, body: bytes) -> tuple[Encoding, bytes]:
         if encoding == JSON:
@@ -391,6 +405,8 @@ class Sending:
             if verdict.code == PermissionDenied.code:  # the token and this node's rules were checked before it was sent
                 text += f" by mesh.remote_policy of the receiver's node: `majula allow {self._node_id}` there shows the rule"
             self._refuse(waiting, from_code(verdict.code, text), now)
+        elif verdict.code == NoSuchNode.code and waiting.node:
+            self._refuse(waiting, NoSuchNode(f"no node {waiting.node!r} can be reached from here", node=waiting.node), now)
         else:
             self._reply(waiting, SendAnswer(waiting.answer.message_id, verdict.state, verdict.nodes), now)
 

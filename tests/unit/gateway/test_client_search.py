@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from majula.wire.frames import split_run
-from majula.wire.headers import JSON, Request, Send
+from majula.wire.headers import JSON, Error, Request, Send
 
 from .mesh_world import Mesh
 from .world import Client
@@ -126,6 +126,22 @@ def test_a_client_whose_node_stays_away_has_no_route_after_half_a_minute() -> No
     assert told(mesh, new, client="nobody")["state"] == "no_route"
     assert told(mesh, new, after_s=28)["state"] == "pending"
     assert told(mesh, late)["state"] == "no_route"
+
+
+def test_a_gateway_that_has_just_started_waits_a_moment_for_a_named_node() -> None:
+    mesh = Mesh(2)
+    mesh.cut("a", "b")
+    mesh.advance(31)  # as unknown as after a start
+    ann, bob = mesh["a"].client("ann", speaks_flows=False), mesh["b"].client("bob", speaks_flows=False)
+    mesh["a"].switches[0].messages.sending.expect_links(mesh["a"].now)
+    for number, node in enumerate(("b", "nowhere"), 1):
+        ann.send(Request(number, "messages.send", JSON), msgspec.json.encode({"client": "bob", "message": 5, "node": node}))
+    mesh.advance(1)
+    mesh.connect("a", "b")
+    mesh.connect("b", "a")
+    mesh.advance(1)
+    assert private(bob) == [b"5"]
+    assert [header.code for header, _ in ann.frames() if isinstance(header, Error)] == ["no_such_node"]
 
 
 def test_searches_for_a_client_that_stays_away_become_rare() -> None:
