@@ -30,7 +30,7 @@ from majula.topics.interest import INTEREST, SUBSCRIPTIONS, InterestMerge
 from majula.topics.listing import TopicListing
 from majula.topics.operations import LIST, TopicsAnswer, TopicsRequest
 from majula.topics.retained import RETAINED, RetainedSettings
-from majula.topics.retained_order import MESH_RETAINED, NODE_RETAINED, RetainedChanges, RetainedOrder
+from majula.topics.retained_order import MESH_RETAINED, NODE_RETAINED, Proposal, RetainedChanges, RetainedOrder
 
 # Retained publishes that come while the values are recovered. Each gateway sends at most 256 before the first is settled.
 EARLY = 4_096
@@ -210,10 +210,11 @@ class TopicManagerActor(MajulaActor):
 
     def _retain(self, message: Retain, sender: Address) -> None:
         now = self.loop.time()
+        proposal = Proposal(message.sequence, message.is_informed)
         if message.is_removal:
-            self._change(self._order.remove(message.topic, now, _wall_us()))
+            self._change(self._order.remove(message.topic, now, _wall_us(), proposal))
         else:
-            changes = self._order.put(message.topic, message.frame, now, _wall_us())
+            changes = self._order.put(message.topic, message.frame, now, _wall_us(), proposal)
             if changes is None:
                 self._refused += 1
                 self.send(sender, Retained(number=message.number, code="limit_reached"))

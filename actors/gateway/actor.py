@@ -101,6 +101,7 @@ class GatewayActor(MajulaActor):
             now=now,
         )
         self.switch.mesh.send_to_link = self.hand_over
+        self.switch.session_changes.clock.wall_clock = time.time
         self._exchange = TableExchange(role=self.role, incarnation=self.incarnation, random32=secrets.randbits(32), now=now)
         self._publishers = {
             SUBSCRIPTIONS: self._exchange.publish(SUBSCRIPTIONS, to=roles.TOPIC_MANAGER, needs_holder=True),
@@ -431,7 +432,7 @@ class GatewayActor(MajulaActor):
             case "groups":
                 switch.group_requests.apply(changed.entries, changed.removed, self.loop.time())
             case "retained":
-                switch.session_changes.retained_changed(changed.entries, changed.removed, self.loop.time())
+                switch.session_changes.followers.table_changed(changed.entries, changed.removed, self.loop.time())
             case "clients":
                 self._admission.apply(changed.entries, changed.removed)
                 switch.messages.search.left_here(changed.removed, self.loop.time())
@@ -453,6 +454,8 @@ class GatewayActor(MajulaActor):
             self._are_tables_here.set()
         if not self.switch.accounts.is_known and self._exchange.is_current(TOKENS):
             self.switch.accounts.update({}, ())  # the table is empty
+        if self._exchange.is_current(RETAINED):
+            self.switch.session_changes.clock.table_arrived()
 
     def _measure_load(self, due: float) -> None:
         """Called by its own timer. The loop would only log an exception here, but it must end the actor."""
@@ -482,6 +485,7 @@ class GatewayActor(MajulaActor):
         if now >= self._expiry_at - SAMPLE_S / 2:  # a timer may fire a little early
             self._expiry_at = next_tick(now)
             self.switch.end_sessions(accounts.over(), now)
+            self.switch.session_changes.followers.tick(now)
             for address, times in accounts.take_news(now):
                 why = "the token is unknown or no longer valid"
                 self.event("auth.failed", address=address, gateway=self.role, reason=why, repeated=times - 1)
@@ -591,8 +595,8 @@ class GatewayActor(MajulaActor):
     def _send_retained(self) -> None:
         if roles.TOPIC_MANAGER not in self.roles():
             return
-        for number, topic, frame, is_removal in self.switch.session_changes.retaining.to_send():
-            if not self.send_role(roles.TOPIC_MANAGER, tables.Retain(number, topic, frame, is_removal)):
+        for message in self.switch.session_changes.values_to_send():
+            if not self.send_role(roles.TOPIC_MANAGER, message):
                 return
 
 

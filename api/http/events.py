@@ -18,7 +18,7 @@ from majula.gateway.session import Session
 from majula.gateway.transport import GatewayContext
 from majula.wire import headers
 from majula.wire.frames import split_frame, split_run
-from majula.wire.headers import RETAINED, AnyHeader, Subscribe
+from majula.wire.headers import OUTDATED, RETAINED, AnyHeader, Subscribe
 from majula.wire.values import to_json_or_base64
 
 PING_S = 15.0
@@ -141,6 +141,8 @@ class EventStream:
                 return []
 
     def _deliveries(self, header: headers.Publish, body: bytes) -> list[bytes]:
+        if header.flags & OUTDATED:
+            return []
         more = b',"retained":true' if header.flags & RETAINED else b""
         start = b'data: {"method":"PUBLISH","topic":%b%b,"args":' % (_encode(header.topic), more)
         events: list[bytes] = []

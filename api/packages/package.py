@@ -32,6 +32,7 @@ class Package(msgspec.Struct):
     pattern: bool = False
     retained: bool = False
     sync: bool = False
+    removals: bool = False
     retain: bool = False
     ack: bool = False
     headers: dict[str, str] | None = None

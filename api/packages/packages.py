@@ -50,7 +50,7 @@ from majula.api.packages.results import result_json
 from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, TooLarge
 from majula.wire import headers, jsontext
 from majula.wire.frames import encode_frame, encode_run, split_frame, split_run
-from majula.wire.headers import JSON, RETAIN, RETAINED, AnyHeader, Encoding, Fault
+from majula.wire.headers import JSON, OUTDATED, RETAIN, RETAINED, AnyHeader, Encoding, Fault
 from majula.wire.outcomes import NOT_APPLIED
 from majula.wire.values import from_exact_json, refusal_json, to_exact_json, to_json_or_base64
 
@@ -73,6 +73,10 @@ def _delivery_start(header: headers.Publish) -> bytes:
     start = b'{"method":"SUB_RESULT","topic":' + _encode(header.topic)
     if header.flags & RETAINED:
         start += b',"retained":true'
+    if header.flags & OUTDATED:
+        start += b',"outdated":true'
+    if header.version:
+        start += b',"version":' + _encode(header.version)
     if header.queue:
         start += b',"queue":' + _encode(header.queue)
     if header.headers:
@@ -299,7 +303,7 @@ class Packages:
 
     def _subscribe(self, package: Package, taken: Taken) -> None:
         head = headers.Subscribe(
-            self._ask(package), package.topic, package.pattern, package.queue, package.retained, package.sync
+            self._ask(package), package.topic, package.pattern, package.queue, package.retained, package.sync, package.removals
         )
         taken.frames.append(encode_frame(head))
 

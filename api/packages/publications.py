@@ -237,7 +237,7 @@ class PublicationWriter:
         header = decode_header(head)
         assert isinstance(header, Publish)
         known = self._start_of(header), header.encoding
-        if len(head) <= _CACHED_LENGTH and header.headers is None and not header.request:
+        if len(head) <= _CACHED_LENGTH and header.headers is None and not header.request and not header.version:
             if len(self._known) >= _CACHED:
                 self._known.clear()
             self._known[head] = known

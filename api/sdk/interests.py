@@ -13,8 +13,10 @@ from functools import lru_cache
 from itertools import count
 from typing import Generic, Protocol, TypeVar
 
+from majula.api.sdk.last_values import LastValues
+from majula.api.sdk.message import Message
 from majula.topics.names import levels_match
-from majula.wire.headers import RETAINED, Publish
+from majula.wire.headers import OUTDATED, RETAIN, RETAINED, Publish
 
 _log = logging.getLogger("majula.sdk")
 
@@ -32,6 +34,9 @@ class Wanted(Protocol):
     def queue(self) -> str: ...
     @property
     def wants_retained(self) -> bool: ...
+    @property
+    def dropped(self) -> int: ...
+    def take(self, messages: list[Message]) -> None: ...
 
 
 W = TypeVar("W", bound=Wanted)
@@ -66,6 +71,25 @@ def warn_publisher(topic: str) -> None:
         _log.warning("topic.literal topic=%s: a message goes to one topic, here the one with this very name", topic)
 
 
+class NewsFilter:
+    """Gives the retained values with one header to a subscription, unless it has them or later ones."""
+
+    __slots__ = ("_header", "_last_values", "_wanted")
+
+    def __init__(self, wanted: Wanted, last_values: LastValues, header: Publish) -> None:
+        self._wanted = wanted
+        self._last_values = last_values
+        self._header = header
+
+    def take(self, messages: list[Message]) -> None:
+        if not messages or self._header.flags & OUTDATED or not self._last_values.admit(self._header, messages[-1].data):
+            return
+        dropped = self._wanted.dropped
+        self._wanted.take(messages)
+        if self._wanted.dropped > dropped:
+            self._last_values.lost(self._header.topic)
+
+
 class Route(Generic[W]):
     """The subscriptions for runs with one header.
 
@@ -74,14 +98,16 @@ class Route(Generic[W]):
 
     __slots__ = ("_turn", "everyone", "groups", "header", "retained")
 
-    def __init__(self, header: Publish, everyone: tuple[W, ...], groups: tuple[tuple[W, ...], ...]) -> None:
+    def __init__(
+        self, header: Publish, everyone: tuple[W | NewsFilter, ...], groups: tuple[tuple[W | NewsFilter, ...], ...]
+    ) -> None:
         self.header = header
         self.retained = bool(header.flags & RETAINED)
         self.everyone = everyone
         self.groups = groups
         self._turn: Iterator[int] = count()
 
-    def targets(self) -> tuple[W, ...]:
+    def targets(self) -> tuple[W | NewsFilter, ...]:
         """The subscriptions that get the next run."""
         if not self.groups:
             return self.everyone
@@ -96,6 +122,8 @@ class Interests(Generic[W]):
         self._literal: dict[str, list[W]] = {}
         self._patterns: list[tuple[list[str], W]] = []
         self.routes: dict[bytes, Route[W]] = {}
+        self._matches: dict[str, list[W]] = {}  # by topic, for headers that do not repeat
+        self._last_values: dict[W, LastValues] = {}
 
     def __iter__(self) -> Iterator[W]:
         for wanted in self._literal.values():
@@ -105,6 +133,9 @@ class Interests(Generic[W]):
 
     def add(self, wanted: W) -> None:
         self.routes.clear()
+        self._matches.clear()
+        if wanted.wants_retained:
+            self._last_values[wanted] = LastValues()
         if wanted.pattern:
             self._patterns.append((wanted.topic.split("."), wanted))
         else:
@@ -113,6 +144,8 @@ class Interests(Generic[W]):
     def remove(self, wanted: W) -> None:
         """Remove a subscription, if it is there."""
         self.routes.clear()
+        self._matches.clear()
+        self._last_values.pop(wanted, None)
         if wanted.pattern:
             self._patterns = [entry for entry in self._patterns if entry[1] is not wanted]
             return
@@ -129,19 +162,37 @@ class Interests(Generic[W]):
 
     def route(self, head: bytes, header: Publish) -> Route[W]:
         """Find and cache the route of frames whose header is `head`."""
-        levels = header.topic.split(".")
-        found = list(self._literal.get(header.topic, ()))
-        found += [one for pattern, one in self._patterns if levels_match(pattern, levels)]
+        found = self._matching(header.topic, is_kept=bool(header.version))
         if header.flags & RETAINED:
-            everyone = tuple(one for one in found if one.wants_retained)
-            groups: tuple[tuple[W, ...], ...] = ()
-        elif header.queue:
-            members = tuple(one for one in found if one.queue == header.queue)
-            everyone, groups = (), ((members,) if members else ())
-        else:
-            everyone, groups = tuple(one for one in found if not one.queue), ()
-        route = Route(header, everyone, groups)
-        if len(self.routes) >= _MAX_ROUTES:
-            self.routes.clear()
-        self.routes[head] = route
+            if header.version:  # a gateway without versions does not name the queue group
+                found = [one for one in found if one.queue == header.queue]
+            else:
+                self.routes.clear()  # so that the topic's next plain message is noted
+            return Route(header, tuple(self._target(one, header) for one in found if one.wants_retained), ())
+        targets = tuple(self._target(one, header) if one.wants_retained else one for one in found if one.queue == header.queue)
+        route: Route[W] = Route(header, (), (targets,)) if header.queue and targets else Route(header, targets, ())
+        if not header.version:
+            if len(self.routes) >= _MAX_ROUTES:
+                self.routes.clear()
+            self.routes[head] = route
         return route
+
+    def _matching(self, topic: str, *, is_kept: bool) -> list[W]:
+        found = self._matches.get(topic)
+        if found is None:
+            levels = topic.split(".")
+            found = list(self._literal.get(topic, ()))
+            found += [one for pattern, one in self._patterns if levels_match(pattern, levels)]
+            if is_kept:
+                if len(self._matches) >= _MAX_ROUTES:
+                    self._matches.clear()
+                self._matches[topic] = found
+        return found
+
+    def _target(self, wanted: W, header: Publish) -> W | NewsFilter:
+        """What takes the runs with this header for a subscription with `retained`."""
+        last_values = self._last_values[wanted]
+        if header.flags & (RETAIN | RETAINED):
+            return NewsFilter(wanted, last_values, header)
+        last_values.note_plain(header.topic)
+        return wanted

@@ -19,7 +19,7 @@ class Message(msgspec.Struct, frozen=True, gc=False):
     topic: the topic of the message, also if the subscription has a pattern.
     encoding: of `data`: 0 bytes, 1 msgpack, 2 JSON.
     headers: of the publisher, or None.
-    retained: this is the topic's retained value, sent because of the subscription, and not a new message.
+    retained: this is the topic's stored value, and not a new message. Empty `data`: the value was removed meanwhile.
     """
 
     data: bytes

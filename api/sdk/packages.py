@@ -17,7 +17,7 @@ from majula.api.packages.publications import PublicationWriter, is_publication, 
 from majula.errors import MajulaError, NotBuilt, ProtocolError, TooLarge
 from majula.wire import headers
 from majula.wire.frames import Span, encode_frame, encode_run, join_frames, split_frame, split_run
-from majula.wire.headers import JSON, RAW, RETAIN, RETAINED, Encoding, Fault, Header
+from majula.wire.headers import JSON, OUTDATED, RAW, RETAIN, RETAINED, Encoding, Fault, Header
 from majula.wire.values import from_exact_json, refusal_json, to_exact_json, to_json, to_json_or_base64
 
 _EMPTY = msgspec.Raw(b"")
@@ -65,6 +65,8 @@ class _Package(msgspec.Struct):
     guarantee: str = ""
     queue: str = ""
     retained: bool = False
+    outdated: bool = False
+    version: str = ""
     headers: dict[str, str] | None = None
     dropped_messages: int = 0
     dropped_bytes: int = 0
@@ -207,6 +209,7 @@ class JsonPackages:
                             "pattern": header.pattern,
                             "queue": header.queue,
                             "retained": header.retained,
+                            "removals": header.removals,
                             "sync": header.sync,
                         }
                     )
@@ -281,11 +284,11 @@ class JsonPackages:
     def _frames(self, packages: list[_Package]) -> list[bytes]:
         frames: list[bytes] = []
         run: list[bytes] = []
-        key: tuple[str, bool, str, Encoding] | None = None
+        key: tuple[str, str, Encoding] | None = None
         for one in packages:
-            if one.method == "SUB_RESULT" and one.headers is None:
+            if one.method == "SUB_RESULT" and one.headers is None and not one.retained and not one.version:
                 encoding, payload = _payload(one.args)
-                own = (one.topic, one.retained, one.queue, encoding)
+                own = (one.topic, one.queue, encoding)
                 if own != key:
                     if key is not None:
                         frames.append(_delivery(key, run))
@@ -306,8 +309,9 @@ class JsonPackages:
         match package.method:
             case "SUB_RESULT":
                 encoding, payload = _payload(package.args)
-                flags = RETAINED if package.retained else 0
-                header = headers.Publish(package.topic, encoding, flags, 0, package.queue, package.headers)
+                header = headers.Publish(
+                    package.topic, encoding, _flags(package), 0, package.queue, package.headers, package.version
+                )
                 return encode_frame(header, encode_run([payload]))
             case "RPC_RESULT":
                 return self._answer(package)
@@ -478,6 +482,14 @@ def _payload(text: msgspec.Raw) -> tuple[Encoding, bytes]:
     return from_exact_json(bytes(text) or b"null")
 
 
-def _delivery(key: tuple[str, bool, str, Encoding], run: list[bytes]) -> bytes:
-    topic, retained, queue, encoding = key
-    return encode_frame(headers.Publish(topic, encoding, RETAINED if retained else 0, 0, queue), encode_run(run))
+def _flags(package: _Package) -> int:
+    if package.retained:
+        return RETAINED
+    if package.outdated:
+        return RETAIN | OUTDATED
+    return RETAIN if package.version else 0
+
+
+def _delivery(key: tuple[str, str, Encoding], run: list[bytes]) -> bytes:
+    topic, queue, encoding = key
+    return encode_frame(headers.Publish(topic, encoding, 0, 0, queue), encode_run(run))

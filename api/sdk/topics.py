@@ -108,7 +108,7 @@ class Topics(Session):
             topic: a topic, or a pattern: `*` matches one level, `>` as the last level all further ones.
             callback: called with each `Message`, plain or async; None: iterate over the subscription.
             queue: name of a queue group; each message goes to one of its members.
-            retained: receive the matching retained values first.
+            retained: receive the matching retained values first, and later the changes that did not come live.
             sync: return only when it is active at every gateway of every reachable node.
             pattern: whether `topic` is a pattern. None: if it contains `*` or `>`. False: these are literal.
             max_queued: limit for messages that wait for an iterator or async callback.
@@ -151,8 +151,10 @@ class Topics(Session):
             follow=self._reports.follow,
             admit=admit,
         )
-        template = wire.Subscribe(0, topic, is_wild, queue, retained, sync)
-        again = (retained or sync) and bool(self._interests.same(topic, is_wild, queue))
+        same = self._interests.same(topic, is_wild, queue)
+        # The last request is repeated after a reconnection, for all subscriptions that are the same to the gateway.
+        template = wire.Subscribe(0, topic, is_wild, queue, retained or any(one.wants_retained for one in same), sync)
+        again = (retained or sync) and bool(same)
         self._interests.add(subscription)
         try:
             await self._request(lambda ticket: events.AddDesired(template, ticket, deadline, again))

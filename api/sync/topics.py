@@ -70,7 +70,7 @@ class Topics(Session):
             topic: a topic, or a pattern: `*` matches one level, `>` as the last level all further ones.
             callback: called with each `Message`, a plain function; None: iterate over the subscription.
             queue: name of a queue group; each message goes to one of its members.
-            retained: receive the matching retained values first.
+            retained: receive the matching retained values first, and later the changes that did not come live.
             sync: return only when it is active at every gateway of every reachable node.
             pattern: whether `topic` is a pattern. None: if it contains `*` or `>`. False: these are literal.
             max_queued: limit for messages that wait for an iterator or async callback.

@@ -26,8 +26,8 @@ from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.messages.base import DECODE_ERRORS
 from majula.tables.gathering import Changes
 from majula.tables.mesh import split_mesh_key
-from majula.topics.retained import REMOVAL
-from majula.topics.retained_order import HERE, Unopened, place_of
+from majula.topics.retained import REMOVAL, place_of
+from majula.topics.retained_order import HERE, Unopened
 
 if TYPE_CHECKING:
     from majula.identity.audience import AudienceCipher

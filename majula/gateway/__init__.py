@@ -12,7 +12,7 @@ Read in this order:
 - `calls`: RPC. `plans`: calls under way, and headers that repeat. `builtin`: the functions of the node itself.
 - `failed_calls`: which calls count as failed, and under which code.
 - `messages`: private messages. `client_search`: where their receivers are. `inboxes` and `sending`: for clients without flows.
-- `session_changes`: subscriptions, functions, retained values.
+- `session_changes`: subscriptions, functions, values to retain. `followers`: subscriptions with `retained`.
 - `local_requests`: operations, answered here or by an actor. `mesh_requests`: the same between nodes. `operations`: operations
 for clients that have only HTTP.
 - `group_requests`: requests of clients to Raft groups. `incoming_group_requests`: those of other nodes to the members here.

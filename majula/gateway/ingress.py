@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from majula.auth import Grants
 from majula.errors import InvalidRequest, MajulaError, ProtocolError
 from majula.flow.operations import BROADCAST, SEND
@@ -19,6 +21,7 @@ from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS, check_fr
 from majula.gateway.routes import Route
 from majula.gateway.session import Session
 from majula.messages.base import Role
+from majula.topics.versions import version_of
 from majula.wire.frames import (
     CALL_TYPE,
     MESSAGE_PREFIX_BYTES,
@@ -227,16 +230,19 @@ class ClientIngress:
             raise too_large("the message", end - body - MESSAGE_PREFIX_BYTES, self._limits.message_bytes)
         if body == end:
             raise InvalidRequest("a PUBLISH holds at least one message")
-        if header.request:
+        if header.flags & RETAIN:
+            clock, run = self._session_changes.clock, chunk[body:end]
+            sequence = clock.next_sequence()
+            frame = encode_frame(replace(route.header, version=version_of(sequence, clock.node)), run)
+            publishing.messages += publishing.deliver(route, frame, frame_span(frame), now)
+            self._session_changes.retain(session, header, run, sequence)
+        elif header.request:
             # Subscribers get the frame without the number, see `Routes.find`.
             frame = encode_frame(route.header, chunk[body:end])
             publishing.messages += publishing.deliver(route, frame, (0, len(frame) - (end - body), len(frame)), now)
+            self._egress.answer(session, encode_frame(Ack(header.request, "accepted")), now)
         else:
             publishing.messages += publishing.deliver(route, chunk, span, now)
-        if header.flags & RETAIN:
-            self._session_changes.retain(session, header, chunk[body:end], now)
-        elif header.request:
-            self._egress.answer(session, encode_frame(Ack(header.request, "accepted")), now)
 
     def _check_publish(self, session: Session, grants: Grants, header: Publish, header_bytes: bytes) -> None:
         check_frame(grants, header)

@@ -13,6 +13,7 @@ import msgspec
 from majula.auth.remote_policy import RemotePolicy
 from majula.errors import InvalidRequest, ProtocolError
 from majula.gateway.egress import Egress
+from majula.gateway.followers import Followers
 from majula.gateway.mesh_egress import MeshEgress
 from majula.gateway.peers import MeshRoute, Peer
 from majula.gateway.session import Session
@@ -51,7 +52,7 @@ class GroupRoute:
 class Route:
     """The targets of all frames with one PUBLISH header."""
 
-    __slots__ = ("groups", "header", "is_plain", "mesh_routes", "peers", "sessions")
+    __slots__ = ("followers", "groups", "header", "is_plain", "mesh_routes", "peers", "sessions")
 
     def __init__(
         self,
@@ -60,7 +61,11 @@ class Route:
         peers: tuple[Peer, ...],
         groups: tuple[GroupRoute, ...],
         mesh_routes: tuple[MeshRoute, ...] = (),
+        *,
+        followers: Followers | None = None,
     ) -> None:
+        self.followers = followers if header.flags & RETAIN else None
+        """Delivers to `sessions` if the frame has a value to retain."""
         self.header = header
         self.sessions = sessions
         self.peers = peers
@@ -76,6 +81,8 @@ class Routes:
     def __init__(self, role: Role, mesh: MeshEgress) -> None:
         self.interests: Interests[Session] = Interests(role)
         self.policy = RemotePolicy()
+        self.followers: Followers | None = None
+        """Set by `SessionChanges` before the first route is made."""
         self._mesh = mesh
         self._peers: dict[Role, Peer] = {}
         self._by_header: dict[bytes, Route] = {}
@@ -122,8 +129,8 @@ class Routes:
         self._misses += 1
         asked = header = _publish_header(header_bytes)
         check_publish(header.topic)
-        if header.queue or header.flags & ~RETAIN:
-            raise InvalidRequest("`queue` and RETAINED in PUBLISH are set by a gateway only")
+        if header.queue or header.version or header.flags & ~RETAIN:
+            raise InvalidRequest("`queue`, `version`, RETAINED and OUTDATED in PUBLISH are set by a gateway only")
         if header.request:
             # Subscribers get the header without the number. It concerns the publisher only, and equal headers are cheap.
             header = msgspec.structs.replace(header, request=0)
@@ -153,9 +160,8 @@ class Routes:
                 groups = (GroupRoute(interest.Group(group.name, group.members, ()), header_bytes, shares=1),)
             route = Route(header, (), (), groups)
         else:
-            # The publisher's gateway has sent the retained value to the topic manager.
-            route = Route(msgspec.structs.replace(header, flags=header.flags & ~RETAIN), subscribers.sessions, (), ())
-        if header.headers is None:
+            route = Route(header, subscribers.sessions, (), (), followers=self.followers)
+        if header.headers is None and not header.version:
             self._refresh()
             _keep(self._by_peer_header, header_bytes, route)
         return route
@@ -174,8 +180,8 @@ class Routes:
             raise ProtocolError("a message for a queue group goes to the gateway of a member")
         subscribers = self.interests.subscribers(header.topic)
         peers = tuple(self._peers[role] for role in subscribers.gateways if role in self._peers)
-        route = Route(msgspec.structs.replace(header, flags=header.flags & ~RETAIN), subscribers.sessions, peers, ())
-        if header.headers is None:
+        route = Route(header, subscribers.sessions, peers, (), followers=self.followers)
+        if header.headers is None and not header.version:
             self._refresh()
             _keep(self._by_node_header, header_bytes, route)
         return route
@@ -190,7 +196,7 @@ class Routes:
         peers = tuple(self._peers[role] for role in subscribers.gateways if role in self._peers)
         groups = tuple(self._group_route(group, header) for group in subscribers.groups)
         nodes = [node for node in subscribers.nodes if self._may_read(node, header.topic)]
-        return Route(header, subscribers.sessions, peers, groups, self._mesh.find_routes(nodes))
+        return Route(header, subscribers.sessions, peers, groups, self._mesh.find_routes(nodes), followers=self.followers)
 
     def _group_route(self, group: interest.Group[Session], header: Publish) -> GroupRoute:
         if group.far:
@@ -264,8 +270,11 @@ class Publishing:
         count = count_run(chunk, body, end)
         frame = chunk[start:end]
         publish = self._egress.publish
-        for session in route.sessions:
-            publish(session, frame, count, now)
+        if route.followers is None:
+            for session in route.sessions:
+                publish(session, frame, count, now)
+        else:
+            route.followers.deliver(route.sessions, frame, count, now)
         for peer in route.peers:
             publish(peer, frame, count, now)
         for mesh_route in route.mesh_routes:

@@ -6,9 +6,7 @@ receive. With `sync` the answer waits until all of them use it.
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice
+from collections.abc import Iterator
 from typing import Protocol
 
 from majula.errors import (
@@ -23,14 +21,17 @@ from majula.errors import (
 from majula.gateway.calls import Calls
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
+from majula.gateway.followers import Followers
 from majula.gateway.routes import Routes
-from majula.gateway.session import Session, SubscriptionKey
+from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
+from majula.messages.tables import Retain
 from majula.rpc.services import REGISTRATIONS
 from majula.topics.interest import SUBSCRIPTIONS
-from majula.topics.names import check_subject, matches
-from majula.topics.retained import RetainedCopy, Retaining
+from majula.topics.names import check_subject
+from majula.topics.retained import Retaining
+from majula.topics.versions import VersionClock
 from majula.wire.frames import encode_frame, encode_run, last_of_run
 from majula.wire.headers import (
     RETAINED,
@@ -50,15 +51,6 @@ CONFIRM_S = 5.0
 # Such requests of all clients.
 _CONFIRMATIONS = 65_536
 
-# The topic manager publishes a retained value within milliseconds; after a restart within a second.
-_WATCH_S = 5.0
-# Subscriptions watched at a time. Each change of a retained value checks all of them.
-_WATCHES = 1_024
-# Retained values that wait for one client. Further ones are reported by SLOW. Each is a reference to a topic that exists anyway.
-_BACKLOG = 1 << 18
-# Topics looked up in one turn of the loop; they take 1 ms.
-_LOOKUP_STEPS = 2_048
-
 
 class LocalTables(Protocol):
     """This gateway's part of the tables."""
@@ -72,27 +64,6 @@ class LocalTables(Protocol):
 
     def session_ended(self, session: Session) -> None:
         """A session that had claimed its id has ended."""
-
-
-class _Watch:
-    """A new subscription that asked for retained values.
-
-    A value may have been published just before the subscription, and reach the table just after it. So for some seconds the
-    subscription also gets every change of the table.
-    """
-
-    __slots__ = ("_key", "session", "until")
-
-    def __init__(self, session: Session, header: Subscribe, until: float) -> None:
-        self.session = session
-        self.until = until
-        self._key = (header.topic, header.pattern, header.queue)
-
-    def wants(self, topic: str) -> bool:
-        subject, pattern, _ = self._key
-        if self._key not in self.session.subscriptions:  # the subscription or the session has ended
-            return False
-        return matches(subject, topic) if pattern else subject == topic
 
 
 class SessionChanges:
@@ -109,7 +80,9 @@ class SessionChanges:
         local_tables: LocalTables,
         role: Role,
     ) -> None:
-        self.retained = RetainedCopy()
+        self._role = role
+        self.clock = clock = VersionClock(calls.node_id, lambda: 0.0)  # the actor sets its wall clock
+        self.followers = routes.followers = Followers(egress=egress, chores=chores, clock=clock)
         self.retaining = Retaining()
         self._limits = limits
         self._egress = egress
@@ -117,12 +90,9 @@ class SessionChanges:
         self._routes = routes
         self._calls = calls
         self._local_tables = local_tables
-        self._role = role
         self._last_token = 0
         self._confirmations: dict[int, tuple[Session, int]] = {}
-        self._watches: deque[_Watch] = deque()
-        self._lookups: dict[Session, deque[tuple[SubscriptionKey, Iterator[str | None]]]] = {}  # topics still to be looked up
-        self._retaining: dict[int, tuple[Session, int]] = {}  # unsettled retained publishes: number -> publisher, its request
+        self._retaining: dict[int, tuple[Session, int, int]] = {}  # unsettled values: number -> publisher, request, sequence
 
     # --- topics
 
@@ -131,8 +101,6 @@ class SessionChanges:
         check_subject(header.topic, pattern=header.pattern)
         if header.queue:
             check_name(header.queue, what="queue group")
-        if header.retained and len(self._lookups.get(session, ())) >= self._limits.subscriptions:
-            raise LimitReached("this client asks for retained values faster than they are looked up", limit="subscriptions")
         self._check_confirmation(header)
         key = (header.topic, header.pattern, header.queue)
         if key not in session.subscriptions:
@@ -145,20 +113,7 @@ class SessionChanges:
             )
         self._acknowledge(session, header.request, SUBSCRIPTIONS, header.sync, now)
         if header.retained:
-            self._send_retained(session, header, now)
-
-    def retained_changed(self, entries: Mapping[str, bytes], removed: Iterable[str], now: float) -> None:
-        """The table of retained values has changed."""
-        self.retained.apply(entries, removed)
-        watches = self._watches
-        while watches and watches[0].until <= now:
-            watches.popleft()
-        for watch in watches:
-            for topic in entries:
-                if watch.wants(topic):
-                    frame = self.retained.get(topic)
-                    if frame is not None:
-                        self._egress.publish(watch.session, frame, 1, now)
+            self.followers.add(session, header, now)
 
     def unsubscribe(self, session: Session, header: Unsubscribe, now: float) -> None:
         """Raises NotFound if there is no such subscription."""
@@ -170,8 +125,8 @@ class SessionChanges:
         if header.request:
             self._egress.answer(session, encode_frame(Ack(header.request)), now)
 
-    def retain(self, session: Session, header: Publish, run: bytes, now: float) -> None:
-        """Retain the last message of a run. The topic manager decides the order.
+    def retain(self, session: Session, header: Publish, run: bytes, sequence: int) -> None:
+        """Retain the last message of a run, which was published with this sequence of `clock`.
 
         If the publisher asked for an answer, it follows when every gateway has the value.
         """
@@ -181,7 +136,13 @@ class SessionChanges:
         number = self.retaining.add(header.topic, frame, is_removal=not message)
         if number is None:
             raise Overloaded("the message was published but not retained: too many values are under way", retry_after_s=1.0)
-        self._retaining[number] = (session, header.request)
+        self._retaining[number] = (session, header.request, sequence)
+
+    def values_to_send(self) -> Iterator[Retain]:
+        """The messages for the topic manager. Stop at the first that cannot be sent; it will be returned again."""
+        for number, topic, frame, is_removal in self.retaining.to_send():
+            _, _, sequence = self._retaining[number]
+            yield Retain(number, topic, frame, is_removal, sequence, self.clock.was_informed(sequence))
 
     def retained_settled(self, number: int, code: str, now: float) -> None:
         """The topic manager has published a value, or refused it by `code`."""
@@ -189,7 +150,7 @@ class SessionChanges:
         found = self._retaining.pop(number, None)
         if found is None or not found[0].is_open:
             return
-        session, request = found
+        session, request, _ = found
         if code == TooLarge.code:
             text = f"the message was published, but retained only at this node: others take at most {SHARED_BYTES} bytes"
             self._egress.refuse(session, request, "PUBLISH", TooLarge(text, limit_bytes=SHARED_BYTES), now)
@@ -198,56 +159,13 @@ class SessionChanges:
         elif request:
             self._egress.answer(session, encode_frame(Ack(request, "accepted")), now)
 
-    def _send_retained(self, session: Session, header: Subscribe, now: float) -> None:
-        key = (header.topic, header.pattern, header.queue)
-        lookup = self.retained.matching(header.topic, pattern=header.pattern)
-        self._chores.are_due = True
-        self._lookups.setdefault(session, deque()).append((key, lookup))
-        if len(self._watches) < _WATCHES:
-            self._watches.append(_Watch(session, header, now + _WATCH_S))
-
     def has_lookups(self) -> bool:
         """Whether `look_up_retained` has something to do."""
-        return bool(self._lookups)
+        return self.followers.has_lookups()
 
     def look_up_retained(self) -> None:
-        """Look up the retained values for new subscriptions: some steps in each turn of the loop, one session after the other, so
-        that no client delays the others."""
-        left = _LOOKUP_STEPS
-        for _ in range(len(self._lookups)):
-            session, lookups = next(iter(self._lookups.items()))
-            del self._lookups[session]
-            if not session.is_open:
-                continue
-            found: list[str] = []
-            while lookups and left > 0:
-                key, lookup = lookups[0]
-                if key in session.subscriptions:
-                    for topic in islice(lookup, left):
-                        left -= 1
-                        if topic is not None:
-                            found.append(topic)
-                if left > 0:  # the lookup is at its end, or the subscription has ended
-                    lookups.popleft()
-                    left -= 1
-            if lookups:
-                self._lookups[session] = lookups
-            if found:
-                if session.outbox.backlog + len(found) <= _BACKLOG:
-                    session.outbox.put_later(self._newest(found), len(found))
-                else:
-                    session.outbox.count_dropped(len(found))
-                if not session.is_dirty:
-                    self._egress.mark(session)
-            if left <= 0:
-                return
-
-    def _newest(self, topics: list[str]) -> Iterator[bytes]:
-        """The values of these topics. Each is looked up when it is sent, so the client gets the newest."""
-        for topic in topics:
-            frame = self.retained.get(topic)
-            if frame is not None:
-                yield frame
+        """Find some of the retained values that are to be sent."""
+        self.followers.look_up()
 
     # --- functions
 
@@ -321,7 +239,7 @@ class SessionChanges:
 
     def statistics(self) -> dict[str, int]:
         return {
-            "retained": len(self.retained),
+            "retained": len(self.followers.values),
             "retaining": len(self.retaining),
             "confirmations": len(self._confirmations),
         }
@@ -341,6 +259,7 @@ class SessionChanges:
 
     def _forget_subscription(self, session: Session, key: tuple[str, bool, str]) -> None:
         topic, pattern, queue = key
+        self.followers.remove(session, key)
         self._put(SUBSCRIPTIONS, self._routes.interests.unsubscribe(session, topic, pattern=pattern, queue=queue))
 
     def _forget_function(self, session: Session, function: str) -> None:

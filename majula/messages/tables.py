@@ -86,13 +86,15 @@ class Retain(Message, frozen=True, array_like=True, tag="topics.Retain"):
     with the same number, to the next topic manager.
 
     number: chosen by the gateway, ascending. frame: the whole PUBLISH frame with one message. is_removal: remove the value
-    instead; `frame` is empty.
+    instead; `frame` is empty. sequence, is_informed: see `topics.retained_order.Proposal`.
     """
 
     number: int
     topic: str
     frame: bytes
     is_removal: bool = False
+    sequence: int = 0
+    is_informed: bool = False
 
 
 class Retained(Message, frozen=True, array_like=True, tag="topics.Retained"):

@@ -7,7 +7,7 @@ Read in this order:
 - `interest`: the tables `subscriptions` (a local part for each gateway) and `interest` (all merged, with other nodes), and
   the routes made from them.
 - `queue_groups`: which gateway, and which member there, gets a message of a queue group.
-- `retained`: the gateways' copies of the retained values.
+- `retained`: the gateways' copies of the retained values. `versions`: which of two values is later.
 - `retained_order`: which retained value of a topic is the last, on all nodes alike, and which node announces it.
 - `listing`: the list of topics for operators. `operations`: what clients can ask.
 """

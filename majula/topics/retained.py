@@ -6,11 +6,11 @@ retained values (`retained_order` has the rules between nodes) and publishes the
 After a restart, the topic manager recovers the table from the newest copy (`tables.exchange`).
 
 A gateway keeps what it has sent until the topic manager has settled it (`Retaining`), and sends it again to the next one.
-So an acknowledged value is not lost as long as one gateway lives. A value that was ordered but not settled before a restart
-is ordered again. It may then replace a newer value of another gateway; both were under way at that time.
+So an acknowledged value is not lost as long as one gateway lives. A value that is sent again keeps its place
+(`versions`), so it replaces no later one.
 
 An empty payload removes the value. The table also contains the removals (`REMOVAL`), so that the next topic manager knows
-them.
+them, and so that subscriptions learn of those that they have missed.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from itertools import islice
 import msgspec
 
 from majula.topics.names import SYSTEM_LEVEL, has_wildcard
+from majula.topics.versions import version_of
 
 RETAINED = "retained"
 
 REMOVAL = "\n"
-"""Prefix for the keys of removals in the table. Topics have no control characters, so it is unambiguous. Only the topic manager
-needs removals."""
+"""Prefix for the keys of removals in the table. Topics have no control characters, so it is unambiguous."""
 
 RETAINED_BYTES = 64 * 1024 * 1024
 
@@ -51,7 +51,21 @@ class RetainedValue(msgspec.Struct, frozen=True, array_like=True):
     """The whole PUBLISH frame with one message, as subscribers get it; empty: the value was removed."""
 
 
+class _Place(msgspec.Struct, frozen=True, array_like=True):
+    """The beginning of a RetainedValue. Decoding it does not touch the frame."""
+
+    sequence: int
+    node: str
+
+
 _decode = msgspec.msgpack.Decoder(RetainedValue).decode
+_decode_place = msgspec.msgpack.Decoder(_Place).decode
+
+
+def place_of(value: bytes) -> tuple[int, str]:
+    """Sequence and node of an encoded `RetainedValue`."""
+    place = _decode_place(value)
+    return place.sequence, place.node
 
 
 class RetainedCopy:
@@ -78,6 +92,14 @@ class RetainedCopy:
         """The frame that is retained for a topic."""
         value = self._values.get(topic)
         return None if value is None else _decode(value).frame
+
+    def version(self, topic: str) -> str:
+        """The version of a topic's value; empty: it has none."""
+        value = self._values.get(topic)
+        return "" if value is None else version_of(*place_of(value))
+
+    def __contains__(self, topic: str) -> bool:
+        return topic in self._values
 
     def matching(self, subject: str, *, pattern: bool) -> Iterator[str | None]:
         """The topics whose values a new subscription gets. Yields None for each step that found nothing.

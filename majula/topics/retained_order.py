@@ -6,7 +6,8 @@ gateways from them. Three rules make all nodes agree, whatever is cut off, crash
 *The last writer wins.* The place of a record is (sequence, node). `node` is where it was published. `sequence` is the time
 in microseconds, or one more than the highest sequence that this node has seen, if that is higher. So if one message is
 published after another was seen, it wins, however wrong the clocks are. If neither publisher could know of the other
-message, the clocks decide, and for equal clocks the greater node id.
+message, the clocks decide, and for equal clocks the greater node id. The publisher's gateway chooses the sequence, so that the
+live message has it too (`versions`). It is raised here only above a record that this gateway had no means to see.
 
 *One node announces a record for all.* The node where it was published announces it in its table `node.retained`. The others
 store it without announcing it, so a record crosses each link once. If two nodes announce the same record, its publisher goes on,
@@ -50,7 +51,8 @@ from majula.messages.base import DECODE_ERRORS
 from majula.tables.gathering import Changes
 from majula.tables.mesh import split_mesh_key
 from majula.topics.names import check_publish
-from majula.topics.retained import REMOVAL, RETAINED_BYTES, RetainedValue
+from majula.topics.retained import REMOVAL, RETAINED_BYTES, RetainedValue, place_of
+from majula.topics.versions import sequence_limit
 from majula.wire.frames import PREFIX_BYTES, FrameReader, count_run, decode_header
 from majula.wire.headers import RETAINED as RETAINED_FLAG
 from majula.wire.headers import Publish
@@ -69,11 +71,6 @@ ADOPT_S = 1.0
 # Memory of an entry in addition to its frame and topic. Without it, a million empty values would count as nothing.
 ENTRY_BYTES = 256
 
-# Microseconds by which the sequence of another node may be ahead of our clock: ten years, more than any clock is wrong. Every
-# node continues from the highest sequence that it has accepted. So a sequence at the end of the range would win for ever.
-_AHEAD_US = 10 * 365 * 86_400 * 1_000_000
-# No clock is earlier than this date in 2027. A node whose clock begins at 1970 must not refuse all records of others.
-_LEAST_US = 1_800_000_000_000_000
 _SWEEP_S = 600.0
 # Records that the timer adopts or forgets at a time, and when it goes on. 100,000 at once would block the actor for a second.
 _PORTION = 1_000
@@ -88,14 +85,6 @@ _AWAITED, _REFUSED = b"", b"\0"
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class _Place(msgspec.Struct, frozen=True, array_like=True):
-    """The beginning of a RetainedValue. Decoding it does not touch the frame."""
-
-    sequence: int
-    node: str
-
-
-_place = msgspec.msgpack.Decoder(_Place).decode
 _value = msgspec.msgpack.Decoder(RetainedValue).decode
 
 _Order = tuple[int, str, bool, bytes]
@@ -111,10 +100,15 @@ class Unopened(msgspec.Struct, frozen=True):
     """This node may not read it; else its key is under way."""
 
 
-def place_of(value: bytes) -> tuple[int, str]:
-    """Sequence and node of an encoded `RetainedValue`."""
-    place = _place(value)
-    return place.sequence, place.node
+class Proposal(msgspec.Struct, frozen=True):
+    """The sequence that a gateway has chosen for a value or removal; 0: none."""
+
+    sequence: int = 0
+    is_informed: bool = False
+    """The gateway had the table then. So a record with a higher sequence was published at the same time or later, and wins."""
+
+
+_NO_PROPOSAL = Proposal()
 
 
 class RetainedChanges(msgspec.Struct, frozen=True):
@@ -127,10 +121,11 @@ class RetainedChanges(msgspec.Struct, frozen=True):
 
 
 class _Record:
-    __slots__ = ("is_kept", "order", "stored_at")
+    __slots__ = ("is_kept", "order", "proposed", "stored_at")
 
     def __init__(self, order: _Order, stored_at: float, *, is_kept: bool) -> None:
         self.order = order
+        self.proposed = order[0]  # lower than its sequence if that was raised
         self.stored_at = stored_at
         self.is_kept = is_kept
 
@@ -172,10 +167,10 @@ class RetainedOrder:
     def load(self, entries: Mapping[str, bytes]) -> RetainedChanges:
         """A part of the recovered table `retained`. Call it for all parts before anything else."""
         for key, value in entries.items():
-            place = _place(value)
+            sequence, node = place_of(value)
             is_removal = key.startswith(REMOVAL)
-            is_kept = place.node == self._node
-            order = (place.sequence, place.node, is_removal, value)
+            is_kept = node == self._node
+            order = (sequence, node, is_removal, value)
             topic = key.removeprefix(REMOVAL)
             # Not by `_store`, which takes three times as long: there may be 400,000 records, and publishers wait for them.
             self._records[topic] = _Record(order, -inf, is_kept=is_kept)
@@ -184,7 +179,7 @@ class RetainedOrder:
                 self._kept += 1
             if is_removal:
                 heappush(self._oldest, (order, topic))
-            self._sequence = max(self._sequence, place.sequence)
+            self._sequence = max(self._sequence, sequence)
         self._forget_oldest()
         return self._take()
 
@@ -197,29 +192,37 @@ class RetainedOrder:
             self._judge(topic, now, 0)
         return self._take()
 
-    def put(self, topic: str, frame: bytes, now: float, wall_us: int) -> RetainedChanges | None:
+    def put(
+        self, topic: str, frame: bytes, now: float, wall_us: int, proposal: Proposal = _NO_PROPOSAL
+    ) -> RetainedChanges | None:
         """A client retains a value. None: there is no room, and the publisher gets `limit_reached`.
 
         Args:
             frame: the whole PUBLISH frame with one message, as subscribers get it.
             now: monotonic second. wall_us: microseconds since 1970.
         """
-        self._sequence = max(self._sequence + 1, wall_us)
-        value = _encode(RetainedValue(self._sequence, self._node, frame))
+        if self._is_superseded(topic, frame, proposal):
+            return self._take()
+        sequence = self._choose_sequence(topic, proposal, wall_us)
+        value = _encode(RetainedValue(sequence, self._node, frame))
         if not self._has_room(topic, len(value)):
             return None
-        self._store(topic, (self._sequence, self._node, False, value), now, is_kept=True)
+        self._store(topic, (sequence, self._node, False, value), now, is_kept=True)
+        self._note_proposal(topic, proposal)
         self._waiting.pop(topic, None)
         return self._done(now, wall_us)
 
-    def remove(self, topic: str, now: float, wall_us: int) -> RetainedChanges:
+    def remove(self, topic: str, now: float, wall_us: int, proposal: Proposal = _NO_PROPOSAL) -> RetainedChanges:
         """A client removes the value."""
         record = self._records.get(topic)
         if (record is None or record.order[2]) and all(order[2] for order, _ in self._others.get(topic, _NOTHING).values()):
             return self._take()
-        self._sequence = max(self._sequence + 1, wall_us)
-        value = _encode(RetainedValue(self._sequence, self._node, b""))
-        self._store(topic, (self._sequence, self._node, True, value), now, is_kept=True)
+        if self._is_superseded(topic, b"", proposal):
+            return self._take()
+        sequence = self._choose_sequence(topic, proposal, wall_us)
+        value = _encode(RetainedValue(sequence, self._node, b""))
+        self._store(topic, (sequence, self._node, True, value), now, is_kept=True)
+        self._note_proposal(topic, proposal)
         self._waiting.pop(topic, None)
         if self._sweep_at == inf:
             self._sweep_at = now + _SWEEP_S
@@ -230,7 +233,7 @@ class RetainedOrder:
     ) -> RetainedChanges:
         """The table `mesh.retained` has changed."""
         touched: dict[str, None] = {}
-        limit = max(wall_us, _LEAST_US) + _AHEAD_US
+        limit = sequence_limit(wall_us)
         for mesh_key, value in entries.items():
             node, key = split_mesh_key(mesh_key)
             if key == HERE:
@@ -337,6 +340,29 @@ class RetainedOrder:
         return len(self._records) - self._removals
 
     # --- inside
+
+    def _is_superseded(self, topic: str, frame: bytes, proposal: Proposal) -> bool:
+        """Whether the topic has a later record, or this very one, which its gateway has sent again."""
+        record = self._records.get(topic)
+        if record is None or not proposal.is_informed:
+            return False
+        place, present = (proposal.sequence, self._node), (record.proposed, record.order[1])
+        return place < present or (place == present and _value(record.order[3]).frame == frame)
+
+    def _choose_sequence(self, topic: str, proposal: Proposal, wall_us: int) -> int:
+        """The proposed sequence if it wins over all records of the topic, else one that does."""
+        places = [order[:2] for order, _ in self._others.get(topic, _NOTHING).values()]
+        if topic in self._records:
+            places.append(self._records[topic].order[:2])
+        sequence = proposal.sequence
+        if not sequence or any(place >= (sequence, self._node) for place in places):
+            sequence = max(self._sequence + 1, wall_us)
+        self._sequence = max(self._sequence, sequence)
+        return sequence
+
+    def _note_proposal(self, topic: str, proposal: Proposal) -> None:
+        if topic in self._records:  # a removal beyond the limit may be forgotten at once
+            self._records[topic].proposed = proposal.sequence
 
     def _take(self) -> RetainedChanges:
         changes = RetainedChanges(self._here, self._told)

@@ -30,7 +30,13 @@ RETAIN = 1
 """Bit of `Publish.flags`: keep the last message of the run as the topic's retained value (an empty payload removes it)."""
 
 RETAINED = 2
-"""Bit of `Publish.flags`, set by a gateway: this is a retained value sent at subscription, not a new publication."""
+"""Bit of `Publish.flags`, set by a gateway: this is a stored value, not a new publication."""
+
+OUTDATED = 4
+"""Bit of `Publish.flags`, set by a gateway: subscriptions with `retained` skip this run, as they get its value or a later one."""
+
+UNKNOWN_VERSION = "0"
+"""`Publish.version` of a live value whose node gives no versions. It sorts before all others."""
 
 
 FAULT_CHARACTERS = 8_192
@@ -115,6 +121,7 @@ class Publish(Header, frozen=True, array_like=True, tag=3):
     The body is a run: (u32 little-endian length, bytes) for each message.
     queue: set by the gateway if the run is for this client as a member of that queue group only.
     headers: application headers, common to the run.
+    version: of a retained value, set by gateways. Of two values of a topic, the later one has the greater text.
     """
 
     topic: str
@@ -123,11 +130,13 @@ class Publish(Header, frozen=True, array_like=True, tag=3):
     request: int = 0
     queue: str = ""
     headers: dict[str, str] | None = None
+    version: str = ""
 
 
 class Subscribe(Header, frozen=True, array_like=True, tag=4):
-    """C>G. `pattern`: `*` and `>` are wildcards. `retained`: send matching retained values. `sync`: ACK only when every gateway
-    of every reachable node knows the subscription."""
+    """C>G. `pattern`: `*` and `>` are wildcards. `retained`: send matching retained values, and follow them. `sync`: ACK only
+    when every gateway of every reachable node knows the subscription. `removals`: with `retained`, send the remembered removals
+    too, as the client has values from an earlier connection."""
 
     request: int
     topic: str
@@ -135,6 +144,7 @@ class Subscribe(Header, frozen=True, array_like=True, tag=4):
     queue: str = ""
     retained: bool = False
     sync: bool = False
+    removals: bool = False
 
 
 class Unsubscribe(Header, frozen=True, array_like=True, tag=5):

@@ -215,6 +215,28 @@ async def test_the_retained_value_comes_again_after_a_reconnection(relay, js, py
     assert await js.run("return (await heard.receive()).payload") == "missed"
 
 
+async def test_each_subscription_gets_a_retained_value_once_and_its_removal_after_a_reconnection(relay, js, py, name):
+    for topic in ("same", "cleared"):
+        await py.publish(f"{name}.{topic}", "on", retain=True, ack=True)
+    await connect_through(js, relay)
+    await js.run("""
+        const all = [];
+        for (const last of "**>") {
+          all.push(await client.subscribe(`${name}.${last}`, { retained: true }));
+          await all.at(-1).receive();
+          await all.at(-1).receive();
+        }
+        keep({ all });
+    """)
+    await cut(js, relay)
+    await py.publish(f"{name}.cleared", retain=True, ack=True)
+    await mend(js, relay)
+    lengths = "return Promise.all(all.map(async (one) => (await one.receive()).payload.length))"
+    assert await js.run(lengths) == [0, 0, 0]
+    await py.publish(f"{name}.end", "end")
+    assert await js.run(lengths) == [3, 3, 3]
+
+
 async def test_a_handler_is_cancelled_with_its_connection_and_its_late_result_answers_no_other_call(relay, js, py, name):
     await connect_through(js, relay)
     await js.run("""

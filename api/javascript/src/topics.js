@@ -3,6 +3,7 @@ import { IS, WAIT_OPTIONS, checkName, checkOptions, checkValue } from "./checks.
 import { ConnectionLost, InvalidRequest, messageOf } from "./errors.js";
 import { PUBLISH, SLOW, SUBSCRIBE, UNSUBSCRIBE, splitRun } from "./frames.js";
 import { Inbox } from "./inbox.js";
+import { LastValues, digestOfValue } from "./last_values.js";
 import { NO_BYTES, decodePayload, encodePayload } from "./payloads.js";
 import { onAbort } from "./waiting.js";
 
@@ -14,6 +15,7 @@ import { onAbort } from "./waiting.js";
 
 const RETAIN = 1;
 const RETAINED = 2;
+const OUTDATED = 4;
 
 const TOPIC_BYTES = 256;
 const ACK_MS = 30_000;
@@ -48,7 +50,7 @@ export function levelsMatch(pattern, topic) {
  * @property {string} topic
  * @property {string[] | undefined} levels of a pattern.
  * @property {string} queue
- * @property {boolean} wantsRetained
+ * @property {LastValues | undefined} lastValues if it follows retained values.
  * @property {number} maxQueued
  * @property {number} dropped
  * @property {number} unreported
@@ -129,12 +131,15 @@ export class Topics {
     const interest = {
       topic, queue, maxQueued,
       levels: isPattern ? topic.split(".") : undefined,
-      wantsRetained: retained,
+      lastValues: retained ? new LastValues() : undefined,
       dropped: 0,
       unreported: 0,
       inbox: new Inbox((error) => this.#session.report(error)),
       request: {
-        header: (number, isAwaited) => [SUBSCRIBE, number, topic, isPattern, queue, retained, sync && isAwaited],
+        header: (number, isAwaited) => {
+          const header = [SUBSCRIBE, number, topic, isPattern, queue, retained, sync && isAwaited];
+          return retained && !isAwaited ? [...header, true] : header; // after a reconnection it needs the removals too
+        },
         withdrawn: (error) => {
           this.#end(interest, error);
           this.#session.report(error);
@@ -226,14 +231,21 @@ export class Topics {
    * @param {Header} header
    * @param {Uint8Array} body
    */
-  #deliver([, topic, encoding = 0, flags = 0, , queue = "", given], body) {
+  #deliver([, topic, encoding = 0, flags = 0, , queue = "", given, version = ""], body) {
     const retained = (flags & RETAINED) !== 0;
     const headers = given ? Object.freeze(given) : NO_HEADERS;
-    const matching = this.#matching(topic).filter((one) => (retained ? one.wantsRetained : one.queue === queue));
+    const matching = this.#matching(topic).filter((one) => {
+      if (retained) return one.lastValues && (one.queue === queue || !version); // a gateway without versions names no group
+      return one.queue === queue && !(flags & OUTDATED && one.lastValues);
+    });
     if (!matching.length) return;
+    const isFollowed = (flags & (RETAIN | RETAINED)) !== 0 && matching.some((one) => one.lastValues);
     for (const data of splitRun(body)) {
+      const digest = isFollowed ? digestOfValue(data, encoding, given) : 0;
       for (const interest of queue && !retained ? [this.#nextMember(queue, matching)] : matching) {
+        if (isFollowed && interest.lastValues?.admit(topic, version, digest, retained) === false) continue;
         if (interest.inbox.count >= interest.maxQueued || interest.inbox.bytes >= MAX_QUEUED_BYTES) {
+          if (isFollowed) interest.lastValues?.lost(topic);
           this.#drop(interest);
           continue;
         }

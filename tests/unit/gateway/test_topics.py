@@ -13,6 +13,8 @@ from majula.wire.headers import RETAIN, RETAINED, Ack, Error, Hello, Ping, Pong,
 
 from .world import Client, Node
 
+FIRST = "0000000000000001.n1"
+
 
 def subscriber(node: Node, topic: str, client_id: str = "", gateway: int = 1, **options: object) -> Client:
     client = node.client(client_id, gateway)
@@ -426,7 +428,7 @@ def kept(topic: str, *, sequence: int = 1, size: int = 1) -> tuple[str, bytes]:
 
 
 def retain(node: Node, *entries: tuple[str, bytes]) -> None:
-    node.switches[0].session_changes.retained_changed(dict(entries), (), node.now)
+    node.switches[0].session_changes.followers.table_changed(dict(entries), (), node.now)
     node.settle()
 
 
@@ -435,7 +437,11 @@ def test_retained_values_that_match_follow_the_acknowledgement() -> None:
     retain(node, kept("a.x"), kept("a.y"), kept("b"))
     client = node.client()
     client.send(Subscribe(1, "a.*", True, retained=True))
-    assert client.headers() == [Ack(1, "gateway"), Publish("a.x", flags=RETAINED), Publish("a.y", flags=RETAINED)]
+    assert client.headers() == [
+        Ack(1, "gateway"),
+        Publish("a.x", flags=RETAINED, version=FIRST),
+        Publish("a.y", flags=RETAINED, version=FIRST),
+    ]
 
 
 def test_without_asking_no_retained_value_comes() -> None:
@@ -460,9 +466,7 @@ def test_a_value_that_is_retained_just_after_the_subscription_is_not_missed() ->
     client = node.client()
     client.send(Subscribe(0, "a.*", True, retained=True))
     retain(node, kept("a.x"))
-    node.advance(6.0)
-    retain(node, kept("a.y"))
-    assert client.headers() == [Publish("a.x", flags=RETAINED)]
+    assert client.headers() == [Publish("a.x", flags=RETAINED, version=FIRST)]
 
 
 def test_a_subscription_that_has_ended_gets_no_retained_value() -> None:
@@ -555,7 +559,7 @@ def test_many_announcements_of_retained_values_cost_no_more_than_few() -> None:
 
 
 def test_retained_values_beyond_what_may_be_announced_are_told_as_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("majula.gateway.session_changes._BACKLOG", 10)
+    monkeypatch.setattr("majula.gateway.followers._BACKLOG", 10)
     node = Node()
     retain(node, *(kept(f"a{n}") for n in range(50)))
     client = node.client()
@@ -566,7 +570,7 @@ def test_retained_values_beyond_what_may_be_announced_are_told_as_lost(monkeypat
 def test_a_header_with_much_that_nobody_knows_is_served_and_not_kept() -> None:
     node = Node()
     wants = subscriber(node, "a")
-    header = msgspec.msgpack.encode([3, "a", 0, 0, 0, "", None, "x" * 1_000])
+    header = msgspec.msgpack.encode([3, "a", 0, 0, 0, "", None, "", "x" * 1_000])
     publisher = node.client()
     publisher.send_bytes(pack_frame(header, encode_run([b"one"])))
     assert wants.messages() == [b"one"]

@@ -5,12 +5,22 @@ from __future__ import annotations
 import pytest
 
 from majula.api.sdk.interests import Interests, Route, is_pattern, pattern_meant_by
-from majula.wire.headers import RETAINED, Publish
+from majula.api.sdk.message import Message
+from majula.wire.headers import OUTDATED, RETAIN, RETAINED, Publish
 
 
 class Want:
     def __init__(self, topic: str, *, queue: str = "", retained: bool = False) -> None:
         self.topic, self.pattern, self.queue, self.wants_retained = topic, is_pattern(topic), queue, retained
+        self.taken = b""
+        self.dropped = 0
+        self.is_full = False
+
+    def take(self, messages: list[Message]) -> None:
+        if self.is_full:
+            self.dropped += len(messages)
+        else:
+            self.taken += messages[0].data or b"-"
 
 
 def route(interests: Interests[Want], header: Publish) -> Route[Want]:
@@ -64,12 +74,51 @@ def test_a_plain_run_is_not_for_members_of_a_queue_group() -> None:
     assert route(interests, Publish("t")).targets() == ()
 
 
-def test_a_retained_value_is_for_those_who_asked_for_it() -> None:
+def deliver(interests: Interests[Want], flags: int, version: str, data: bytes) -> None:
+    header = Publish("t", flags=flags, version=version)
+    for target in (interests.routes.get(repr(header).encode()) or route(interests, header)).targets():
+        target.take([Message(data, "t")])
+
+
+def test_a_retained_value_is_for_those_who_asked_for_it_and_an_outdated_one_for_the_others() -> None:
     interests: Interests[Want] = Interests()
-    asked, other = Want("t", retained=True), Want("t")
-    interests.add(asked)
-    interests.add(other)
-    assert route(interests, Publish("t", flags=RETAINED)).targets() == (asked,)
+    wants = Want("t", retained=True), Want("t"), Want("t", retained=True, queue="q")
+    for want in wants:
+        interests.add(want)
+    deliver(interests, RETAINED, "2", b"b")
+    deliver(interests, RETAIN | OUTDATED, "1", b"a")
+    assert [want.taken for want in wants] == [b"b", b"a", b""]
+
+
+@pytest.mark.parametrize(
+    ("frames", "taken"),
+    [
+        pytest.param([(RETAIN, "2", b"b"), (RETAINED, "1", b"a"), (RETAINED, "2", b"b")], b"b", id="earlier and equal"),
+        pytest.param([(RETAINED, "1", b"a"), (RETAINED, "3", b"a")], b"aa", id="published again"),
+        pytest.param([(RETAIN, "1", b"a"), (RETAINED, "1", b"b")], b"ab", id="the end of a run was lost"),
+        pytest.param([(RETAINED, "1", b""), (RETAIN, "2", b"a"), (RETAINED, "3", b""), (RETAINED, "2", b"a")], b"a-", id="gone"),
+        pytest.param([(RETAINED, "9", b"a"), (RETAIN, "1", b"b"), (RETAINED, "2", b"c")], b"abc", id="versions begin anew"),
+        pytest.param([(RETAIN, "0", b"a"), (RETAINED, "1", b"a")], b"a", id="older publisher"),
+        pytest.param([(0, "", b"b"), (RETAINED, "", b"a"), (RETAINED, "", b"a")] * 2, b"baba", id="older gateway in JSON"),
+    ],
+)
+def test_a_subscription_takes_only_the_stored_values_that_are_news(frames: list[tuple[int, str, bytes]], taken: bytes) -> None:
+    interests: Interests[Want] = Interests()
+    want = Want("t", retained=True)
+    interests.add(want)
+    for frame in frames:
+        deliver(interests, *frame)
+    assert want.taken == taken
+
+
+def test_a_value_that_a_full_subscription_has_dropped_comes_with_the_next_replay() -> None:
+    interests: Interests[Want] = Interests()
+    want = Want("t", retained=True)
+    interests.add(want)
+    for is_full in (True, False):
+        want.is_full = is_full
+        deliver(interests, RETAINED, "1", b"a")
+    assert want.taken == b"a"
 
 
 def test_routes_are_worked_out_anew_when_a_subscription_comes_or_goes() -> None:

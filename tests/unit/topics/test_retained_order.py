@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from majula.tables.mesh import mesh_key
 from majula.topics import retained_order
 from majula.topics.retained import REMOVAL, RetainedValue
-from majula.topics.retained_order import ADOPT_S, ENTRY_BYTES, HERE, REMOVAL_S, RetainedChanges, RetainedOrder
+from majula.topics.retained_order import ADOPT_S, ENTRY_BYTES, HERE, REMOVAL_S, Proposal, RetainedChanges, RetainedOrder
 from majula.wire.frames import encode_frame, encode_run
 from majula.wire.headers import RETAINED, Publish
 
@@ -455,3 +455,29 @@ def test_nodes_agree_once_they_reach_each_other_and_each_record_is_kept_once(ste
         assert keeper.here == first
     told = [key for keeper in all_of_them for key in keeper.told if key != HERE]
     assert sorted(told) == sorted(first)
+
+
+def propose(keeper: Keeper, sequence: int, text: bytes, *, is_informed: bool = True) -> None:
+    keeper.take(keeper.order.put("a", frame("a", text), 0.0, WALL, Proposal(sequence, is_informed)))
+
+
+def test_values_keep_the_places_that_their_gateways_chose_also_if_they_come_late_or_again() -> None:
+    keeper = Keeper()
+    for sequence in (7, 5, 7):
+        propose(keeper, sequence, b"%d" % sequence)
+    keeper.take(keeper.order.remove("a", 0.0, WALL, Proposal(6, True)))
+    assert keeper.here == {"a": record("a", 7, "n1", b"7")}
+
+
+def test_the_second_of_two_values_with_one_place_gets_a_later_one() -> None:
+    keeper = Keeper()
+    propose(keeper, 7, b"first")
+    propose(keeper, 7, b"second")
+    assert keeper.here == {"a": record("a", WALL, "n1", b"second")}
+
+
+def test_values_of_a_gateway_that_had_no_table_yet_win_in_their_order_though_its_clock_is_behind() -> None:
+    keeper = Keeper(former={"a": record("a", WALL + 50, "n2")})
+    propose(keeper, 1, b"first", is_informed=False)
+    propose(keeper, 2, b"second")
+    assert keeper.here == {"a": record("a", WALL + 52, "n1", b"second")}
