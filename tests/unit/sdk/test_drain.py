@@ -209,13 +209,15 @@ async def test_a_drained_client_finishes_everything_then_closes(
     assert "cut_off" not in caplog.text
 
 
-async def test_a_client_that_loses_its_connection_while_it_drains_ends_in_order(gateway: FakeGateway, clients: Clients) -> None:
+@pytest.mark.parametrize("step", [Unregister, Unsubscribe])
+async def test_a_client_that_loses_its_connection_while_it_drains_ends_in_order(gateway, clients, step) -> None:
     client = await clients.connect()
     await client.subscribe("t", lambda _message: None)
-    await client.register("f", lambda: None)
+    if step is Unregister:
+        await client.register("f", lambda: None)
     gateway.mute = True
     draining = asyncio.ensure_future(client.drain())
-    await gateway.until(lambda: bool(gateway.of(Unregister)) and bool(gateway.of(Unsubscribe)))
+    await gateway.until(lambda: bool(gateway.of(step)))
     gateway.mute = False
     gateway.cut()
     await draining
