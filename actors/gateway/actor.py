@@ -320,7 +320,7 @@ class GatewayActor(MajulaActor):
     async def on_drain(self, deadline: float) -> None:
         if self._waiting_for_sockets is not None:
             self._waiting_for_sockets.cancel()
-        self.switch.drain(self.loop.time())
+        self.switch.drain(self.loop.time(), deadline=deadline)
         self._are_tables_here.set()  # a draining gateway admits nobody, so it needs none
         await asyncio.wait([self._starting_transports])
         self._idle = asyncio.Event()
@@ -428,7 +428,7 @@ class GatewayActor(MajulaActor):
             case "interest":
                 switch.routes.interests.apply(changed.entries, changed.removed)
             case "services":
-                switch.calls.services.apply(changed.entries, changed.removed)
+                switch.calls.apply_services(changed.entries, changed.removed, self.loop.time())
             case "groups":
                 switch.group_requests.apply(changed.entries, changed.removed, self.loop.time())
             case "retained":

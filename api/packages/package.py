@@ -8,6 +8,7 @@ import msgspec
 
 from majula.errors import Draining, InvalidRequest, MajulaError, NoProvider, Overloaded, RemoteError, TooLarge
 from majula.wire import headers, jsontext
+from majula.wire.calls import BUSY
 from majula.wire.headers import NOT_BEGUN, Fault
 
 _MAX_ID_BYTES = 256
@@ -76,7 +77,7 @@ class Failure(msgspec.Struct):
 
     def fault(self) -> Fault:
         """The fault for the caller. Any code but that of a refusal may be the failure of the provider's own call."""
-        is_refusal = self.code in _REFUSALS or (self.type == NOT_BEGUN and self.code in _REFUSALS_BEFORE_BEGINNING)
+        is_refusal = self.code in _REFUSALS or (self.type in (NOT_BEGUN, BUSY) and self.code in _REFUSALS_BEFORE_BEGINNING)
         if not is_refusal:
             return Fault(RemoteError.code, self.message or "the handler failed", "Exception" if self.type is None else self.type)
         is_time = type(self.retry_after_s) in (int, float) and 0 <= self.retry_after_s < 1 << 32

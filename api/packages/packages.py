@@ -522,6 +522,8 @@ class Packages:
                         _encode(header.source_node or self._node_id),
                         header.timeout_ms,
                     )
+                    if header.node:
+                        start += b',"node":' + _encode(header.node)
                 return [start + (b"}" if arguments == b"{}" else b',"args":%b}' % arguments)]
             case headers.Ack():
                 return self._acknowledged(header)
@@ -544,7 +546,8 @@ class Packages:
                 caller = {"source": header.source, "source_node": header.source_node}
                 return [_encode({"method": "HOLD", **caller, "hold_ms": header.hold_ms, "is_for_path": header.is_for_path})]
             case headers.Reconnect():
-                return [_encode({"method": "RECONNECT", "after_ms": header.after_ms, "reason": header.reason})]
+                advice = {"method": "RECONNECT", "after_ms": header.after_ms, "reason": header.reason}
+                return [_encode(advice | {"stay": True} if header.stay else advice)]
             case _:
                 return []
 

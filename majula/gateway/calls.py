@@ -7,16 +7,20 @@ as its origin. So either end can disappear, and the other is told. The other gat
     caller gone, CANCEL      -> CANCEL to the provider
     provider gone            -> tried once elsewhere if idempotent, else `provider_lost`
     path to its node broken  -> likewise, as the call or its answer may be lost
-    no provider              -> `no_provider`, at once
+    no provider              -> `no_provider`, at once; marked `away` if it has gone with its gateway (`rpc.absences`)
+    provider's threads busy  -> the others are asked; if none is free, the call waits at one of them
     refused before it began  -> each other provider is tried once, unless the caller named one; then `overloaded`
     provider's queue full    -> likewise; but a call with large arguments waits if the provider reads
     caller behind            -> its results wait, and their providers get HOLD (`overflows`)
     deadline                 -> `deadline_exceeded`, CANCEL to the provider
+
+A draining gateway takes only the calls that running work needs: those of open streams, and those of providers that answer a call.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Collection, Container, Mapping
+from math import inf
 from random import Random
 from typing import Any, NoReturn
 
@@ -31,6 +35,7 @@ from majula.errors import (
     LimitReached,
     MajulaError,
     NoProvider,
+    NoSuchNode,
     Overloaded,
     ProtocolError,
     ProviderLost,
@@ -49,10 +54,12 @@ from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
 from majula.raft.groups import PROVIDER as RAFT
+from majula.rpc.absences import Absences
 from majula.rpc.choice import Choice
 from majula.rpc.operations import Service as PublicService
 from majula.rpc.pending import PendingCall, PendingCalls
 from majula.rpc.services import Providers, Service, Services, provider_key
+from majula.wire.calls import AWAY, BUSY, MAY_DECLINE, OPEN, continues_stream, stream_verb
 from majula.wire.frames import Span, call_frame, call_tail, encode_frame, read_call, read_result, renumbered_result
 from majula.wire.headers import HOLD_MS, NAME_BYTES, NOT_BEGUN, Call, Cancel, Fault, Hold, Result
 from majula.wire.reserved import is_fetch
@@ -76,6 +83,8 @@ _PEER_CALLS = 1 << 20
 # Plans for calls of other gateways, at most some 2 KB each. Beyond this number the cache starts empty.
 _PEER_PLANS = 4_096
 _PEER_PLAN_BYTES = 512
+# After the first batch of a stream, a draining gateway waits so long for the reader's next calls.
+_FOLLOW_S = 1.0
 
 _FIRST = History()
 
@@ -112,6 +121,11 @@ class Calls:
         self.started = 0
         """Calls that clients have ever made, refused ones included. `ClientIngress` counts those that it decodes."""
         self.services = Services(role)
+        self._absences = Absences()
+        self.services.on_offer = self._absences.came
+        self._finish_until = inf  # while it drains: when streams are ended, and no call is taken any more
+        self._is_finishing = False
+        self._follow_until = inf
         self._role = role
         self._policy = RemotePolicy()
         self._egress = egress
@@ -146,6 +160,12 @@ class Calls:
 
     # --- events
 
+    def apply_services(self, entries: Mapping[str, bytes], removed: Collection[str], now: float) -> None:
+        """The table `services` has changed."""
+        for service in self.services.of_table(removed):
+            self._absences.left(service, now)
+        self.services.apply(entries, removed)
+
     def try_call_plan(self, session: Session, chunk: bytes, span: Span, now: float) -> bool:
         """Forward a CALL whose header is known except for its number. False: nothing was done; `call` forwards it or says why
         not. The last frame of a chunk may leave at once, since no other one will join it."""
@@ -156,7 +176,7 @@ class Calls:
         service = plan.only
         if service is None:
             service = self._pick(plan.providers, plan.header, _FIRST.tried, now)
-            if service is None:
+            if service is None or (self._full and provider_key(service.provider, service.node) in self._full):
                 return False
         is_here = service.gateway == self._role
         target = self._session_of(service.provider) if is_here else self._peers.get(service.gateway)
@@ -186,7 +206,7 @@ class Calls:
         """The same for a CALL of another gateway. False: nothing was done; see `call_from_peer`."""
         number, known = read_call(chunk, span)
         passed = self._peer_plans.get((peer, known))
-        if passed is None or passed.version != self.services.version:
+        if passed is None or passed.version != self.services.version or self.is_draining:
             return False
         attempt, tail = passed.attempt, passed.attempt.tail
         target = self._session_of(attempt.provider)
@@ -210,7 +230,7 @@ class Calls:
     def try_plain_result(self, end: Endpoint, chunk: bytes, span: Span, now: float) -> bool:
         """Forward a RESULT without a fault. False: nothing was done; see `result`."""
         number, after = read_result(chunk, span)
-        if not number:
+        if not number or self.is_draining:
             return False
         call = self._pending.get(number)
         if call is None or call.target is not end or call.origin_call >= _NUMBER_LIMIT:
@@ -239,9 +259,9 @@ class Calls:
             return
         is_elsewhere = header.node not in ("", self.node_id)
         if is_elsewhere:
-            self._mesh.require_ingress(header.node)
-        if self.is_draining:
-            raise Draining("this gateway is stopping; connect again and call again")
+            self._require_node(header.node, now)
+        if self.is_draining and not self._is_needed(session, header):
+            raise Draining("this gateway is stopping; connect again and call again", is_away=True)
         if header.timeout_ms <= 0:
             raise DeadlineExceeded("the deadline of this call had passed when it was sent")
         # Only if the caller names this provider. Otherwise, while a program's `add` is away for a moment, the node's `add` would
@@ -273,6 +293,8 @@ class Calls:
             if header.provider == PROVIDER:
                 self._run_builtin(peer, header, body, now)
                 return
+            if self.is_draining and not self._is_needed(peer, header):
+                raise Draining(f"the gateway of {header.provider!r} is stopping")
             service = self.services.get(header.function, header.provider)
             if service is None or service.gateway != self._role:
                 raise NoProvider(f"{header.provider!r} does not offer {header.function!r} here", function=header.function)
@@ -295,9 +317,14 @@ class Calls:
         fault = header.fault
         if fault is not None:
             fault = fault.cut()
+            if fault.type == BUSY and fault.code == Overloaded.code and isinstance(call.origin, Session):
+                self._note_full(attempt.key, now)
+                self._repeat(call, kept, _marked(fault, ""), now, may_have_run=False, is_busy=True)
+                return
             if fault.type == NOT_BEGUN and fault.code in _REFUSALS and isinstance(call.origin, Session):
                 self._note_full(attempt.key, now)
-                self._repeat(call, kept, _marked(fault, ""), now, may_have_run=False)
+                is_away = isinstance(end, Peer) and fault.code == Draining.code
+                self._repeat(call, kept, _marked(fault, AWAY if is_away else ""), now, may_have_run=False)
                 return
             # By `no_provider` without the mark, a node of an earlier version says that the table here was outdated.
             is_safe = fault.code == NoProvider.code or (fault.code == ProviderLost.code and attempt.may_repeat)
@@ -305,6 +332,8 @@ class Calls:
                 self._repeat(call, kept, fault, now, may_have_run=True)
                 return
             self._failed.count_for(call.origin, fault.code)
+        elif self._is_finishing and stream_verb(attempt.header.headers) == OPEN:
+            self._follow_until = now + _FOLLOW_S
         frame = encode_frame(Result(call.origin_call, header.encoding, fault), body)
         lane = self._egress.result(call.origin, frame, call.origin_call, now)
         if lane is not None:
@@ -332,6 +361,8 @@ class Calls:
 
     def end(self, end: Endpoint, now: float) -> None:
         """A client or gateway is gone. Its own calls are cancelled; calls to it are tried elsewhere or fail."""
+        if isinstance(end, Peer):
+            self._absences.gateway_lost(end.role, end.node, now)
         for call in self._pending.drop_origin(end):
             self._settle(call)
             self._failed.count_abandoned(end)
@@ -346,18 +377,26 @@ class Calls:
             self._cancel_at_target(call, now)
         self._end_calls_to(peer, "was cut off", now)
 
-    def drain(self, now: float) -> None:
-        """Take no new calls. Fetches from stores end now: they may wait for a minute, and their workers can settle nothing."""
-        self.is_draining = True
-        for call in self._pending.all():
-            if is_fetch(call.context.header.function):
-                self._pending.take(call.id)
-                self._settle(call)
-                self._egress.fail(call.origin, call.origin_call, Draining("this gateway is stopping; fetch again"), now)
-                self._cancel_at_target(call, now)
+    def drain(self, now: float, deadline: float) -> None:
+        """Take no new work. Fetches from stores end now: they may wait for a minute, and their workers can settle nothing.
+
+        Streams get half of the time. Many never end, and new calls wait for the restart meanwhile.
+        """
+        self.is_draining = self._is_finishing = True
+        self._finish_until = (now + deadline) / 2
+        self._cut_off(lambda header: is_fetch(header.function), "this gateway is stopping; fetch again", now)
+
+    def has_running_handlers(self) -> bool:
+        """Whether a client of this gateway has a call to answer."""
+        return any(isinstance(call.target, Session) for call in self._pending)
 
     def on_timer(self, now: float) -> None:
         """End calls whose deadline has come."""
+        if now >= self._follow_until:
+            self._follow_until = inf
+        if now >= self._finish_until:
+            self._is_finishing, self._finish_until = False, inf
+            self._cut_off(lambda header: continues_stream(header.headers), "a gateway of this stream is stopping", now)
         for call in self._pending.expire(now):
             attempt: Attempt = call.context
             self._settle(call)
@@ -369,11 +408,12 @@ class Calls:
 
     def next_deadline(self) -> float:
         """When `on_timer` has something to do; inf: never."""
-        return self._pending.next_deadline()
+        due_at = self._pending.next_deadline()
+        return min(due_at, self._follow_until, self._finish_until) if self.is_draining else due_at
 
     def under_way(self) -> int:
-        """Calls that wait for an answer."""
-        return len(self._pending)
+        """Calls that wait for an answer, and one that is expected of a stream's reader."""
+        return len(self._pending) + (self._follow_until < inf)
 
     def statistics(self) -> dict[str, int]:
         return {
@@ -413,6 +453,30 @@ class Calls:
         return {"id": self.node_id, **self._gateway_info(), "functions": len(self.services)}
 
     # --- inside
+
+    def _is_needed(self, origin: Endpoint, header: Call) -> bool:
+        """Whether a draining gateway takes this call."""
+        is_of_handler = isinstance(origin, Session) and self._pending.count_target(origin) > 0 and not is_fetch(header.function)
+        return self._is_finishing and (is_of_handler or continues_stream(header.headers))
+
+    def _cut_off(self, is_meant: Callable[[Call], bool], reason: str, now: float) -> None:
+        for call in self._pending.all():
+            if is_meant(call.context.header):
+                self._pending.take(call.id)
+                self._settle(call)
+                self._egress.fail(call.origin, call.origin_call, Draining(reason), now)
+                self._cancel_at_target(call, now)
+
+    def _require_node(self, node: str, now: float) -> None:
+        try:
+            self._mesh.require_ingress(node)
+        except NoSuchNode as error:
+            error.detail["is_away"] = self._absences.expects_node(node, now)
+            raise
+
+    def _is_away(self, header: Call, now: float) -> bool:
+        node = "" if header.node == self.node_id else header.node or None
+        return self._absences.expects_function(header.function, now, provider=header.provider, node=node)
 
     def _hold_provider(self, call: _OpenCall, lane: int, now: float) -> None:
         """The origin of this call is behind in reading its results."""
@@ -490,11 +554,13 @@ class Calls:
             return
         if len(self._peer_plans) >= _PEER_PLANS:
             self._peer_plans.clear()
-        tail = call_tail(msgspec.structs.replace(header, node="", source_node=peer.node))
+        tail = call_tail(
+            msgspec.structs.replace(header, node=MAY_DECLINE if header.node == MAY_DECLINE else "", source_node=peer.node)
+        )
         attempt = Attempt(header, header.provider, provider_key(header.provider), may_repeat=False, tail=tail)
         self._peer_plans[peer, written] = PeerCallPlan(attempt, header.timeout_ms / 1000.0, self.services.version)
 
-    def _raise_unavailable(self, header: Call) -> NoReturn:
+    def _raise_unavailable(self, header: Call, now: float) -> NoReturn:
         """No provider can take the call. The error says why, and whether to try again."""
         providers = self.services.providers(header.function)
         name = header.provider
@@ -510,11 +576,11 @@ class Calls:
                 offer = f"node {refused.node!r} offers {header.function!r}"
                 text = f"{offer}, but mesh.remote_policy of node {self.node_id!r} refuses it: {step}"
                 raise NoProvider(text, function=header.function)
-            if name:
-                raise NoProvider(f"{name!r} does not offer {what}", function=header.function, provider=name)
-            raise NoProvider(f"nobody offers {what}", function=header.function)
+            text = f"{name!r} does not offer {what}" if name else f"nobody offers {what}"
+            raise NoProvider(text, function=header.function, is_away=self._is_away(header, now))
         if not any(self._is_here(service) for service in wanted):
-            raise Unavailable(f"the provider of {what} cannot be reached at the moment; try again", retry_after_s=_RETRY_AFTER_S)
+            text = f"the provider of {what} cannot be reached at the moment; try again"
+            raise Unavailable(text, retry_after_s=_RETRY_AFTER_S, is_away=True)
         raise Overloaded(f"the queue of every provider of {what} is full", retry_after_s=_RETRY_AFTER_S)
 
     def _is_here(self, service: Service) -> bool:
@@ -557,7 +623,7 @@ class Calls:
                     raise
             else:
                 return
-        self._raise_unavailable(header)
+        self._raise_unavailable(header, now)
 
     def _start(
         self,
@@ -581,12 +647,16 @@ class Calls:
             if pending.count_target(target) >= most:
                 raise Overloaded(f"{service.provider!r} has too many calls to answer", retry_after_s=_RETRY_AFTER_S)
         is_own = isinstance(origin, Session)  # only the caller's gateway tries again
+        key = provider_key(service.provider, service.node)
+        has_choice = not header.provider and len(self.services.providers(header.function)) > 1
         if isinstance(origin, Session):
             source, source_node, limit = origin.client_id, "", None
+            may_decline = has_choice and key not in self._full and key not in history.busy
         else:
             source, source_node, limit = header.source, origin.node, _PEER_CALLS
+            may_decline = header.node == MAY_DECLINE
         may_repeat = is_own and not history.may_have_run and (header.idempotent or service.idempotent)
-        attempt = Attempt(header, service.provider, provider_key(service.provider, service.node), may_repeat, b"", history)
+        attempt = Attempt(header, service.provider, key, may_repeat, b"", history)
         call = pending.add(origin, header.call, target, deadline, attempt, limit=limit)
         try:
             frame = encode_frame(
@@ -596,7 +666,7 @@ class Calls:
                     header.encoding,
                     max(1, int((deadline - now) * 1000.0)),
                     service.provider,
-                    "",
+                    MAY_DECLINE if may_decline else "",
                     header.idempotent,
                     source,
                     header.headers,
@@ -611,7 +681,7 @@ class Calls:
             pending.take(call.id)
             raise Overloaded(f"the queue to {service.provider!r} is full", retry_after_s=_RETRY_AFTER_S)
         self._choice.started(attempt.key)
-        if is_own and (may_repeat or not is_here or len(self.services.providers(header.function)) > 1):
+        if is_own and (may_repeat or not is_here or has_choice):
             self._keep(call, body)
 
     def _let_wait(self, target: Endpoint, frame: bytes, number: int, now: float) -> bool:
@@ -643,13 +713,18 @@ class Calls:
             self._kept_bytes -= len(body)
         return body
 
-    def _repeat(self, call: _OpenCall, body: bytes | None, fault: Fault, now: float, *, may_have_run: bool) -> None:
+    def _repeat(
+        self, call: _OpenCall, body: bytes | None, fault: Fault, now: float, *, may_have_run: bool, is_busy: bool = False
+    ) -> None:
         """Try another provider. If none takes the call, the caller gets the fault that says the most."""
         attempt: Attempt = call.context
         before = attempt.history
         if before.fault is not None and not may_have_run and (before.may_have_run or fault.code != Overloaded.code):
             fault = before.fault  # after a lost provider, a refusal would wrongly say that the function has not run
-        history = History(before.tried | {attempt.key}, fault, may_have_run or before.may_have_run)
+        if is_busy and attempt.key not in before.busy:
+            history = History(before.tried, fault, before.may_have_run, before.busy | {attempt.key})
+        else:
+            history = History(before.tried | {attempt.key}, fault, may_have_run or before.may_have_run, before.busy)
         if body is not None:
             header = msgspec.structs.replace(attempt.header, call=call.origin_call)
             try:
@@ -662,6 +737,8 @@ class Calls:
                 return
         if fault.code == Overloaded.code and not fault.retry_after_s:
             fault = msgspec.structs.replace(fault, retry_after_s=_RETRY_AFTER_S)
+        elif fault.code == NoProvider.code and self._is_away(attempt.header, now):
+            fault = _marked(fault, AWAY)
         self._egress.send_fault(call.origin, call.origin_call, fault, now)
 
     def _has_untried(self, header: Call, history: History) -> bool:

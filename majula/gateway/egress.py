@@ -11,6 +11,7 @@ from majula.gateway.overflows import Overflows
 from majula.gateway.peers import Peer
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
+from majula.wire.calls import AWAY
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Error, Fault, Result
 from majula.wire.outcomes import outcome_of
@@ -129,7 +130,8 @@ class Egress:
 
 def fault_of(error: MajulaError) -> Fault:
     """The fault of a call that fails with this error."""
-    return Fault(error.code, error.message[:_SENTENCE_CHARACTERS], outcome_of(error), getattr(error, "retry_after_s", 0.0))
+    kind = AWAY if error.detail.get("is_away") else outcome_of(error)
+    return Fault(error.code, error.message[:_SENTENCE_CHARACTERS], kind, getattr(error, "retry_after_s", 0.0))
 
 
 def error_frame(error: MajulaError, *, request: int = 0, method: str = "") -> bytes:

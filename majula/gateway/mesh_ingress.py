@@ -219,8 +219,8 @@ class MeshIngress:
         for known, number in dropped_calls:
             peer = self._row_of(known)
             if peer is not None:
-                error = Unavailable(f"node {self._node_id!r} did not know the caller's node yet", retry_after_s=_RETRY_AFTER_S)
-                self._egress.fail(peer, number, error, now)
+                text = f"node {self._node_id!r} did not know the caller's node yet"
+                self._egress.fail(peer, number, Unavailable(text, retry_after_s=_RETRY_AFTER_S, is_away=True), now)
             else:
                 self._dropped_calls.append((known, number))
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from majula.rpc.services import Providers, Service, provider_key
+from majula.wire.calls import MAY_DECLINE
 from majula.wire.frames import call_tail
 from majula.wire.headers import Call, Fault
 
@@ -27,6 +28,8 @@ class History(Struct, frozen=True):
     """For the caller, if no other provider takes the call."""
     may_have_run: bool = False
     """One of those providers was lost with the call."""
+    busy: frozenset[str] = frozenset()
+    """The `provider_key` of each provider that has declined it as busy, and may not again."""
 
 
 class Attempt(Struct, frozen=True):
@@ -71,7 +74,10 @@ class CallPlan:
     def add_attempt(self, service: Service, source: str) -> Attempt:
         """Prepare calls to this provider. source: the caller, which is the same for all calls of a plan."""
         asked, provider = self.header, service.provider
-        header = Call(0, asked.function, asked.encoding, asked.timeout_ms, provider, "", asked.idempotent, source, asked.headers)
+        node = MAY_DECLINE if self.only is None and not asked.provider else ""
+        header = Call(
+            0, asked.function, asked.encoding, asked.timeout_ms, provider, node, asked.idempotent, source, asked.headers
+        )
         key = provider_key(provider, service.node)
         attempt = self.attempts[key] = Attempt(asked, provider, key, asked.idempotent or service.idempotent, call_tail(header))
         return attempt

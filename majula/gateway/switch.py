@@ -8,6 +8,7 @@ sessions and gateways whose outboxes have frames.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from math import inf
 from random import Random
 
 from msgspec.structs import asdict, replace
@@ -314,6 +315,8 @@ class Switch:
         if session.is_claimed:
             del self._clients[session.client_id]
             self._local_tables.session_ended(session)
+        if self.is_draining:
+            session.functions.clear()  # they stay in the tables and leave with this gateway, so that others expect them back
         self.session_changes.end(session, now)
         self.calls.end(session, now)
         self.group_requests.end(session)
@@ -466,11 +469,11 @@ class Switch:
         self.outgoing_requests.on_timer(now)
         self.mesh_ingress.on_timer(now)
 
-    def drain(self, now: float, *, after_ms: int = 0) -> None:
+    def drain(self, now: float, *, after_ms: int = 0, deadline: float = inf) -> None:
         """Accept no new clients, and tell the others to connect again."""
         self.is_draining = True
-        self.calls.drain(now)
-        frame = encode_frame(Reconnect(after_ms, "this gateway is stopping"))
+        self.calls.drain(now, deadline)
+        frame = encode_frame(Reconnect(after_ms, "this gateway is stopping", self.calls.has_running_handlers()))
         for session in self.sessions.values():
             self.egress.answer(session, frame, now)
 

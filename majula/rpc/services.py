@@ -195,6 +195,8 @@ class Services:
         self._admits: Callable[[Service], bool] = lambda _: True
         self.version = 0
         """Grows with each change."""
+        self.on_offer: Callable[[Service], None] = lambda _: None
+        """Is called for each new or changed service."""
 
     def register(
         self,
@@ -254,6 +256,10 @@ class Services:
                 self._forget(key)  # its provider is here, or has just left, so the table is outdated
                 continue
             self._learn(key, service)
+
+    def of_table(self, keys: Iterable[str]) -> Iterator[Service]:
+        """The admitted services of other gateways that have these keys in the table."""
+        return (self._remote[key] for key in keys if key in self._remote)
 
     def admit(self, admits: Callable[[Service], bool]) -> None:
         """From now on, use only those services of other nodes that pass this test."""
@@ -320,6 +326,7 @@ class Services:
 
     def _put(self, service: Service) -> None:
         self.version += 1
+        self.on_offer(service)
         providers = self._functions.get(service.function)
         if providers is None:
             providers = self._functions[service.function] = Providers(self._role)

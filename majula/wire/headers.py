@@ -189,7 +189,7 @@ class Call(Header, frozen=True, array_like=True, tag=8):
     call: chosen by the sender, unique among its open calls, more than 0.
     timeout_ms: milliseconds left until the deadline, at the time of sending.
     provider: client id of the wanted provider; `init`: the node itself; empty: the gateway chooses.
-    node: node id, empty: any.
+    node: node id, empty: any. To a provider: `calls.MAY_DECLINE`, or empty.
     idempotent: the caller allows another provider to be tried after a failure.
     source: client id of the caller; what a client writes here is overwritten.
     source_node: its node, likewise; empty: the node of the gateway that forwards the call.
@@ -296,10 +296,14 @@ class Slow(Header, frozen=True, array_like=True, tag=17):
 
 
 class Reconnect(Header, frozen=True, array_like=True, tag=18):
-    """G>C. The gateway is going to stop: finish open work, and connect again after `after_ms`."""
+    """G>C. The gateway is going to stop: finish open work, and connect again after `after_ms`.
+
+    stay: handlers still run, and may call others. A provider that has no other gateway stays until this one closes.
+    """
 
     after_ms: int = 0
     reason: str = ""
+    stay: bool = False
 
 
 class Bye(Header, frozen=True, array_like=True, tag=19):

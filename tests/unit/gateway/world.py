@@ -175,7 +175,7 @@ class Node:
             if table == SUBSCRIPTIONS:
                 switch.routes.interests.apply(entries, removed)
             else:
-                switch.calls.services.apply(entries, removed)
+                switch.calls.apply_services(entries, removed, self.now)
 
     def _turn(self, switch: Switch) -> bool:
         self._check_chores(switch)
