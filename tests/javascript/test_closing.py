@@ -177,3 +177,30 @@ async def test_a_process_of_node_js_ends_by_itself(nodes, program):
             if process.returncode is None:
                 process.kill()
                 await process.wait()
+
+
+async def test_drain_keeps_the_subscriptions_and_functions_that_a_stream_needs(js, py, name):
+    await js.connect()
+    script = """
+        await client.register(`${name}.double`, (number) => 2 * number);
+        await client.register(name, async function* () {
+            const news = await client.subscribe(name);
+            client.drain();
+            for (let turn = 0; turn < 3; turn++) await client.flush();
+            yield 0;
+            for await (const { payload } of news) {
+                yield await client.call(`${name}.double`, payload);
+                if (payload === 2) return;
+            }
+        }, { sync: true });
+    """
+    await js.run(script)
+    pages = py.stream(name)
+    await anext(pages)
+    await py.publish(name, 1)
+    assert await anext(pages) == 2
+    with pytest.raises(errors.NoProvider):
+        await py.call(f"{name}.double", 1)
+    await py.publish(name, 2)
+    assert [page async for page in pages] == [4]
+    await js.run("await client.closed")

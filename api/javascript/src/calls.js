@@ -1,13 +1,14 @@
 // The caller's end of calls and of streamed results. docs/protocol.md has the three kinds of calls that make a stream.
 import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkName, checkOptions } from "./checks.js";
 import {
-  DeadlineExceeded, LimitReached, NoProvider, NoSuchNode, Overloaded, ProviderLost, RemoteError, throwFromHere,
+  DeadlineExceeded, LimitReached, MajulaError, NoProvider, NoSuchNode, Overloaded, ProviderLost, RemoteError, throwFromHere,
 } from "./errors.js";
 import { CALL } from "./frames.js";
-import { encodePayload } from "./payloads.js";
+import { RAW, encodePayload } from "./payloads.js";
 import { LEFT, leavable, mayBeIgnored, onAbort, pause } from "./waiting.js";
 
 /** @import { CallOptions, StreamOptions } from "../types/index.js" */
+/** @import { Provider } from "./provider.js" */
 /** @import { Requests } from "./requests.js" */
 /** @import { Session } from "./session.js" */
 
@@ -16,6 +17,7 @@ export const STREAM_HEADER = "majula-stream";
 const CALL_MS = 10_000;
 const OVERLOAD_PAUSE_MS = 50;
 const STORE_ENVELOPE_BYTES = 4 << 10; // what the calls of a store may have beside the largest message
+const RESERVED = /^@(store\.|nats(\.|$))/; // stores repeat their own calls, and the bridge keeps none for later
 
 const CALL_OPTIONS = { provider: IS.name, node: IS.name, idempotent: IS.boolean, headers: IS.headers, ...WAIT_OPTIONS };
 const STREAM_OPTIONS = { ...CALL_OPTIONS, firstTimeoutMs: IS.timeout };
@@ -25,13 +27,16 @@ const STREAM_OPTIONS = { ...CALL_OPTIONS, firstTimeoutMs: IS.timeout };
 export class Calls {
   #session;
   #requests;
+  #provider;
   #openStreams = 0;
 
   /**
    * @param {Session} session
    * @param {Requests} requests
+   * @param {Provider} provider of the same client.
    */
-  constructor(session, requests) {
+  constructor(session, requests, provider) {
+    this.#provider = provider;
     this.#session = session;
     this.#requests = requests;
   }
@@ -123,6 +128,7 @@ export class Calls {
         if (error instanceof NoProvider || error instanceof NoSuchNode) {
           throw new ProviderLost(`the provider of the stream is gone: ${error.message}`);
         }
+        if (error instanceof MajulaError) delete error.detail.is_away; // likewise
         if (!(error instanceof Overloaded)) throw error;
         await pause(error.retryAfterMs || OVERLOAD_PAUSE_MS, target.signal); // the provider has not seen the call
       }
@@ -143,9 +149,13 @@ export class Calls {
     const kept = headers && { ...headers }; // the call may be written later
     /** @type {import("./requests.js").Outgoing["write"]} */
     const write = (number, leftMs, body) => {
+      this.#provider.offerToItself(name);
       session.write([CALL, number, name, encoding, leftMs, provider, node, idempotent, "", kept], body);
     };
-    return this.#requests.send({ write, body: data, isCall: true, isBound }, { timeoutMs, signal });
+    const isNeeded = isBound || this.#provider.isAnswering;
+    const waitsForProvider = !isBound && !RESERVED.test(name);
+    const outgoing = { write, body: data, isBorrowed: encoding === RAW, isCall: true, isBound, isNeeded, waitsForProvider };
+    return this.#requests.send(outgoing, { timeoutMs, signal });
   }
 }
 

@@ -81,14 +81,15 @@ class Client {
     this.#requests = new Requests(session, onEnd);
     const standing = new StandingRequests(session, this.#requests);
     this.#topics = new Topics(session, this.#requests, standing);
-    this.#calls = new Calls(session, this.#requests);
     this.#provider = new Provider(session, standing, concurrency, onEnd);
+    this.#calls = new Calls(session, this.#requests, this.#provider);
     this.#messages = new PrivateMessages(session);
     this.#consumers = new Consumers(session);
     session.on("closed", (error, isRefused) => {
       this.#watchesEnd.abort(isRefused ? new ConnectionLost(error.message, { cause: error.code }) : undefined);
     });
     session.isBusy = () => this.#requests.openCount + this.#provider.openCount > 0;
+    session.offersFunctions = () => this.#provider.offersFunctions;
   }
 
   get state() {
@@ -249,8 +250,11 @@ class Client {
     const session = this.#session;
     const cutOffBefore = this.#provider.cutOff;
     await Promise.all([
-      this.#provider.unregisterAll(), this.#topics.drain(), this.#messages.stopReceiving(), this.#consumers.drain(),
+      this.#provider.retireAll(), this.#topics.stopWork(), this.#messages.stopReceiving(), this.#consumers.drain(),
     ]);
+    while (this.#provider.worksForOthers) await this.#callEnded.next();
+    await this.#topics.drain(); // handlers may have read them
+    this.#provider.forgetRetired();
     while (this.#provider.openCount) await this.#callEnded.next();
     this.#watchesEnd.abort(); // handlers may have relied on them, and their requests would never end
     while (session.isBusy() || this.#requests.waitingCount) await this.#callEnded.next();

@@ -40,6 +40,10 @@ export class Inbox {
     this.#report = report;
   }
 
+  get isCalling() {
+    return this.#isCalling;
+  }
+
   /** @param {Callback<M> | undefined} callback gets the waiting messages first. */
   setCallback(callback) {
     this.#callback = callback;

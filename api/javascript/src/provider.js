@@ -30,6 +30,8 @@ class Job {
   items;
   /** @type {api.Handler | undefined} Of its arrival: a call that waits for room runs also if the function is withdrawn. */
   handler;
+  /** A draining client has made it itself, so the drain waits for its caller instead. */
+  isOwn = false;
   isOver = false;
   /** @type {AbortController | undefined} Made when the handler asks for it, because it costs more than a call. */
   #controller;
@@ -115,6 +117,8 @@ export class Provider {
   #functions = new Map();
   /** @type {Set<string>} Withdrawn, but still registered for their streams, whose readers go on calling them. */
   #leaving = new Set();
+  /** @type {Map<string, { handler: api.Handler, request: StandingRequest }>} In a drain: they take only this client's calls. */
+  #retired = new Map();
   /** @type {Map<number, Job>} Calls that have not begun, because there is no room for their results. */
   #waiting = new Map();
   #waitingBytes = 0;
@@ -153,6 +157,21 @@ export class Provider {
   /** Number of calls without a result yet, and of streams. */
   get openCount() {
     return this.#waiting.size + this.#running.size;
+  }
+
+  get offersFunctions() {
+    return this.#functions.size > 0;
+  }
+
+  get isAnswering() {
+    return this.#running.size > 0;
+  }
+
+  get worksForOthers() {
+    for (const jobs of [this.#running, this.#waiting]) {
+      for (const job of jobs.values()) if (!job.isOwn) return true;
+    }
+    return false;
   }
 
   /**
@@ -196,8 +215,20 @@ export class Provider {
     if (this.#leaving.has(name)) await this.#withdrawUnlessNeeded(name);
   }
 
-  async unregisterAll() {
+  /** Withdraws all functions. Until `forgetRetired`, this client can still call them. */
+  async retireAll() {
+    this.#retired = new Map([...this.#retired, ...this.#functions]);
     await Promise.all([...this.#functions.keys()].map((name) => this.unregister(name)));
+  }
+
+  forgetRetired() {
+    this.#retired.clear();
+  }
+
+  /** @param {string} name is registered again in front of a call, if it is retired. */
+  offerToItself(name) {
+    const retired = this.#retired.get(name);
+    if (retired) this.#session.write(retired.request.header(0, false));
   }
 
   /** @param {string} name */
@@ -213,7 +244,8 @@ export class Provider {
 
   /** @param {Job} job */
   #receive(job) {
-    job.handler = this.#functions.get(job.name)?.handler;
+    job.isOwn = this.#retired.has(job.name) && job.source === this.#session.clientId && job.sourceNode === this.#session.nodeId;
+    job.handler = (job.isOwn ? this.#retired : this.#functions).get(job.name)?.handler;
     if (job.verb !== undefined && !job.opensStream) this.#follow(job);
     else if (!job.handler || (!this.#waiting.size && this.#mayBegin())) this.#begin(job);
     else if (this.#waitingBytes >= MAX_WAITING_BYTES) this.#refuse(job, "too many calls wait at the provider");
@@ -263,7 +295,7 @@ export class Provider {
   /** @param {Job} job */
   #begin(job) {
     const { handler } = job;
-    if (!handler || (job.opensStream && !this.#functions.has(job.name))) { // no pull could reach that stream
+    if (!handler || (job.opensStream && !job.isOwn && !this.#functions.has(job.name))) { // no pull could reach that stream
       this.#sendFault(job.number, ["no_provider", `this client does not offer ${job.name}`, NOT_BEGUN]);
       return;
     }

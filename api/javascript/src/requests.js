@@ -12,16 +12,30 @@ import { Wait } from "./waiting.js";
 const BACKSTOP_MS = 500; // the gateway reports the deadline of a call; the client's own timer is for one that does not answer
 const WAITING_FACTOR = 4; // so many times the limit of open calls may wait
 const WAITING_BYTES = 256 << 20;
+const SETTLING_MS = 6000; // for so long after a reconnection, a call waits for a missing provider or node
+const PAUSE_MS = 250;
+const KEPT_BYTES = 64 << 10; // larger arguments are kept for another try only around a reconnection
 
 /**
  * @typedef {object} Outgoing
  * @property {(number: number, leftMs: number, body: Uint8Array) => void} write
  * @property {Uint8Array} [body]
+ * @property {boolean} [isBorrowed] the body is the program's own bytes, which it may use again.
  * @property {boolean} [isCall]
  * @property {boolean} [isBound] it belongs to the present connection, and does not wait for the next.
+ * @property {boolean} [isNeeded] by running work, so a gateway that is stopping still gets it.
+ * @property {boolean} [waitsForProvider] around a reconnection.
  */
 
-/** @typedef {{ outgoing: Outgoing, body: Uint8Array, number: number, deadline: number, wait: Wait<any> }} Exchange */
+/**
+ * @typedef {object} Exchange
+ * @property {Outgoing} outgoing
+ * @property {Uint8Array} body
+ * @property {boolean} [isKept] the body is still there, for another try.
+ * @property {number} number
+ * @property {number} deadline
+ * @property {Wait<any>} wait
+ */
 
 export class Requests {
   #session;
@@ -30,6 +44,10 @@ export class Requests {
   /** @type {Set<Exchange>} Those that wait for a connection, for room, or for the end of an open one. */
   #waiting = new Set();
   #waitingBytes = 0;
+  /** @type {Map<Exchange, ReturnType<typeof setTimeout>>} Calls that have found no provider, until their next try. */
+  #paused = new Map();
+  /** @type {number | undefined} Undefined before the first connection. */
+  #settledAt;
   #lastNumber = 0;
   /** @type {() => void} */
   #onEnd;
@@ -43,23 +61,30 @@ export class Requests {
     this.#onEnd = onEnd;
     session.receive(ACK, ([, number]) => this.answer(number, () => undefined));
     session.receive(REPLY, ([, number, encoding = 1], body) => this.answer(number, () => decodePayload(encoding, body)));
-    session.receive(RESULT, ([, number, encoding = 0, fault], body) => this.answer(number, () => {
-      if (fault) throw errorOfFault(fault, encoding, body);
-      return decodePayload(encoding, body);
-    }));
+    session.receive(RESULT, ([, number, encoding = 0, fault], body) => {
+      if (fault && this.#pause(number, fault)) return;
+      this.answer(number, () => {
+        if (fault) throw errorOfFault(fault, encoding, body);
+        return decodePayload(encoding, body);
+      });
+    });
     session.receive(ERROR, ([, number, code, message, detail, method]) => {
       const error = errorOfCode(code, message, detail);
       if (number) this.#fail(this.#open.get(number), error);
       else session.refused(error, method);
     });
-    session.on("open", () => this.#sendWaiting());
+    session.on("open", () => {
+      this.#settledAt = this.#settledAt === undefined ? 0 : performance.now() + SETTLING_MS;
+      this.#sendWaiting();
+    });
     session.on("room", () => this.#sendWaiting());
     session.on("lost", (error) => {
       const bound = [...this.#waiting].filter(({ outgoing }) => outgoing.isBound);
       for (const exchange of [...this.#open.values(), ...bound]) this.#fail(exchange, copyOfLoss(error));
     });
     session.on("closed", (error) => {
-      for (const exchange of this.#waiting) this.#fail(exchange, notSent(new ConnectionLost(error.message)));
+      const unsent = [...this.#waiting, ...this.#paused.keys()];
+      for (const exchange of unsent) this.#fail(exchange, notSent(new ConnectionLost(error.message)));
     });
   }
 
@@ -68,7 +93,11 @@ export class Requests {
   }
 
   get waitingCount() {
-    return this.#waiting.size;
+    return this.#waiting.size + this.#paused.size;
+  }
+
+  get #isSettling() {
+    return this.#session.isLeaving || performance.now() < (this.#settledAt ?? 0);
   }
 
   /**
@@ -82,6 +111,7 @@ export class Requests {
   send(outgoing, options) {
     const session = this.#session;
     if (session.isOpen && !this.#waiting.size && this.#maySend()) return this.sendNow(outgoing, options);
+    if (session.isLeaving && outgoing.isNeeded) return this.sendNow(outgoing, options);
     session.checkNotClosed();
     if (outgoing.isBound && !session.isOpen) throw notSent(new ConnectionLost("the connection to the node has ended"));
     if (this.#waiting.size >= WAITING_FACTOR * session.limits.pending_calls || this.#waitingBytes >= WAITING_BYTES) {
@@ -89,8 +119,7 @@ export class Requests {
     }
     const exchange = this.#exchange(outgoing, options, 0);
     exchange.body = new Uint8Array(exchange.body); // the program may use its bytes again
-    this.#waiting.add(exchange);
-    this.#waitingBytes += exchange.body.length;
+    this.#startWaiting(exchange);
     return exchange.wait.promise;
   }
 
@@ -152,6 +181,29 @@ export class Requests {
     return notSent(new DeadlineExceeded(`the request was not sent: there was no ${missing} in time`));
   }
 
+  /**
+   * Keeps a call that has not run because of this client's reconnection, if it has the time for another try.
+   *
+   * @param {number} number
+   * @param {Header} fault
+   */
+  #pause(number, [code, , type]) {
+    const exchange = this.#open.get(number);
+    const isMissing = type === "away" || code === "no_provider" || code === "no_such_node";
+    if (!exchange?.isKept || !isMissing || !this.#isSettling) return false;
+    if (performance.now() + 2 * PAUSE_MS > exchange.deadline) return false;
+    if (this.#paused.size >= this.#session.limits.pending_calls) return false;
+    this.#paused.set(exchange, setTimeout(() => {
+      this.#paused.delete(exchange);
+      this.#startWaiting(exchange);
+      this.#sendWaiting();
+    }, PAUSE_MS));
+    this.#open.delete(number);
+    exchange.number = 0;
+    this.#onEnd();
+    return true;
+  }
+
   #maySend() {
     return this.#open.size < this.#session.limits.pending_calls && this.#session.hasRoom;
   }
@@ -177,7 +229,9 @@ export class Requests {
       exchange.wait.reject(error);
       this.#onEnd();
     }
-    exchange.body = NO_BYTES;
+    exchange.isKept = exchange.outgoing.waitsForProvider === true && (exchange.body.length <= KEPT_BYTES || this.#isSettling);
+    if (!exchange.isKept) exchange.body = NO_BYTES;
+    else if (exchange.outgoing.isBorrowed) exchange.body = new Uint8Array(exchange.body);
   }
 
   /**
@@ -191,6 +245,12 @@ export class Requests {
   }
 
   /** @param {Exchange} exchange */
+  #startWaiting(exchange) {
+    this.#waiting.add(exchange);
+    this.#waitingBytes += exchange.body.length;
+  }
+
+  /** @param {Exchange} exchange */
   #stopWaiting(exchange) {
     if (this.#waiting.delete(exchange)) this.#waitingBytes -= exchange.body.length;
   }
@@ -198,6 +258,8 @@ export class Requests {
   /** @param {Exchange} exchange */
   #remove(exchange) {
     this.#stopWaiting(exchange);
+    clearTimeout(this.#paused.get(exchange));
+    this.#paused.delete(exchange);
     this.#open.delete(exchange.number);
     if (this.#waiting.size) this.#sendWaiting();
     this.#onEnd();
@@ -225,6 +287,7 @@ function errorOfFault([code, message = "", type = "", retryAfterS = 0], encoding
   return errorOfCode(code, message, {
     ...(retryAfterS && { retry_after_s: retryAfterS }),
     ...((type === "unknown" || type === "not_applied") && { outcome: type }),
+    ...(type === "away" && { is_away: true }),
     ...(code === "invalid_request" && body.length && { data: decodePayload(encoding, body) }),
   });
 }

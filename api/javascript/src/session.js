@@ -53,6 +53,7 @@ export class Session {
   restore = async () => {};
   /** @type {() => boolean} Whether calls are open, in either direction. */
   isBusy = () => false;
+  offersFunctions = () => false;
 
   /** @type {"dialling" | "greeting" | "restoring" | "open" | "leaving" | "waiting" | "closed"} */
   #phase = "waiting";
@@ -71,6 +72,7 @@ export class Session {
   #openedAt = Infinity;
   #tokenRefusedAt = Infinity;
   #reconnectAfterMs = 0;
+  #stays = false; // at a stopping gateway, whose running handlers may call this client
   #refusalReportedAt = -Infinity;
   /** @type {MajulaError | undefined} The gateway's last word before it closes. */
   #farewell;
@@ -108,6 +110,11 @@ export class Session {
   /** Whether `write` reaches a gateway. */
   get isWelcomed() {
     return this.#phase === "open" || this.#phase === "restoring" || this.#phase === "leaving";
+  }
+
+  /** The gateway is stopping, and takes only the calls that running work needs. */
+  get isLeaving() {
+    return this.#phase === "leaving";
   }
 
   get isClosed() {
@@ -231,7 +238,7 @@ export class Session {
 
   /** A call has ended. After the last one, the session leaves a gateway that is stopping. */
   callEnded() {
-    if (this.#phase !== "leaving" || this.isBusy()) return;
+    if (this.#phase !== "leaving" || this.#stays || this.isBusy()) return;
     const connection = this.#connection;
     connection?.ping(() => {
       if (connection === this.#connection && !this.isBusy()) this.#lose(new ConnectionLost("the gateway is stopping"));
@@ -362,6 +369,7 @@ export class Session {
       else throw new ProtocolError("the first frame is not WELCOME");
     } else if (type === RECONNECT) {
       this.#reconnectAfterMs = Math.min(header[1] ?? 0, 60_000);
+      this.#stays = header[3] === true && this.#addresses.length === 1 && this.offersFunctions();
       this.#phase = "leaving";
       this.callEnded();
     } else this.#receivers.get(type)?.(header, body);

@@ -56,6 +56,7 @@ export function levelsMatch(pattern, topic) {
  * @property {number} unreported
  * @property {Inbox<api.Message>} inbox
  * @property {StandingRequest} request
+ * @property {boolean} [isStopped] by a drain.
  * @property {(() => void) | undefined} [stopListening] to its signal.
  */
 
@@ -163,12 +164,23 @@ export class Topics {
     return subscriptionOf(interest, unsubscribe);
   }
 
+  /** Drains the subscriptions that bring work: those of queue groups, and those whose callback is running. */
+  stopWork() {
+    return this.#stop(this.#all().filter(({ queue, inbox }) => queue || inbox.isCalling));
+  }
+
   /** Stops all subscriptions, and resolves when their callbacks have handled what was under way. */
-  async drain() {
-    const interests = this.#all();
+  drain() {
+    return this.#stop(this.#all());
+  }
+
+  /** @param {Interest[]} wanted */
+  async #stop(wanted) {
+    const interests = wanted.filter(({ isStopped }) => !isStopped);
+    for (const interest of interests) interest.isStopped = true;
     for (const interest of interests) this.#standing.remove(interest.request);
     await Promise.all(interests.map((interest) => this.#standing.withdraw((number) => unsubscribeHeader(number, interest))));
-    await Promise.all(interests.map((interest) => interest.inbox.untilHandled()));
+    await Promise.all(wanted.map((interest) => interest.inbox.untilHandled()));
   }
 
   #all() {

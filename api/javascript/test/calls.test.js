@@ -166,3 +166,51 @@ for (const expired of ["hold", "pull"]) {
     await assert.rejects(stream.next(), { code: "deadline_exceeded" });
   });
 }
+
+test("for some seconds after a reconnection, a call that has not run waits for its provider", async (t) => {
+  const gateway = new FakeGateway(t);
+  let fault = ["no_provider"];
+  gateway.onFrame = ([type, number], body) => type === CALL && gateway.socket.deliver([RESULT, number, 0, fault], body);
+  const client = await gateway.connect();
+  await assert.rejects(client.call("f"), { code: "no_provider" });
+  gateway.socket.close();
+  await gateway.pass(500);
+  await assert.rejects(client.call("@nats.door"), { code: "no_provider" });
+  const bytes = new Uint8Array([1]);
+  const call = client.call("f", bytes);
+  bytes[0] = 2;
+  await Promise.all([assert.rejects(client.call("f", null, { timeoutMs: 2000 }), { code: "no_provider" }), gateway.pass(2000)]);
+  fault = null;
+  await gateway.pass(500);
+  assert.deepEqual([...await call], [1]);
+  fault = ["unavailable"];
+  await assert.rejects(client.call("f"), { code: "unavailable" });
+  fault = ["no_provider"];
+  await gateway.pass(4000);
+  await assert.rejects(client.call("f"), { code: "no_provider" });
+  await client.close();
+});
+
+test("a provider stays at a stopping gateway that asks for it, and only running handlers call there", async (t) => {
+  const { gateway, client, call } = await provider(t, async () => {
+    await settled();
+    return await client.call("g");
+  });
+  gateway.socket.deliver([RECONNECT, 0, "", true]);
+  await gateway.pass(500);
+  const other = assert.rejects(client.call("other"), { code: "connection_lost" });
+  call(1);
+  await gateway.pass(100);
+  assert.deepEqual([gateway.sockets.length, gateway.framesOf(CALL).map(([header]) => header[2])], [1, ["g"]]);
+  await Promise.all([client.close(), other]);
+});
+
+test("a stream is pulled at a stopping gateway", async (t) => {
+  const { gateway, client } = await reader(t);
+  const stream = client.stream("f");
+  gateway.socket.deliver([RECONNECT]);
+  await stream.next();
+  await settled();
+  assert.deepEqual(gateway.framesOf(CALL).map(([header]) => header[9]["majula-stream"].slice(0, 4)), ["open", "hold", "pull"]);
+  await client.close();
+});
