@@ -15,13 +15,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from majula.errors import DeadlineExceeded, MajulaError, NoProvider, NoSuchNode, Overloaded, ProviderLost, RemoteError
+from majula.wire.calls import HOLD, OPEN, PULL, STREAM
 from majula.wire.headers import JSON, MSGPACK
 from majula.wire.values import Encoded
 
-HEADER: Final = "majula-stream"
-OPEN: Final = "open"
-HOLD: Final = "hold"
-PULL: Final = "pull"
+HEADER: Final = STREAM
 
 LONGEST_S: Final = 3_600.0
 """Of a stream, as of any call."""
@@ -132,6 +130,8 @@ class _Calls:
                 cause = self._broken() or error
                 if isinstance(cause, NoProvider | NoSuchNode):  # these would say that the function has not run
                     raise ProviderLost(f"the provider of the stream is gone: {cause}") from None
+                if isinstance(cause, MajulaError):
+                    cause.detail.pop("is_away", None)
                 raise cause from None
 
     def end(self) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Generato
 from contextvars import Context, ContextVar, copy_context
 from types import CoroutineType, coroutine
 from typing import Any, Final, TypeGuard
+from weakref import WeakSet
 
 from majula.api.sdk.incoming import arrival
 from majula.errors import InvalidRequest
@@ -167,6 +168,16 @@ callback_task: ContextVar[asyncio.Task[Any] | None] = ContextVar("callback_task"
 def callers() -> set[asyncio.Task[Any] | None]:
     """The tasks that wait for the present code, so that it cannot wait for them."""
     return {asyncio.current_task(), callback_task.get()}
+
+
+handler_tasks: WeakSet[asyncio.Task[Any]] = WeakSet()
+"""The tasks in which any client runs functions, streams and jobs."""
+
+
+def is_in_handler() -> bool:
+    """Whether the present code is a function, a stream or a job, in its task or its thread."""
+    task = asyncio.current_task() if asyncio._get_running_loop() is not None else None
+    return task in handler_tasks or callback_task.get() in handler_tasks
 
 
 def lasting_context() -> Context:

@@ -13,6 +13,7 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 
+from majula.api.sdk.incoming import arrival
 from majula.api.sdk.outbox import Outbox
 from majula.api.sdk.payloads import Encode, check_headers, decode_payload, unwrap_bytes
 from majula.errors import (
@@ -22,6 +23,8 @@ from majula.errors import (
     InvalidRequest,
     LimitReached,
     MajulaError,
+    NoProvider,
+    NoSuchNode,
     NotNow,
     Overloaded,
     ProviderLost,
@@ -29,10 +32,12 @@ from majula.errors import (
     TooLarge,
     from_code,
 )
+from majula.wire.calls import AWAY, AWAY_S, continues_stream
 from majula.wire.frames import call_frame, call_tail, encode_frame
 from majula.wire.headers import Call as CallHeader
 from majula.wire.headers import Cancel, Encoding, Fault, Result, check_name
 from majula.wire.outcomes import ENDINGS
+from majula.wire.reserved import is_reserved
 from majula.wire.values import Encoded, refusal_detail
 
 
@@ -41,6 +46,8 @@ class Retry(Struct, frozen=True):
 
     Temporary failures are: overloaded, unavailable, draining, a lost provider or connection. A call is not repeated after an
     exception of the handler, an unknown function, an invalid request, or its deadline.
+
+    A function that has gone with its node or gateway in the last 30 s is waited for. That uses up no attempt.
 
     attempts: maximum number of attempts, including the first.
     first_s: pause before the second attempt; each further pause is twice as long.
@@ -79,8 +86,17 @@ for a gateway that does not answer at all, so it can be rare and costs a call no
 BACKSTOP_S = 0.5
 """How long after the deadline of a call the client waits for the gateway to report it."""
 
+SETTLING_S = 6.0
+"""For so long after a reconnection, a call waits for a missing provider or node. A client pauses up to 5 s before it dials."""
+
+# Larger arguments are kept for another try only around a reconnection.
+_KEPT_BYTES = 64 << 10
+
 CallFields = tuple[str, Encoding, int, str, str, bool]
 """Function, encoding, timeout_ms, provider, node, idempotent: many calls have the same."""
+
+_Written = tuple[float, bytes, CallFields, dict[str, str] | None]
+"""Deadline, body, fields and headers of a call."""
 
 W = TypeVar("W")
 
@@ -94,18 +110,21 @@ class OpenCalls(Generic[W]):
 
     def __init__(self, *, limit: int = 4_096) -> None:
         self.limit = limit
-        self._open: dict[int, tuple[W, float]] = {}
+        self._open: dict[int, tuple[W, float, _Written | None]] = {}
         self._last = 0
 
     def __len__(self) -> int:
         return len(self._open)
 
+    def __contains__(self, number: int) -> bool:
+        return number in self._open
+
     @property
     def is_full(self) -> bool:
         return len(self._open) >= self.limit
 
-    def open(self, waiter: W, deadline: float) -> int:
-        """A number for a new call.
+    def open(self, waiter: W, deadline: float, written: _Written | None = None) -> int:
+        """A number for a new call. written: what is needed to send it again.
 
         Raises:
             LimitReached: too many calls are open.
@@ -114,7 +133,7 @@ class OpenCalls(Generic[W]):
             raise LimitReached(f"{self.limit} calls of this client are open; wait until some have ended", limit="pending_calls")
         # Numbers are msgpack uint 32, at a fixed place in the frame. When they start again, no old call is open any more.
         self._last = number = self._last + 1 if self._last < 0xFFFFFFFF else 1
-        self._open[number] = (waiter, deadline)
+        self._open[number] = (waiter, deadline, written)
         return number
 
     def close(self, number: int) -> W | None:
@@ -122,19 +141,24 @@ class OpenCalls(Generic[W]):
         entry = self._open.pop(number, None)
         return entry[0] if entry else None
 
+    def written(self, number: int) -> _Written | None:
+        """What was kept to send an open call again."""
+        entry = self._open.get(number)
+        return entry[2] if entry else None
+
     def number_of(self, waiter: W) -> int:
         """The number of a waiter's call, or 0. Searches all calls: for rare cases only."""
-        return next((number for number, (one, _) in self._open.items() if one is waiter), 0)
+        return next((number for number, (one, _, _) in self._open.items() if one is waiter), 0)
 
     def expired(self, now: float) -> list[W]:
         """End the calls without an answer `BACKSTOP_S` after their deadline; return their waiters."""
         limit = now - BACKSTOP_S
-        late = [number for number, (_, deadline) in self._open.items() if deadline <= limit]
+        late = [number for number, (_, deadline, _) in self._open.items() if deadline <= limit]
         return [self._open.pop(number)[0] for number in late]
 
     def lost(self) -> list[W]:
         """End all calls, because the session is over; return their waiters."""
-        waiters = [waiter for waiter, _ in self._open.values()]
+        waiters = [waiter for waiter, _, _ in self._open.values()]
         self._open.clear()
         return waiters
 
@@ -179,6 +203,8 @@ def error_of_fault(fault: Fault, encoding: Encoding = 0, body: bytes = b"") -> M
     detail: dict[str, object] = {"retry_after_s": fault.retry_after_s} if fault.retry_after_s else {}
     if fault.type in ENDINGS:
         detail["outcome"] = fault.type
+    elif fault.type == AWAY:
+        detail["is_away"] = True
     return from_code(fault.code, fault.message, detail | refusal_detail(fault, encoding, body))
 
 
@@ -226,6 +252,32 @@ class _Waiting:
         self.deadline, self.send = deadline, send
 
 
+class Expectations:
+    """The functions that have answered calls with `Retry`. A gateway that has restarted does not know what to expect back."""
+
+    def __init__(self) -> None:
+        self._answered: set[str] = set()
+        self._missed: set[str] = set()
+        self._missed_until = -inf
+
+    def answered(self, function: str) -> None:
+        """A call of this function has its result."""
+        if len(self._answered) >= _MAX_TAILS:
+            self._answered.pop()
+        self._answered.add(function)
+        self._missed.discard(function)
+
+    def session_ended(self, now: float) -> None:
+        """Those functions may have gone with the gateway."""
+        if self._answered:
+            self._missed, self._answered, self._missed_until = self._answered, set(), now + AWAY_S
+
+    def is_away(self, function: str, error: MajulaError, now: float) -> bool:
+        """Whether this failure is worth waiting for. The bridge to NATS keeps no call for later."""
+        is_missed = function in self._missed and now < self._missed_until and isinstance(error, NoProvider | NoSuchNode)
+        return (is_missed or "is_away" in error.detail) and not is_reserved(function)
+
+
 class Caller:
     """The calls of one client. Each ends exactly once: with its result or with one error.
 
@@ -239,6 +291,8 @@ class Caller:
     def __init__(self, *, outbox: Outbox, send: Callable[[bytes], None], set_timer: Callable[[], None], encode: Encode) -> None:
         self.is_open = False
         """Whether the session is open; if not, calls wait for it."""
+        self.is_leaving = False
+        """The gateway is stopping. Only the calls of running handlers and open streams are still sent to it."""
         self.sweep_at = inf
         """When `sweep` is due, loop time."""
         self._outbox = outbox
@@ -250,6 +304,10 @@ class Caller:
         self.waiting_calls: OrderedDict[_Waiter, _Waiting] = OrderedDict()
         """Calls that wait for a connection, for room in the outbox, or for the end of an open call."""
         self._is_scheduled = False
+        self._paused: dict[_Waiter, _Waiting] = {}  # those that have found no provider, until the next sweep
+        self._was_open = False
+        self._is_settling = False
+        self._settled_at = -inf
 
     @property
     def limit(self) -> int:
@@ -264,7 +322,7 @@ class Caller:
     @property
     def waiting(self) -> int:
         """Number of calls that are not sent yet."""
-        return len(self.waiting_calls)
+        return len(self.waiting_calls) + len(self._paused)
 
     def start(
         self,
@@ -294,8 +352,7 @@ class Caller:
         fields = (function, encoding, round(timeout_s * 1e3) or 1, provider, node, idempotent)
         if self.is_open:
             if self.sweep_at == inf:
-                self.sweep_at = now + SWEEP_S
-                self._set_timer()
+                self._sweep_soon(now)
             if not self.waiting_calls or isinstance(future, Call):
                 try:
                     if number := self._write(future, deadline, body, fields, headers):
@@ -307,6 +364,9 @@ class Caller:
                     raise Overloaded("the buffer of this client is full", retry_after_s=0.01)
             if len(self.waiting_calls) >= _WAITING_FACTOR * self._open.limit:
                 raise LimitReached(f"{len(self.waiting_calls)} calls of this client wait to be sent", limit="pending_calls")
+        elif self.is_leaving and (arrival.get() is not None or continues_stream(headers)):
+            self._sweep_soon(now)
+            return self._write(future, deadline, body, fields, headers)
         elif len(self.waiting_calls) >= self._open.limit:
             raise LimitReached(f"{len(self.waiting_calls)} calls wait for a connection", limit="pending_calls")
         self.waiting_calls[future] = _Waiting(deadline, partial(self._write_late, future, deadline, body, fields, headers))
@@ -336,7 +396,11 @@ class Caller:
             except MajulaError as error:
                 future.set_exception(error)
             del self.waiting_calls[future]
-        if self._open and now + SWEEP_S < self.sweep_at:
+        if self._open:
+            self._sweep_soon(now)
+
+    def _sweep_soon(self, now: float) -> None:
+        if now + SWEEP_S < self.sweep_at:
             self.sweep_at = now + SWEEP_S
             self._set_timer()
 
@@ -354,9 +418,13 @@ class Caller:
 
     def _write(self, future: _Waiter, deadline: float, body: bytes, fields: CallFields, headers: dict[str, str] | None) -> int:
         """Returns the number of the call; 0: the outbox is full."""
-        number = self._open.open(future, deadline)
+        is_kept = len(body) <= _KEPT_BYTES or self._is_settling or self.is_leaving
+        number = self._open.open(future, deadline, (deadline, body, fields, headers) if is_kept else None)
         try:
             frame = self._frames.frame(number, body, fields, headers)
+            if self.is_leaving:  # the outbox waits for the next session
+                self._send(frame)
+                return number
             # The only open call goes out at once, because no other call will join it.
             if self._outbox.put(frame, at_once=len(self._open) == 1):
                 return number
@@ -368,19 +436,24 @@ class Caller:
 
     def give_up(self, future: _Waiter, number: int) -> None:
         """The caller was cancelled: cancel the call at the provider, too."""
-        if self.waiting_calls.pop(future, None) is not None:
+        if self.waiting_calls.pop(future, None) or self._paused.pop(future, None):
             return
-        number = number or self._open.number_of(future)
+        if number not in self._open:  # it has waited, or was sent again
+            number = self._open.number_of(future)
         if self._open.close(number) is not None:
             self._send(encode_frame(Cancel(number)))
 
     def result(self, header: Result, body: bytes) -> None:
         """A RESULT came. It is ignored if the call has ended."""
+        written = None if header.fault is None else self._open.written(header.call)
         future = self._open.close(header.call)
         if future is None or future.done():
             return
         if header.fault is not None:
-            future.set_exception(error_of_fault(header.fault, header.encoding, body))
+            if written is not None and self._may_pause(header.fault, written, future.get_loop().time()):
+                self._paused[future] = _Waiting(written[0], partial(self._write_late, future, *written))
+            else:
+                future.set_exception(error_of_fault(header.fault, header.encoding, body))
             return
         if type(future) is EncodedResult:
             future.set_result(Encoded(*unwrap_bytes(header.encoding, body)))
@@ -390,15 +463,35 @@ class Caller:
         except MajulaError as error:
             future.set_exception(error)
 
+    def _may_pause(self, fault: Fault, written: _Written, now: float) -> bool:
+        """Whether a call has not run because of this client's reconnection, and has the time for another try."""
+        deadline, _, fields, headers = written
+        return (
+            (self.is_leaving or now < self._settled_at)
+            and (fault.type == AWAY or fault.code in (NoProvider.code, NoSuchNode.code))
+            and not (is_reserved(fields[0]) or continues_stream(headers))
+            and now + 2 * SWEEP_S < deadline
+            and len(self._paused) < self._open.limit
+        )
+
+    def _end_pauses(self) -> None:
+        while self._paused:
+            future, call = self._paused.popitem()
+            self.waiting_calls[future] = call
+            self.waiting_calls.move_to_end(future, last=False)
+
     def resume(self, now: float, *, limit: int) -> None:
         """A session is open: send the calls that waited for it."""
-        self.is_open = True
+        if self._was_open:
+            self._is_settling, self._settled_at = True, now + SETTLING_S
+        self.is_open = self._was_open = True
         self._open.limit = limit
         self._send_waiting(now)
 
     def end_session(self, error: MajulaError, *, for_good: bool) -> None:
         """The session is over: fail the calls that were sent, and with `for_good` also those that wait for a connection."""
-        self.is_open = False
+        self.is_open = self.is_leaving = False
+        self._end_pauses()
         futures = self._open.lost()
         if for_good:
             futures += self.waiting_calls
@@ -410,7 +503,9 @@ class Caller:
             self.sweep_at = inf
 
     def sweep(self, now: float) -> None:
-        """Fail the calls whose deadline has passed."""
+        """Fail the calls whose deadline has passed, and send the paused ones again."""
+        self._is_settling = now < self._settled_at
+        self._end_pauses()
         for future in self._open.expired(now):
             if not future.done():
                 future.set_exception(DeadlineExceeded("no answer from the gateway in time; whether the handler ran is unknown"))

@@ -31,7 +31,7 @@ from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.state import State, StateCallback, Statistics
 from majula.api.sdk.store import Store
 from majula.api.sdk.store_operations import CREATE_S, STEP_S, Retried, StoreBackup
-from majula.api.sdk.subscription import DRAIN_S
+from majula.api.sdk.subscription import DRAIN_S, Subscription
 from majula.api.sdk.topics import Topics
 from majula.api.sdk.transfer import Transfer, check_node_knows_options
 from majula.api.sdk.transport import CONNECT_S
@@ -71,8 +71,9 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
     async def drain(self, *, timeout_s: float = DRAIN_S) -> None:
         """Finish what was begun, then close the client.
 
-        New messages and calls are not taken any more. Callbacks handle the messages that have come, running calls are answered,
-        published messages are written, and private messages are acknowledged or given up.
+        New calls, jobs, private messages and messages of queue groups are not taken any more. Running calls, streams and jobs
+        finish; they can still read subscriptions and call this client's functions. Then callbacks handle the messages that have
+        come, published messages are written, and private messages are acknowledged or given up.
 
         Args:
             timeout_s: seconds to wait for all of this.
@@ -84,13 +85,11 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         token = callback_task.set(callback_task.get() or asyncio.current_task())  # for the tasks of `gather`
         try:
             async with asyncio.timeout(timeout_s):
-                await asyncio.gather(
-                    *(subscription.drain(timeout_s=timeout_s) for subscription in list(self._interests)),
-                    *(self.drain_function(name, timeout_s=timeout_s) for name in list(self._provider.functions)),
-                    *(consumer.drain(timeout_s=timeout_s) for consumer in list(self._consumers)),
-                    self._flows.finish(),
-                )
-                await self._provider.finish()  # of functions that were withdrawn before
+                await asyncio.gather(self._finish_handlers(timeout_s), self._flows.finish())
+                await asyncio.gather(*(one.drain(timeout_s=timeout_s) for one in self._interests if one.has_callback))
+                self._provider.retired = {}
+                await self._provider.finish()
+                await asyncio.gather(*map(self._stop_iterator, list(self._interests)))
                 while self._answers:
                     await self._answers.wait_for_move()
                     await self._provider.finish()
@@ -162,13 +161,35 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             raise from_code(self._state.code, self._state.reason)
 
     async def _finish_running(self, timeout_s: float) -> None:
-        """The part of `drain` for a program that is ending: handlers and callbacks that run may finish; nothing else begins."""
-        busy = [task for one in (*self._interests, self._flows) if (task := one.end()) is not None]
+        """The part of `drain` for a program that is ending: handlers and callbacks that run may finish."""
+        for subscription in self._interests:
+            if subscription.unhandled and not subscription.serves_handler:
+                subscription.end()  # after its present message
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._finish_handlers(timeout_s)
+                await wait_for_tasks(self._end_callbacks())
+
+    async def _finish_handlers(self, timeout_s: float) -> None:
+        """Take no new work, and wait for the functions, streams, jobs and callbacks that run.
+
+        They keep this client's functions and subscriptions, except queue groups and those whose callback is itself at work.
+        """
+        provider = self._provider
+        provider.retired |= {name: replace(function) for name, function in provider.functions.items()}
+        inputs = [one for one in self._interests if (one.queue or one.unhandled) and not one.serves_handler]
         await asyncio.gather(
-            wait_for_tasks(busy, timeout_s=timeout_s),
-            *(self.drain_function(name, timeout_s=timeout_s) for name in list(self._provider.functions)),
+            *(one.drain(timeout_s=timeout_s) if one.has_callback else self._stop_iterator(one) for one in inputs),
+            *(self.drain_function(name, timeout_s=timeout_s) for name in list(provider.functions)),
             *(consumer.drain(timeout_s=timeout_s) for consumer in list(self._consumers)),
+            *map(provider.finish, provider.running_functions()),
         )
+
+    async def _stop_iterator(self, subscription: Subscription) -> None:
+        """Return when no further message comes. Its loop ends only with the client."""
+        subscription.is_draining = True
+        self._stopped_iterators.append(subscription)
+        await self.stop_messages(subscription)
 
     @asynccontextmanager
     async def tunnel(

@@ -242,7 +242,7 @@ class Flows:
         """Take no further messages. Returns the task of an async callback, which finishes its present message."""
         self._takes_messages = False
         self._receiver.pause()
-        return self.inbox.close()
+        return self.inbox.close() if self.inbox.has_callback else None
 
     # --- the connection
 

@@ -69,6 +69,11 @@ class Inbox:
         return len(self._queue)
 
     @property
+    def has_callback(self) -> bool:
+        """False: messages wait for an iterator."""
+        return self._callback is not None
+
+    @property
     def unhandled(self) -> int:
         """Number of received messages that the callback has not finished. 0 without a callback: an iterator still gets them."""
         if self._consumer is None:

@@ -71,6 +71,8 @@ class _Package(msgspec.Struct):
     dropped_messages: int = 0
     dropped_bytes: int = 0
     after_ms: int = 0
+    stay: bool = False
+    node: str = ""
     reason: str = ""
     flow: int = 0
     sequence: int = 0
@@ -323,6 +325,7 @@ class JsonPackages:
                     package.fun,
                     encoding,
                     package.timeout_ms,
+                    node=package.node,
                     source=package.source,
                     headers=package.headers,
                     source_node=package.source_node,
@@ -351,7 +354,7 @@ class JsonPackages:
             case "HOLD":
                 return encode_frame(headers.Hold(package.source, package.source_node, package.hold_ms, package.is_for_path))
             case "RECONNECT":
-                return encode_frame(headers.Reconnect(package.after_ms, package.reason))
+                return encode_frame(headers.Reconnect(package.after_ms, package.reason, package.stay))
             case _:
                 return b""  # from a newer gateway
 

@@ -18,6 +18,8 @@ from typing import Any, ParamSpec, TypeVar
 R = TypeVar("R")
 P = ParamSpec("P")
 
+_QUICK_S = 0.01
+
 
 class Pool(Executor):
     """An executor of daemon threads, which start when they are needed. Its users bound the number of waiting jobs.
@@ -35,6 +37,19 @@ class Pool(Executor):
         self._threads: list[threading.Thread] = []
         self._idle: list[threading.Lock] = []  # each idle thread waits for a lock of its own
         self._is_shut_down = False
+        self._running: set[Future[Any]] = set()
+        self._quick_until = 0.0
+
+    @property
+    def unfinished(self) -> int:
+        """Number of jobs that run or wait."""
+        with self._lock:
+            return len(self._running) + len(self._jobs)
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether a short job has just ended, so that the next one will hardly wait."""
+        return time.monotonic() < self._quick_until
 
     def submit(self, function: Callable[P, R], /, *arguments: P.args, **keywords: P.kwargs) -> Future[R]:
         """Run a function in one of the threads.
@@ -96,17 +111,25 @@ class Pool(Executor):
                     if self._is_shut_down:
                         return
                     self._idle.append(woken)
+                else:
+                    self._running.add(job[0])
             if job is None:
                 woken.acquire()
             else:
-                _run(*job)
+                self._run(*job)
 
-
-def _run(future: Future[R], function: Callable[[], R]) -> None:
-    if future.set_running_or_notify_cancel():
+    def _run(self, future: Future[R], function: Callable[[], R]) -> None:
+        began_at = time.monotonic()
         try:
-            result = function()
+            try:
+                if not future.set_running_or_notify_cancel():
+                    return
+                result = function()
+            finally:
+                self._running.discard(future)  # before its result, which may cause the next job
         except BaseException as error:
             future.set_exception(error)
         else:
+            if time.monotonic() < began_at + _QUICK_S:
+                self._quick_until = began_at + _QUICK_S
             future.set_result(result)

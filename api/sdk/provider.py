@@ -16,7 +16,7 @@ from time import monotonic
 from types import CoroutineType
 from typing import Any
 
-from majula.api.sdk.callbacks import callers, ends_task, error_text, is_generator
+from majula.api.sdk.callbacks import callers, ends_task, error_text, handler_tasks, is_generator
 from majula.api.sdk.contexts import within
 from majula.api.sdk.functions import Function
 from majula.api.sdk.incoming import arrival
@@ -24,6 +24,7 @@ from majula.api.sdk.payloads import Encode, decode_payload, encode_refusal_data,
 from majula.api.sdk.streams import Oversized, Streams, is_opening
 from majula.api.streams import HEADER as STREAM
 from majula.errors import CallRefused, InvalidRequest, MajulaError, NoProvider, NotNow, Overloaded, RemoteError, TooLarge
+from majula.wire.calls import BUSY, MAY_DECLINE
 from majula.wire.frames import encode_frame, result_frame
 from majula.wire.headers import JSON, NOT_BEGUN, RAW, Call, Encoding, Fault, Result
 from majula.wire.reserved import registered_name
@@ -76,6 +77,10 @@ class Provider:
         self.functions: dict[str, Function] = {}
         self.leaving: dict[str, Function] = {}
         """Those that are being unregistered. They take calls, but begin no stream, which could not be read to its end."""
+        self.retired: dict[str, Function] = {}
+        """While the client drains: copies of its functions, which take only its own calls."""
+        self.lacks_thread: Callable[[int, int], bool] = lambda queued, concurrency: False
+        """Whether a call would wait for a thread, behind so many queued ones. The synchronous client sets it."""
         self.message_bytes = 1 << 20
         self.client_id = self.node_id = ""
         self.served = self.failed = 0
@@ -103,8 +108,10 @@ class Provider:
 
     def find(self, header: Call) -> Function | None:
         """The function that a call would run. None: there is none, or the call belongs to a stream that is open."""
-        if _follows_stream(header):
+        if header.headers is not None and STREAM in header.headers and not is_opening(header):
             return None
+        if self.retired and header.function in self.retired and self._is_own(header):
+            return self.retired[header.function]
         return self.functions.get(header.function) or self.functions.get(registered_name(header.function))
 
     def receive(self, header: Call, body: bytes, function: Function | None = None) -> None:
@@ -118,11 +125,13 @@ class Provider:
             self._streams.follow(header)
             return
         if function is None or opens:
-            function = self.functions.get(header.function) or self.functions.get(registered_name(header.function))
+            function = self.find(header)
         if function is None or (opens and self.leaving.get(function.name) is function):
             self.send_fault(header.call, Fault(NoProvider.code, f"this client does not offer {header.function}", NOT_BEGUN))
         elif (self._open or self._streams.tasks) and self._is_full() and self._lasts(function):
             self._refuse_for_load(header.call, NOT_BEGUN)
+        elif function.threads and header.node == MAY_DECLINE and self.lacks_thread(len(self._queue), self._concurrency):
+            self.send_fault(header.call, Fault(Overloaded.code, "all threads of the provider are busy", BUSY, RETRY_AFTER_S))
         else:
             context = function.context.copy()
             context.run(self._begin, function, header, body, context)
@@ -152,6 +161,10 @@ class Provider:
         """Whether a function has to stay registered for its streams: their readers go on calling it."""
         opening = (self._open[number][0] for number in self._open.keys() & self._openings)
         return any(function.name == name for function in (*opening, *self._streams.tasks.values()))
+
+    def running_functions(self) -> list[Function]:
+        """Each function that has calls or streams, withdrawn ones too."""
+        return list({id(function): function for function, _ in self._work_in_hand()}.values())
 
     async def finish(self, function: Function | None = None) -> None:
         """Return when no call or stream of this function runs, except one that is waiting here. None: of any function."""
@@ -185,6 +198,9 @@ class Provider:
     def _work_in_hand(self) -> Iterator[tuple[Function, asyncio.Task[None] | None]]:
         yield from self._open.values()
         yield from ((function, task) for task, function in self._streams.tasks.items())
+
+    def _is_own(self, header: Call) -> bool:
+        return header.source == self.client_id and header.source_node in ("", self.node_id)
 
     def _is_full(self) -> bool:
         return len(self._open) + (self._streams.count(self._concurrency) if self._streams.tasks else 0) >= self._concurrency
@@ -249,7 +265,7 @@ class Provider:
                 return True
         if self._workers < self._concurrency:
             self._workers += 1
-            self._spawn(self._work(), name="majula provider")
+            handler_tasks.add(self._spawn(self._work(), name="majula provider"))
             return True
         return False
 
@@ -361,7 +377,3 @@ class Provider:
     def _refuse_for_load(self, number: int, kind: str) -> None:
         text = f"the provider is running {self._concurrency} calls already"
         self.send_fault(number, Fault(Overloaded.code, text, kind, RETRY_AFTER_S))
-
-
-def _follows_stream(header: Call) -> bool:
-    return header.headers is not None and STREAM in header.headers and not is_opening(header)

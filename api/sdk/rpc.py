@@ -11,7 +11,7 @@ from typing import Any, TypeVar, overload
 from msgspec.structs import replace
 
 from majula.api.sdk import events
-from majula.api.sdk.calls import REQUEST_S, Call, EncodedResult, Retry, check_timeout
+from majula.api.sdk.calls import REQUEST_S, SWEEP_S, Call, EncodedResult, Retry, check_timeout
 from majula.api.sdk.functions import Function, describe
 from majula.api.sdk.middleware import OpenStep, Passed
 from majula.api.sdk.payloads import PayloadType, T, decode_payload
@@ -19,9 +19,10 @@ from majula.api.sdk.session import Session
 from majula.api.sdk.session_core import Phase, desired_key
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.streams import HEADER as STREAM
-from majula.api.streams import HOLD, LONGEST_S, Batch, read_parts
+from majula.api.streams import LONGEST_S, Batch, read_parts
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, LimitReached, MajulaError, RemoteError
 from majula.wire import headers as wire
+from majula.wire.calls import HOLD
 from majula.wire.values import Encoded
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -52,6 +53,10 @@ def _after_middleware(sent: Call, opened: OpenStep) -> Call:
     call.number = sent.number
     sent.add_done_callback(end)
     return call
+
+
+def _registration(function: Function, *, sync: bool = False) -> wire.Register:
+    return wire.Register(0, function.name, function.parameters, function.results, function.note, function.idempotent, sync)
 
 
 class Rpc(Session):
@@ -115,7 +120,7 @@ class Rpc(Session):
             retry: how to repeat an idempotent call after a temporary failure; None: never.
         Raises:
             DeadlineExceeded: no answer in `timeout_s`; whether the handler ran is unknown.
-            NoProvider: no client offers `function`; reported at once.
+            NoProvider: no client offers `function`; reported at once, except around a restart.
             InvalidRequest: the arguments do not fit; the message names the place, as `$.order.price`. Or the handler raised
                 `CallRefused`. `data` has what it attached, or the errors of Pydantic.
             RemoteError: the handler raised an exception, whose type and message the error has; or the result does not fit `type`.
@@ -137,6 +142,8 @@ class Rpc(Session):
             return await self._call_again(function, arguments, timeout_s=timeout_s, type=type, retry=retry, options=options)
         if not self._is_open:
             self._check_not_closed()
+        if self._provider.retired:
+            self._offer_to_itself(function)
         future: asyncio.Future[Any] = loop.create_future() if type is None else EncodedResult(loop=loop)
         number = self._caller.start(
             future,
@@ -174,6 +181,8 @@ class Rpc(Session):
                 options: dict[str, Any] = {"provider": provider, "node": node, "idempotent": idempotent, "headers": passed}
                 return _after_middleware(self.start_call(function, arguments, timeout_s=timeout_s, **options), opened)
         self._check_not_closed()
+        if self._provider.retired:
+            self._offer_to_itself(function)
         call = Call(self._give_up, loop=loop)
         call.number = self._caller.start(
             call,
@@ -382,11 +391,12 @@ class Rpc(Session):
 
         def start(word: str, left_s: float, first: Batch | None) -> asyncio.Future[Encoded]:
             self._check_not_closed()
-            if first is not None and not self._is_open:
+            if first is not None and not (self._is_open or self._caller.is_leaving):
                 raise ConnectionLost("the connection to the node ended before the stream")
             is_hold = word.startswith(HOLD)
             if is_hold and 2 * len(self._held) >= self._caller.limit:  # the others are for their pulls
                 raise LimitReached(f"{len(self._held)} streams of this client are open", limit="pending_calls")
+            self._offer_to_itself(function)
             future = EncodedResult(loop=loop)
             number = self._caller.start(
                 future,
@@ -443,15 +453,20 @@ class Rpc(Session):
         deadline = loop.time() + check_timeout(timeout_s)
         attempt = 0
         while True:
-            attempt += 1
             try:
                 result = await self.call(function, arguments, timeout_s=max(deadline - loop.time(), 1e-3), **options)
                 break
             except MajulaError as error:
-                pause_s = retry.pause_s(attempt, error, self._random)
+                if retry.attempts > 1 and self._expectations.is_away(function, error, loop.time()):
+                    pause_s: float | None = SWEEP_S * self._random.uniform(0.5, 1.0)
+                else:
+                    attempt += 1
+                    pause_s = retry.pause_s(attempt, error, self._random)
                 if pause_s is None or loop.time() + pause_s >= deadline or self._core.phase is Phase.CLOSED:
                     raise
             await asyncio.sleep(pause_s)
+        if retry.attempts > 1:
+            self._expectations.answered(function)
         try:
             return result if payload_type is None else payload_type.convert(result)
         except InvalidRequest as error:
@@ -464,6 +479,9 @@ class Rpc(Session):
     def _offer(self, described: Function, *, sync: bool = False) -> wire.Register:
         wire.check_name(described.name)
         self._provider.functions[described.name] = described
-        return wire.Register(
-            0, described.name, described.parameters, described.results, described.note, described.idempotent, sync
-        )
+        return _registration(described, sync=sync)
+
+    def _offer_to_itself(self, name: str) -> None:
+        """A draining client calls a function that it has withdrawn: register that again, in front of the call."""
+        if (function := self._provider.retired.get(name)) is not None:
+            self._step(events.AddDesired(_registration(function), None, inf, again=False))

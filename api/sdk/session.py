@@ -19,7 +19,7 @@ from majula.api.sdk import blocking, events, forks
 from majula.api.sdk.address import Address
 from majula.api.sdk.answers import LIMIT_BYTES, Answers
 from majula.api.sdk.callbacks import Tasks, end_program, is_usable, wait_for_tasks
-from majula.api.sdk.calls import Caller, check_timeout
+from majula.api.sdk.calls import Caller, Expectations, check_timeout
 from majula.api.sdk.consumer import Consumer, close_consumers
 from majula.api.sdk.flows import Flows
 from majula.api.sdk.functions import Function
@@ -88,7 +88,9 @@ class Session:
         # For a client that is dropped without having been connected. The outbox does not refer to the client before `_connect`.
         self._unconnected = weakref.finalize(self, report_lost, self._outbox, was_connected=False)
         self._caller = Caller(outbox=self._outbox, send=self._send, set_timer=self._set_timer, encode=self._encode)
+        self._expectations = Expectations()
         self._interests: Interests[Subscription] = Interests()
+        self._stopped_iterators: list[Subscription] = []  # of queue groups that a drain has left; they end with the client
         self._answers = Answers(write=self._write_result, on_idle=self._end_if_drained)
         self._provider = Provider(
             send=self._answers.send, spawn=self.spawn, concurrency=concurrency, encode=self._encode, on_end=self._end_if_drained
@@ -162,11 +164,9 @@ class Session:
         if self._core.phase is Phase.CLOSED and self._loop is None:
             return  # in a forked child, or after the end of the event loop
         try:
-            # Workers first: a handler whose subscription ends would return, and its job would be done.
             if self._consumers and self._core.phase is not Phase.CLOSED:
                 await close_consumers(self._consumers, CLOSE_S)
-            busy = [task for one in (*self._interests, self._flows) if (task := one.end()) is not None]
-            await wait_for_tasks(busy, timeout_s=CLOSE_S)
+            await wait_for_tasks(self._end_callbacks(), timeout_s=CLOSE_S)
             if self._answers:
                 await self._answers.close(CLOSE_S)
             self._flush()
@@ -182,6 +182,14 @@ class Session:
                 except TimeoutError:
                     connection.abort()
             await self._tasks.wait(timeout_s=CLOSE_S)
+
+    def _end_callbacks(self) -> list[asyncio.Task[None]]:
+        """Call no callback again; returns the tasks of those that finish a message.
+
+        Iterators end only after the handlers: one whose loop has ended would return, as if its work were complete.
+        """
+        tasks = [one.end() for one in self._interests if one.has_callback]
+        return [task for task in (*tasks, self._flows.end()) if task is not None]
 
     async def _connect(self) -> None:
         if self._loop is not None or self._core.phase is Phase.CLOSED:
@@ -247,8 +255,8 @@ class Session:
         self._step(events.Close())
         self._provider.close()
         self._flows.close()
-        for subscription in list(self._interests):
-            subscription.end(error)
+        for subscription in (*self._interests, *self._stopped_iterators):
+            subscription.cut_off(error)
         report_lost(self._outbox, was_connected=self._core.welcome is not None)
         self._outbox.close()
         if self._ready is not None:
@@ -288,6 +296,7 @@ class Session:
                 case events.Drain():
                     self._flush()
                     self._is_open = self._caller.is_open = False
+                    self._caller.is_leaving = True
                     self._end_if_drained()
                 case events.Withdrawn(key, error):
                     self._drop_withdrawn(key, error)
@@ -364,6 +373,8 @@ class Session:
         self._provider.end_session()
         self._answers.end_session()
         self._caller.end_session(error, for_good=self._core.phase is Phase.CLOSED)
+        if self._loop is not None:
+            self._expectations.session_ended(self._loop.time())
         self._release_publishers()  # publishers try again: they find room, or get the error
 
     def _resume(self, welcome: wire.Welcome) -> None:
@@ -434,8 +445,13 @@ class Session:
 
     def _end_if_drained(self) -> None:
         """While leaving a gateway: end the connection after the last open call."""
-        if self._core.phase is Phase.LEAVING and not (self._caller.sent or self._provider.running or self._answers):
-            self._running_loop().call_soon(self._step, events.Drained())
+        if self._core.phase is Phase.LEAVING:
+            self._running_loop().call_soon(self._leave_if_idle)  # the reader of a stream makes its next calls first
+
+    def _leave_if_idle(self) -> None:
+        stays = self._core.is_asked_to_stay and self._provider.functions and len(self._addresses) == 1
+        if not (stays or self._caller.sent or self._provider.running or self._answers):
+            self._step(events.Drained())
 
     def _schedule_flush(self) -> None:
         if self._loop is not None and not self._is_reading:

@@ -151,6 +151,8 @@ class SessionCore:
         self.phase = Phase.IDLE
         self.welcome: headers.Welcome | None = None
         self._client_id, self._token, self._agent = client_id, token, agent
+        self.is_asked_to_stay = False
+        """`stay` of the last RECONNECT."""
         self._secret = ""
         self._random = random
         self._heartbeat = heartbeat
@@ -354,6 +356,7 @@ class SessionCore:
                 self._reconnect_after_s = min(max(header.after_ms, 0) / 1000.0, RETRY_LIMIT_S * 12)
                 if self.phase is Phase.OPEN:
                     self.phase = Phase.LEAVING
+                    self.is_asked_to_stay = header.stay
                     self._phase_until = now + LEAVING_S
                     return [Drain()]
                 return []

@@ -13,11 +13,12 @@ from typing import Any, Protocol
 
 import msgspec
 
-from majula.api.sdk.callbacks import ends_task
+from majula.api.sdk.callbacks import ends_task, handler_tasks
 from majula.api.sdk.functions import Function
 from majula.api.sdk.incoming import Arrival, arrival
-from majula.api.streams import HEADER, HOLD, OPEN, PULL, Batch
+from majula.api.streams import HEADER, Batch
 from majula.errors import Cancelled, InvalidRequest, ProviderLost
+from majula.wire.calls import HOLD, OPEN, PULL
 from majula.wire.headers import MSGPACK, Call, Encoding, Fault
 from majula.wire.sizes import too_large
 from majula.wire.values import decode_value, encode_value
@@ -115,6 +116,7 @@ class Streams:
         items = source if isinstance(source, AsyncIterator) else _each(source)
         task = stream.task = self._spawn(stream.run(function, items, _for_stream(arrived)), name=f"majula stream {function.name}")
         self.tasks[task] = function
+        handler_tasks.add(task)
 
         def ended(_: object) -> None:
             if self._streams.get(key) is stream:

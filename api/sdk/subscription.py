@@ -19,6 +19,7 @@ from majula.api.sdk.callbacks import (
     callers,
     finish,
     is_async,
+    is_in_handler,
     is_left,
     lasting_context,
     wait_for_tasks,
@@ -135,6 +136,10 @@ class Subscription:
         self._is_slow = False
         self._waiters: list[asyncio.Future[None]] = []
         self.is_draining = False
+        self.serves_handler = is_in_handler()
+        """A function, stream or job has subscribed, or has waited for a message."""
+        self.is_cut_off = False
+        """It has ended with its client."""
         self._is_complete = False  # no further message comes
         self._ended = False  # the callback is not called again
         self._error: MajulaError | None = None
@@ -148,6 +153,11 @@ class Subscription:
     def queued(self) -> int:
         """Number of waiting messages."""
         return len(self._queue)
+
+    @property
+    def has_callback(self) -> bool:
+        """False: messages wait for an iterator."""
+        return self._callback is not None
 
     @property
     def unhandled(self) -> int:
@@ -167,13 +177,18 @@ class Subscription:
 
         Raises:
             StopAsyncIteration: the subscription has ended, and no message waits.
+            ConnectionLost: in a handler, if the subscription has ended with its client.
             MajulaError: the gateway withdrew the subscription.
         """
         while not self._queue:
             if self._error is not None:
                 raise self._error
             if self._ended:
+                if self.is_cut_off and is_in_handler():
+                    raise ConnectionLost(f"the subscription to {self.topic} has ended with its client")
                 raise StopAsyncIteration
+            if self.queue and is_in_handler():
+                self.serves_handler = True
             await self._arrival()
         return self._pop()
 
@@ -271,6 +286,11 @@ class Subscription:
         self._error = self._error or error
         self._wake()
         return self._consumer
+
+    def cut_off(self, error: MajulaError | None) -> None:
+        """End with the client. error: by which the gateway has closed that."""
+        self.is_cut_off = self.is_cut_off or not self._ended
+        self.end(error)
 
     def _call_directly(self, messages: list[Message], shared: Context) -> list[Message] | None:
         """Call a plain callback. Returns the messages that must wait, because it has left something to await.

@@ -75,7 +75,7 @@ class Rpc(Session):
             retry: how to repeat an idempotent call after a temporary failure; None: never.
         Raises:
             DeadlineExceeded: no answer in `timeout_s`; whether the handler ran is unknown.
-            NoProvider: no client offers `function`; reported at once.
+            NoProvider: no client offers `function`; reported at once, except around a restart.
             InvalidRequest: the arguments do not fit; the message names the place, as `$.order.price`. Or the handler raised
                 `CallRefused`. `data` has what it attached, or the errors of Pydantic.
             RemoteError: the handler raised an exception, whose type and message the error has; or the result does not fit `type`.

@@ -72,6 +72,7 @@ class Session(Wrapper[AsyncClient]):
         if client is None or thread is None:
             raise TypeError("a synchronous client needs `client` and `thread`; majula.sync.connect() makes both")
         super().__init__(client, thread)
+        client._provider.lacks_thread = thread.lacks_thread
 
     def __enter__(self) -> Self:
         return self
@@ -96,8 +97,9 @@ class Session(Wrapper[AsyncClient]):
     def drain(self, *, timeout_s: float = DRAIN_S) -> None:
         """Finish what was begun, then close the client.
 
-        New messages and calls are not taken any more. Callbacks handle the messages that have come, running calls are answered,
-        published messages are written, and private messages are acknowledged or given up.
+        New calls, jobs, private messages and messages of queue groups are not taken any more. Running calls, streams and jobs
+        finish; they can still read subscriptions and call this client's functions. Then callbacks handle the messages that have
+        come, published messages are written, and private messages are acknowledged or given up.
 
         Args:
             timeout_s: seconds to wait for all of this.

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from types import TracebackType
 from typing import Self
 
+from majula.api.sdk.callbacks import is_in_handler
 from majula.api.sdk.message import Message
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.subscription import Subscription as AsyncSubscription
@@ -62,6 +63,8 @@ class Subscription:
         try:
             return self._take(None)
         except ConnectionLost:
+            if self._async.is_cut_off and is_in_handler():  # its work must not look complete
+                raise
             raise StopIteration from None
 
     def receive(self, *, timeout_s: float | None = None) -> Message:

@@ -80,6 +80,10 @@ class LoopThread:
         """Whether `stop` was called."""
         return self._is_stopping
 
+    def lacks_thread(self, queued: int, concurrency: int) -> bool:
+        """Whether a function is better run elsewhere. Threads of cancelled calls count. queued: calls that ask for one first."""
+        return self._workers.unfinished + queued >= min(self._threads, concurrency) and not self._workers.is_quick
+
     def wait(self, awaitable: Awaitable[R]) -> R:
         """Await something in the loop and return its result. Ctrl-C, or any other exception while waiting, cancels it.
 

@@ -1,0 +1,212 @@
+"""Calls around the restart of a gateway."""
+
+import asyncio
+
+import aiohttp
+import pytest
+
+import majula
+from majula.api.sdk import calls
+from majula.errors import ConnectionLost, Draining, NoProvider, Unavailable
+from majula.wire.calls import AWAY
+from majula.wire.headers import Call, Fault, Reconnect, Result
+from tests.local_gateway import serve_http
+from tests.patience import PATIENCE_S
+from tests.unit.sdk.test_drain import Slow
+
+RETRIED = {"idempotent": True, "retry": majula.Retry(), "timeout_s": PATIENCE_S}
+
+
+@pytest.fixture(autouse=True)
+def patient(monkeypatch):
+    monkeypatch.setattr(calls, "SETTLING_S", PATIENCE_S)
+
+
+async def reconnect(clients):
+    before = clients.names().count("connected")
+    clients.gateway.cut()
+    await clients.gateway.until(lambda: clients.names().count("connected") > before)
+
+
+async def tried(gateway, times):
+    await gateway.until(lambda: len(gateway.of(Call)) >= times)
+    return gateway.of(Call)[-1]
+
+
+async def answer(gateway, *faults):
+    """Answer each of the next calls by one of these faults; None: by a result."""
+    gateway.mute = True
+    for times, fault in enumerate(faults, len(gateway.of(Call)) + 1):
+        call = await tried(gateway, times)
+        gateway.sessions[0].send(Result(call.call, 0, fault), b"" if fault else b"result")
+
+
+@pytest.mark.parametrize("size", [1, 200_000])
+async def test_calls_wait_for_their_provider_after_a_reconnection_and_run_once(gateway, clients, size):
+    caller, runs = await clients.connect(), []
+    await reconnect(clients)
+    started = [caller.start_call("f", letter * size, timeout_s=PATIENCE_S) for letter in "abc"]
+    await tried(gateway, 6)
+    await (await clients.connect()).register("f", lambda text: runs.append(text[0]))
+    await asyncio.gather(*started)
+    assert runs == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("options", [{}, RETRIED])
+async def test_unknown_function_fails_at_once_at_other_times(gateway, clients, monkeypatch, options):
+    caller = await clients.connect()
+    monkeypatch.setattr(calls, "SETTLING_S", 0)
+    for times in (1, 2):
+        with pytest.raises(NoProvider):
+            await caller.call("f", **options)
+        assert len(gateway.of(Call)) == times
+        await reconnect(clients)
+
+
+@pytest.mark.parametrize(("function", "timeout_s"), [("@nats.door", PATIENCE_S), ("f", 0.4)])
+async def test_call_to_nats_and_one_near_its_deadline_do_not_wait(gateway, clients, function, timeout_s):
+    caller = await clients.connect()
+    await reconnect(clients)
+    with pytest.raises(NoProvider):
+        await caller.call(function, timeout_s=timeout_s)
+    assert len(gateway.of(Call)) == 1
+
+
+async def test_call_that_may_have_run_is_not_sent_again(gateway, clients):
+    caller = await clients.connect()
+    await reconnect(clients)
+    with pytest.raises(Unavailable):
+        await asyncio.gather(answer(gateway, Fault("unavailable")), caller.call("f"))
+
+
+async def test_call_that_was_sent_again_is_cancelled_and_a_waiting_one_ends_with_its_client(gateway, clients):
+    caller, slow = await clients.connect(), Slow()
+    await reconnect(clients)
+    call, other = (caller.start_call(name, 1, timeout_s=PATIENCE_S) for name in "fg")
+    await tried(gateway, 2)
+    worker = await clients.connect()
+    await worker.register("f", slow)
+    await slow.has_begun.wait()
+    call.cancel()
+    await worker.drain()
+    await caller.close()
+    with pytest.raises(ConnectionLost):
+        await other
+    assert slow.finished == []
+
+
+async def test_call_that_crosses_the_notice_of_a_stop_goes_to_the_next_gateway(gateway, clients):
+    caller = await clients.connect()
+    await caller.register("f", lambda: 1)
+    gateway.mute = True
+    call = caller.start_call("f")
+    sent = await tried(gateway, 1)
+    gateway.mute = False
+    gateway.sessions[0].send(Reconnect())
+    gateway.sessions[0].send(Result(sent.call, 0, Fault("draining", "", AWAY)))
+    assert await call == 1
+
+
+async def test_only_retry_waits_for_a_function_that_is_away_and_keeps_its_attempts(gateway, clients):
+    caller = await clients.connect()
+    away, lost = Fault("no_provider", "", AWAY), Fault("provider_lost")
+    _, result = await asyncio.gather(answer(gateway, lost, away, away, away, lost, None), caller.call("f", **RETRIED))
+    assert result == b"result"
+    for options in ({}, {"type": int}, RETRIED | {"timeout_s": 0.1}):
+        with pytest.raises(NoProvider):
+            await asyncio.gather(answer(gateway, away), caller.call("f", **options))
+
+
+async def test_retry_waits_for_a_function_that_went_away_with_its_own_gateway(gateway, clients, monkeypatch):
+    monkeypatch.setattr(calls, "SETTLING_S", 0)
+    caller, missing = await clients.connect(), Fault("no_provider")
+    await asyncio.gather(answer(gateway, None), caller.call("f", **RETRIED))
+    gateway.mute = False
+    await reconnect(clients)
+    await asyncio.gather(answer(gateway, missing, missing, missing, None), caller.call("f", **RETRIED))
+    with pytest.raises(NoProvider):  # it was back, so now it is withdrawn
+        await asyncio.gather(answer(gateway, missing), caller.call("f", **RETRIED))
+
+
+# --- at a gateway that drains
+
+
+class Stopping:
+    def __init__(self, served, clients):
+        self.served, self.clients = served, clients
+
+    async def drain(self, seconds=2 * PATIENCE_S):
+        """Return when all clients know of it."""
+        gateway = self.served.gateway
+        gateway.switch.drain(gateway.loop.time(), deadline=gateway.loop.time() + seconds)
+        for connection in list(self.served.transport.connections):
+            connection.drain()
+        gateway.wake()
+        await asyncio.gather(*(client.flush() for client in self.clients), return_exceptions=True)
+
+
+@pytest.fixture(params=["msgpack", "json"])
+async def stopping(request):
+    async with serve_http() as served:
+        clients = [await majula.connect(f"ws://127.0.0.1:{served.port}", encoding=request.param) for _ in range(3)]
+        yield Stopping(served, clients)
+        await asyncio.gather(*(client.close() for client in clients))
+
+
+async def test_running_handler_calls_another_worker_of_its_stopping_gateway(stopping):
+    (web, orders, prices), slow = stopping.clients, Slow()
+
+    async def order():
+        await slow(0)
+        return await orders.call("price")
+
+    await orders.register("order", order)
+    await prices.register("price", lambda: 7)
+    call = web.start_call("order")
+    await slow.has_begun.wait()
+    await stopping.drain()
+    slow.go.set()
+    assert await call == 7
+
+
+async def offer_pages(worker, slow, pause_at):
+    async def pages():
+        for page in range(100):
+            yield await slow(page) if page == pause_at else page
+
+    await worker.register("pages", pages)
+
+
+async def read_pages(reader):
+    return [page async for page in reader.stream("pages")]
+
+
+@pytest.mark.parametrize("pause_at", [0, 50])
+async def test_stream_is_read_to_its_end_at_a_stopping_gateway(stopping, pause_at):
+    (reader, worker, _), slow = stopping.clients, Slow()
+    await offer_pages(worker, slow, pause_at)
+    reading = asyncio.ensure_future(read_pages(reader))
+    await slow.has_begun.wait()
+    await stopping.drain()
+    slow.go.set()
+    assert await reading == list(range(100))
+
+
+async def test_stream_that_outlasts_its_part_of_the_drain_raises(stopping):
+    (reader, worker, _), slow = stopping.clients, Slow()
+    await offer_pages(worker, slow, 50)
+    reading = asyncio.ensure_future(read_pages(reader))
+    await slow.has_begun.wait()
+    await stopping.drain(0)
+    with pytest.raises(Draining):
+        await reading
+
+
+async def test_stream_by_http_is_read_to_its_end_at_a_stopping_gateway(stopping):
+    slow = Slow()
+    await offer_pages(stopping.clients[0], slow, 50)
+    request = {"json": {"function": "pages"}, "headers": {"Accept": "text/event-stream"}}
+    async with aiohttp.request("POST", f"{stopping.served.url}/majula/v1/calls", **request) as response:
+        await stopping.drain()
+        slow.go.set()
+        assert (await response.text()).endswith("data: 99\n\nevent: end\ndata: {}\n\n")
