@@ -72,7 +72,7 @@ test("a handler that unregisters its function keeps it for the stream that it re
   assert.deepEqual(gateway.framesOf(UNREGISTER), []);
 });
 
-test("a stream breaks at once when its gateway stops, and no later connection gets its pull", async (t) => {
+test("a stream is pulled at a gateway that is stopping, but no later connection gets its pull", async (t) => {
   const { gateway, client } = await reader(t);
   const answer = gateway.onFrame;
   gateway.onFrame = (header) => {
@@ -81,8 +81,11 @@ test("a stream breaks at once when its gateway stops, and no later connection ge
   };
   const items = client.stream("f");
   await items.next();
+  await gateway.pass(1000);
+  assert.deepEqual([gateway.sockets.length, gateway.framesOf(CALL).length], [1, 3]);
+  gateway.socket.close();
   await Promise.all([assert.rejects(items.next(), { code: "connection_lost" }), gateway.pass(1000)]);
-  assert.deepEqual([gateway.sockets.length, gateway.framesOf(CALL).length], [2, 1]);
+  assert.deepEqual([gateway.sockets.length, gateway.framesOf(CALL).length], [2, 3]);
 });
 
 test("a provider begins no call while the gateway is behind with its results", async (t) => {
@@ -203,14 +206,4 @@ test("a provider stays at a stopping gateway that asks for it, and only running 
   await gateway.pass(100);
   assert.deepEqual([gateway.sockets.length, gateway.framesOf(CALL).map(([header]) => header[2])], [1, ["g"]]);
   await Promise.all([client.close(), other]);
-});
-
-test("a stream is pulled at a stopping gateway", async (t) => {
-  const { gateway, client } = await reader(t);
-  const stream = client.stream("f");
-  gateway.socket.deliver([RECONNECT]);
-  await stream.next();
-  await settled();
-  assert.deepEqual(gateway.framesOf(CALL).map(([header]) => header[9]["majula-stream"].slice(0, 4)), ["open", "hold", "pull"]);
-  await client.close();
 });
