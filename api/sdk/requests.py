@@ -30,7 +30,7 @@ from majula.telemetry.operations import EventLine, TapAnswer
 from majula.tunnel import operations as tunnel
 from majula.tunnel.operations import TunnelLine
 from majula.wire.headers import JSON, Request, check_name
-from majula.wire.models import plain
+from majula.wire.models import encodable, plain
 from majula.wire.outcomes import NOT_APPLIED, UNKNOWN, outcome_of, with_outcome
 
 ASK_S = 10.0
@@ -266,7 +266,7 @@ class Requests(Session):
 
 def _encode(operation: Operation, request: msgspec.Struct) -> bytes:
     try:
-        return msgspec.msgpack.encode(request, enc_hook=plain)
+        return msgspec.msgpack.encode(encodable(request), enc_hook=plain)
     except (TypeError, OverflowError, ValueError, RecursionError) as error:
         raise InvalidRequest(f"{operation.name}: the request cannot be sent: {error}") from None
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 import aiohttp
 import numpy as np
+import pydantic
 import pytest
 import pytest_asyncio
 from numpy.typing import NDArray
@@ -118,6 +119,28 @@ async def test_topics_messages_stores_and_keys_carry_models_and_arrays(mesh: Mes
         assert (await group.get("missing", type=Order)).value is None
         with pytest.raises(InvalidRequest, match="key 'order'"):
             await group.get("order", type=Order)
+
+
+async def test_keys_stores_and_broadcasts_carry_a_dataclass_of_pydantic_in_its_json_form(mesh: Mesh) -> None:
+    @pydantic.dataclasses.dataclass
+    class Card:
+        number: str
+
+        @field_serializer("number", when_used="json")
+        def mask(self, number: str) -> str:
+            return "*"
+
+    async with attached(mesh, "a", "native") as client, attached(mesh, "a", "native") as other:
+        for ttl in ({}, {"ttl_s": 60}):
+            await client.raft("keys").put("card", Card("1234"), **ttl)
+            assert (await client.raft("keys").get("card")).value == {"number": "*"}
+        store = client.store("jobs")
+        await store.append("cards", Card("1234"))
+        (stored,) = await store.fetch("worker", wait_s=10)
+        await store.settle("worker", [stored])
+        assert stored.payload == {"number": "*"}
+        await client.broadcast(Card("1234"))
+        assert (await anext(other.messages())).payload == {"number": "*"}
 
 
 async def test_a_caller_by_http_sends_lists_and_gets_the_data_of_a_refusal(mesh: Mesh) -> None:
