@@ -362,7 +362,7 @@ class Calls:
     def end(self, end: Endpoint, now: float) -> None:
         """A client or gateway is gone. Its own calls are cancelled; calls to it are tried elsewhere or fail."""
         if isinstance(end, Peer):
-            self._absences.gateway_lost(end.role, end.node, now)
+            self._absences.gateway_lost(end.role, now)
         for call in self._pending.drop_origin(end):
             self._settle(call)
             self._failed.count_abandoned(end)
@@ -471,12 +471,12 @@ class Calls:
         try:
             self._mesh.require_ingress(node)
         except NoSuchNode as error:
-            error.detail["is_away"] = self._absences.expects_node(node, now)
+            error.detail["is_away"] = self._mesh.is_expected(node, now)
             raise
 
     def _is_away(self, header: Call, now: float) -> bool:
         node = "" if header.node == self.node_id else header.node or None
-        return self._absences.expects_function(header.function, now, provider=header.provider, node=node)
+        return self._absences.expects(header.function, now, provider=header.provider, node=node)
 
     def _hold_provider(self, call: _OpenCall, lane: int, now: float) -> None:
         """The origin of this call is behind in reading its results."""

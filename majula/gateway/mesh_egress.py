@@ -24,6 +24,7 @@ from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
 from majula.routing.forwarding import Hop, decode_hop
 from majula.rpc.choice import Distance
+from majula.wire.calls import AWAY_S
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Ping
 from majula.wire.mesh import (
@@ -47,8 +48,6 @@ _ROUTES = 4_096
 # Seconds after which an overflow that could not leave is tried again. A queue that was full is half empty by then.
 _BLOCKED_S = 0.25
 
-# A node that has become unreachable is expected back for as long as a restart may take.
-_EXPECTED_S = 30.0
 _EXPECTED_NODES = 1_024
 
 
@@ -147,7 +146,7 @@ class MeshEgress:
 
     def is_expected(self, node: str, now: float) -> bool:
         """Whether a node has been unreachable for so short a time that it may be restarting."""
-        return now < self._gone_at.get(node, -inf) + _EXPECTED_S
+        return now < self._gone_at.get(node, -inf) + AWAY_S
 
     def cost(self, node: str) -> float | None:
         """The cost of the path to a node; None: it cannot be reached."""

@@ -1,4 +1,4 @@
-"""Which functions and nodes a gateway expects back, so that callers can tell a restart from a withdrawal.
+"""Which functions a gateway expects back, so that callers can tell a restart from a withdrawal.
 
 A function is *away* if it has left the table together with its gateway. The two facts come from different roles, in either order.
 """
@@ -38,12 +38,10 @@ class Absences:
         self._functions: OrderedDict[str, OrderedDict[str, _Departure]] = OrderedDict()  # by function and provider
         self._in_doubt: deque[_Departure] = deque(maxlen=_ENTRIES)
         self._lost_at: OrderedDict[Role, float] = OrderedDict()  # gateways that have offered nothing since
-        self._node_lost_at: OrderedDict[str, float] = OrderedDict()
 
-    def gateway_lost(self, gateway: Role, node: str, now: float) -> None:
+    def gateway_lost(self, gateway: Role, now: float) -> None:
         """Another gateway has ended, or cannot be reached any more."""
         _put(self._lost_at, gateway, now, _ENTRIES)
-        _put(self._node_lost_at, node, now, _ENTRIES)
         recent = [one for one in self._in_doubt if now < one.expected_until]
         self._in_doubt.clear()
         for departure in recent:
@@ -68,16 +66,12 @@ class Absences:
         if providers := self._functions.get(service.function):
             providers.pop(service.provider, None)
 
-    def expects_function(self, function: str, now: float, *, provider: str, node: str | None) -> bool:
+    def expects(self, function: str, now: float, *, provider: str, node: str | None) -> bool:
         """Whether such a provider is away. provider: empty for any. node: None for any, empty for this one."""
         return any(
             now < departure.expected_until and provider in ("", name) and node in (None, departure.node)
             for name, departure in (self._functions.get(function) or {}).items()
         )
-
-    def expects_node(self, node: str, now: float) -> bool:
-        """Whether a node that cannot be reached was lost only lately."""
-        return now < self._node_lost_at.get(node, -inf) + AWAY_S
 
 
 def _put(table: OrderedDict[str, V], key: str, value: V, limit: int) -> None:

@@ -8,7 +8,7 @@ AWAY: Final = "away"
 """`type` of a gateway's fault: the function has not run, and its provider is expected back. Its error has `is_away`."""
 
 AWAY_S: Final = 30.0
-"""How long a function that has gone with its node or gateway is expected back."""
+"""How long a lost node, and a function that has gone with its node or gateway, are expected back."""
 
 MAY_DECLINE: Final = "*"
 """`node` of a CALL to a provider: there are others, so it may answer `BUSY` instead of letting the call wait."""
