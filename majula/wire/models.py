@@ -10,6 +10,7 @@ from __future__ import annotations
 import copy
 import dataclasses
 import inspect
+import marshal
 import operator
 import sys
 from collections import deque
@@ -28,6 +29,7 @@ from majula.wire.serializers import SCALARS, Schema, fits_json, serializer_of
 Place = tuple[str | int, ...]
 """Keys and indexes that lead to a part of a value."""
 
+_MANY_ITEMS = 8
 _MAX_ERRORS = 32
 _TEXT_CHARACTERS = 256
 
@@ -121,6 +123,10 @@ def _dumper_of(kind: Any) -> Callable[[Any], Any]:
 def _dump_in_items(items: Any) -> Any:
     if SCALARS.issuperset(map(type, items)):
         return items
+    if len(items) >= _MANY_ITEMS:
+        with suppress(ValueError):
+            marshal.dumps(items, 2)  # it takes only built-in types, and checks rows several times faster than the loop below
+            return items
     dumped = [_dump_models(item) for item in items]
     return items if all(map(operator.is_, items, dumped)) else dumped
 
