@@ -101,7 +101,6 @@ class GatewayActor(MajulaActor):
             now=now,
         )
         self.switch.mesh.send_to_link = self.hand_over
-        self.switch.session_changes.clock.wall_clock = time.time
         self.switch.messages.sending.expect_links(now)
         self._exchange = TableExchange(role=self.role, incarnation=self.incarnation, random32=secrets.randbits(32), now=now)
         self._publishers = {

@@ -255,7 +255,10 @@ class SessionCore:
         self._desired_requests[desired.request] = key
         # `sync` matters to a waiting caller only. After a reconnection, being active at this gateway is enough.
         sync = desired.template.sync and bool(desired.tickets)
-        return Send(msgspec.structs.replace(desired.template, request=desired.request, sync=sync))
+        header = msgspec.structs.replace(desired.template, request=desired.request, sync=sync)
+        if isinstance(header, Subscribe) and header.retained and desired.held and self.phase is Phase.RESTORING:
+            header = msgspec.structs.replace(header, removals=True)
+        return Send(header)
 
     def _restored(self, now: float) -> list[Effect]:
         assert self.welcome is not None

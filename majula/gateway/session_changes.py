@@ -25,7 +25,6 @@ from majula.gateway.followers import Followers
 from majula.gateway.routes import Routes
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
-from majula.messages.base import Role
 from majula.messages.tables import Retain
 from majula.rpc.services import REGISTRATIONS
 from majula.topics.interest import SUBSCRIPTIONS
@@ -78,10 +77,9 @@ class SessionChanges:
         routes: Routes,
         calls: Calls,
         local_tables: LocalTables,
-        role: Role,
+        clock: VersionClock,
     ) -> None:
-        self._role = role
-        self.clock = clock = VersionClock(calls.node_id, lambda: 0.0)  # the actor sets its wall clock
+        self.clock = clock
         self.followers = routes.followers = Followers(egress=egress, chores=chores, clock=clock)
         self.retaining = Retaining()
         self._limits = limits
@@ -158,14 +156,6 @@ class SessionChanges:
             self._egress.refuse(session, request, "PUBLISH", from_code(code, "the message was published but not retained"), now)
         elif request:
             self._egress.answer(session, encode_frame(Ack(request, "accepted")), now)
-
-    def has_lookups(self) -> bool:
-        """Whether `look_up_retained` has something to do."""
-        return self.followers.has_lookups()
-
-    def look_up_retained(self) -> None:
-        """Find some of the retained values that are to be sent."""
-        self.followers.look_up()
 
     # --- functions
 

@@ -45,6 +45,7 @@ from majula.messages.base import Role
 from majula.routing.readers import READING
 from majula.rpc.operations import ServicesAnswer, ServicesRequest
 from majula.telemetry.operations import InfoAnswer, InfoRequest
+from majula.topics.versions import VersionClock
 from majula.wire.frames import (
     MAX_HEADER_BYTES,
     MESSAGE_PREFIX_BYTES,
@@ -149,7 +150,7 @@ class Switch:
             routes=self.routes,
             calls=self.calls,
             local_tables=local_tables,
-            role=role,
+            clock=VersionClock(node_id, wall_clock),
         )
         self.outgoing_requests = OutgoingRequests(
             egress=self.egress, chores=self.chores, mesh=self.mesh, groups=self.group_requests
@@ -388,7 +389,7 @@ class Switch:
         self.incoming_requests.now = now
         if self.chores.are_due:
             self.messages.turn(now)
-            self.session_changes.look_up_retained()
+            self.session_changes.followers.look_up()
         if egress.overflows.shrunk:
             egress.overflows.release(now)
         while egress.overrun:
@@ -500,7 +501,7 @@ class Switch:
     # --- inside
 
     def _has_chores(self) -> bool:
-        return self.session_changes.has_lookups() or self.local_requests.has_waiting() or self.messages.has_waiting()
+        return self.session_changes.followers.has_lookups() or self.local_requests.has_waiting() or self.messages.has_waiting()
 
     def _meter(self, identity: Identity, *, is_stream: bool) -> Meter:
         token = identity.token

@@ -41,7 +41,7 @@ class VersionClock:
 
     def __init__(self, node: str, wall_clock: Callable[[], float]) -> None:
         self.node = node
-        self.wall_clock = wall_clock
+        self._wall_clock = wall_clock
         self._sequence = 0
         self._informed_after: float = inf
 
@@ -74,4 +74,4 @@ class VersionClock:
         return sequence > self._informed_after
 
     def _wall_us(self) -> int:
-        return int(self.wall_clock() * 1_000_000)
+        return int(self._wall_clock() * 1_000_000)

@@ -205,7 +205,7 @@ export interface PublishOptions {
 export interface SubscribeOptions extends WaitOptions {
   /** The name of a queue group: each message goes to one of its members. */
   queue?: string | undefined;
-  /** Receive the matching retained values first, also after each reconnection. */
+  /** Receive the matching retained values first, and later the changes that did not come live. */
   retained?: boolean | undefined;
   /** Resolve only when the subscription is active at every reachable node. */
   sync?: boolean | undefined;
