@@ -36,7 +36,7 @@ from majula.errors import InvalidRequest, NotFound, PermissionDenied, Unavailabl
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, SessionEnded
-from majula.messages.proxy import DialFailed, Outcome
+from majula.messages.proxy import DialFailed, NodeReturned, Outcome, ProxyStops
 from majula.operations import rfc3339
 from majula.proxy import operations
 from majula.proxy.certificates import covering
@@ -132,6 +132,8 @@ class ProxyManagerActor(MajulaActor):
             self._targets.receive(message)
         elif isinstance(message, DialFailed):
             self._targets.suspect(message)
+        elif isinstance(message, NodeReturned):
+            self._targets.node_returned(message.node)
         elif isinstance(message, SessionEnded):
             self._mapped.session_ended(message.session)
         else:
@@ -147,12 +149,13 @@ class ProxyManagerActor(MajulaActor):
         await asyncio.gather(self._mapped.withdraw(withdrawals), self._sites.withdraw(withdrawals))
 
     async def on_drain(self, deadline: float) -> None:
-        """A WebSocket never ends by itself, and tunnels and links drain next: half of the time is theirs."""
+        """Let nginx finish its requests. The tunnel actor ends the WebSockets that it carries."""
         for task in self._tasks:
             task.cancel()
         self._certificates.stop()
+        self.send_role(roles.TUNNEL, ProxyStops())
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._nginx.finish(), (deadline - self.loop.time()) / 2)
+            await asyncio.wait_for(self._nginx.finish(), deadline - self.loop.time())
 
     async def on_stop(self) -> None:
         for task in self._tasks:  # else they would start nginx again

@@ -36,6 +36,7 @@ from majula.proxy.health import (
 from majula.proxy.operations import MAP, ProxyTraffic
 from majula.proxy.traffic import count_requests
 from majula.proxy.upstreams import address_text
+from majula.tunnel.failures import NODE_AWAY
 from majula.tunnel.settings import TunnelSettings
 
 _RETIRED_S = 60.0  # an old worker of nginx waits so long for the request of a connection that it has accepted
@@ -114,6 +115,12 @@ class Targets:
         if (one := self.health.get(failed.socket)) is not None and one.is_up:
             self._suspected[failed.socket].set()
 
+    def node_returned(self, node: str) -> None:
+        """Check the targets there at once, if they have failed."""
+        for name, one in self.health.items():
+            if one.target.node == node and one.failures:
+                self._suspected[name].set()
+
     def use(self, *versions: Entries) -> None:
         """Keep the targets of all these versions, with the settings of the last. `open` tells the tunnel actor."""
         wanted = {}
@@ -173,12 +180,13 @@ class Targets:
     def _sockets(self, number: int) -> OpenSockets:
         """Also gives up the addresses that nobody dials any more. number: 0 if nobody waits for the outcome."""
         services = {name: one.service for name, (one, _) in self._retired.items()} | open_sockets(self.health)
-        down = {name for name, one in self.health.items() if not one.is_up}
-        sockets = {name: ProxySocket(*self.endpoint(name), *service, is_down=name in down) for name, service in services.items()}
+        sockets = {name: ProxySocket(*self.endpoint(name), *service) for name, service in services.items()}
+        for name in sockets.keys() & self.health.keys():
+            sockets[name] = replace(sockets[name], group=self.health[name].group, is_up=self.health[name].is_up)
         for name, mapping in self._mapped.items():
             entry = mapping.entry
             rights = tuple((mapping.who, *needed) for needed in MAP.permissions(entry))
-            sockets[name] = ProxySocket(*self.endpoint(name), entry.path, entry.to, service_of(entry.url).address, rights)
+            sockets[name] = ProxySocket(*self.endpoint(name), entry.path, entry.to, service_of(entry.url).address, rights, name)
         for name in self._reserved.keys() - sockets.keys() - self.health.keys():
             self._reserved.pop(name).close()
         return OpenSockets(number, sockets)
@@ -211,10 +219,11 @@ class Targets:
             is_suspect.clear()
             due = loop.time() + one.proxy.check_interval_s
             try:
-                problem, is_late = await self._check(name, one)
+                problem, code = await self._check(name, one)
             except Unavailable:
                 continue  # that says nothing about the target
-            if one.record_check(problem, is_late=is_late) or one.is_up != one.is_listed_up:
+            has_changed = one.record_check(problem, is_late=code == DeadlineExceeded.code, is_away=code == NODE_AWAY)
+            if has_changed or one.is_up != one.is_listed_up:
                 await self._take_effect(one)
 
     async def _take_effect(self, one: Health) -> None:
@@ -232,24 +241,28 @@ class Targets:
         else:
             self._actor.event("proxy.target_down", **named, reason=one.error)
 
-    async def _check(self, name: str, one: Health) -> tuple[str, bool]:
-        """The problem, empty if there is none, and whether it is only lateness."""
+    async def _check(self, name: str, one: Health) -> tuple[str, str]:
+        """The problem, empty if there is none, and its code as in `Outcome`."""
         within_s = one.proxy.check_timeout_s
         problem = ""
+        connect = partial(self.connect, one.proxy.name, one.target.node, one.target.url, within_s)
         if one.speaks_in_checks:
+            # If the node returned between a failed request and the search for its cause, the service would be blamed.
+            if one.is_away and (outcome := await connect()).problem:
+                return outcome.problem, outcome.code
             try:
                 async with asyncio.timeout(within_s):
-                    return await self._request(name, one), False
+                    return await self._request(name, one), ""
             except TimeoutError:
-                return f"no answer within {within_s:g} s", True
+                return f"no answer within {within_s:g} s", DeadlineExceeded.code
             except ConnectionRefusedError:
                 raise Unavailable("the tunnel actor does not listen") from None
             except ssl.SSLCertVerificationError as error:
-                return f"its certificate is refused: {error.verify_message}", False
+                return f"its certificate is refused: {error.verify_message}", ""
             except (OSError, ValueError, EOFError, asyncio.LimitOverrunError):
                 problem = f"it does not speak {service_of(one.target.url).scheme}"  # unless it cannot be reached
-        outcome = await self.connect(one.proxy.name, one.target.node, one.target.url, within_s)
-        return outcome.problem or problem, outcome.code == DeadlineExceeded.code
+        outcome = await connect()
+        return outcome.problem or problem, outcome.code
 
     async def _request(self, name: str, health: Health) -> str:
         proxy = health.proxy

@@ -23,22 +23,23 @@ from majula.actors.tunnel.remote_listeners import RemoteListening
 from majula.actors.tunnel.stream_side import StreamSide
 from majula.actors.tunnel.tcp import ActiveTunnel, TunnelSocket, describe, exposed_addresses, resolve
 from majula.actors.tunnel.udp import UdpTunnels
+from majula.actors.tunnel.visitors import Visitors, VisitorSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import serves
 from majula.actorsystem.sockets import MOST_SOCKETS, RETRY_S, SocketsRefused, take_sockets
 from majula.auth.withdrawal import Withdrawals
-from majula.errors import DeadlineExceeded, LimitReached, MajulaError, NotFound, PermissionDenied, Unavailable
+from majula.errors import DeadlineExceeded, LimitReached, MajulaError, NotFound, PermissionDenied
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, OperationResponse
-from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome
+from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome, ProxyStops
 from majula.rates import EventThrottle
 from majula.stream import Closed, Event, Opened, PeerEnded, Received, Requested, Stream, Writable
 from majula.stream.stream import State
 from majula.system.files import user_id
 from majula.system.process import keep_freed_memory, raise_descriptor_limit
-from majula.tunnel.expose import check_admitted, why_unreachable, why_withdrawn
-from majula.tunnel.failures import BROKEN_OFF, Failure, failure_of_reset
+from majula.tunnel.expose import check_admitted, why_withdrawn
+from majula.tunnel.failures import BROKEN_OFF, NODE_AWAY, Failure, failure_of_reset
 from majula.tunnel.operations import (
     CHECK,
     LIST,
@@ -51,13 +52,16 @@ from majula.tunnel.operations import (
 from majula.tunnel.proxy_protocol import proxy_header
 from majula.tunnel.request import TunnelRequest, decode_request, encode_request, split_target
 from majula.tunnel.settings import Rule, TunnelSettings
+from majula.wire.draining import Draining, read_draining
+from majula.wire.frames import encode_frame
+from majula.wire.mesh import INTERACTIVE
 
 _BACKLOG = 1_024
 _PROXY_BACKLOG = 4_096  # nginx connects for a whole burst of requests at once; beyond this the kernel lets it wait a second
 # Of `tunnels.check`; the gateway waits for the answer for 10 s.
 _CHECK_S = 8.0
-# How long a service may take to end the connection of a check.
-_CHECK_END_S = 1.0
+# Between two DRAINING frames, which may be lost.
+_DRAINING_S = 0.25
 # For the links in this process and the connections to other actors; at most half of the limit.
 _SPARE_DESCRIPTORS = 1_024
 
@@ -99,8 +103,13 @@ class TunnelActor(MajulaActor):
             boot_epoch=config.boot_epoch,
             limits=config.stream_limits,
             on_event=self._stream_event,
-            on_other_frames=self._receive_datagrams,
+            on_other_frames=self._receive_other_frames,
+            on_path=self._path_changed,
         )
+        self._visitors = Visitors(self, config, self._streams, connect=self._connect_visitor, refused=self._refused)
+        self._served_visitors: set[Stream] = set()  # the streams of other nodes' proxies
+        self._visitors_left = asyncio.Event()
+        self._takes_visitors = True
         self._udp = UdpTunnels(self, config, self._streams, self._failed)
         self.spawn(self._close_at_the_end(), name="tunnel.close")
         self._apply_rules()
@@ -114,6 +123,7 @@ class TunnelActor(MajulaActor):
         if (before.expose, before.remote_policy) != (config.expose, config.remote_policy):
             self._end_withdrawn()
         self._udp.services.apply_settings(config)
+        self._visitors.settings = config
         self._apply_rules()  # at once: an answered change has closed the ports of removed rules
         self.spawn(self._listen(), name="tunnel.listen")
 
@@ -134,6 +144,7 @@ class TunnelActor(MajulaActor):
                 self._check_rights(sock)
             except PermissionDenied as error:
                 sock.fail(Failure.of(error))
+        self._visitors.withdraw(withdrawals)
 
     def _check_rights(self, sock: TunnelSocket) -> None:
         for who, verb, what in sock.rights:
@@ -158,11 +169,16 @@ class TunnelActor(MajulaActor):
             self.spawn(self._listen_for_proxies(message, sender), name="tunnel.listen")
         elif isinstance(message, CheckService):
             self.spawn(self._check_for_proxy(message, sender), name="tunnel.check")
+        elif isinstance(message, ProxyStops):
+            self._visitors.proxy_stops()
         else:
             self._streams.receive(message, sender)
             if self._streams.knows_paths:
                 self._paths_known.set()
             self._remote.roles_or_paths_changed(self._streams)
+
+    def _path_changed(self, node: str, epoch: int, losses: int) -> None:
+        self._visitors.path_changed(node, epoch)
 
     def on_frames(self, frames: bytes, sender: Address) -> None:
         self._streams.receive_frames(frames, sender)
@@ -173,27 +189,45 @@ class TunnelActor(MajulaActor):
     def on_deadline(self, deadline: float) -> None:
         self._streams.timer(deadline)
 
+    async def on_quiesce(self, deadline: float) -> None:
+        """Let the running requests of other nodes' proxies finish. Those nodes hold further ones back."""
+        while nodes := {stream.node for stream in self._served_visitors if self._streams.has_role(stream.node)}:
+            for node in nodes:
+                self._announce_drain(node, deadline - self._time())
+            self._visitors_left.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_DRAINING_S):
+                    await self._visitors_left.wait()
+        self._takes_visitors = False
+
     async def on_drain(self, deadline: float) -> None:
         """Accept nobody, and reset all connections while the links still stand. Nothing says when a connection will end, so the
         node does not wait for any."""
         self._remote.core.forget()
         self._end()
 
+    def _announce_drain(self, node: str, left_s: float) -> None:
+        self._streams.send(node, INTERACTIVE, encode_frame(Draining(self._streams.core.epoch, max(0, int(left_s * 1_000)))))
+
     async def on_stop(self) -> None:
         self._remote.apply(())
         self._end()
 
     def _end(self) -> None:
+        self._takes_visitors = False
         if self._waiting_for_ports is not None:
             self._waiting_for_ports.cancel()
         for tunnel in (self._tunnels | self._for_proxies).values():
             tunnel.close()
         for side in list(self._sides.values()):
-            side.reset(Failure(f"node {self.node_id} stops"))
+            if side.stream.state is State.REQUESTED:
+                side.cancel()  # without an answer, the other node asks the next start
+            else:
+                side.reset(Failure(f"node {self.node_id} stops"))
         self.gather(self._streams.turn)
 
     def statistics(self) -> dict[str, int | float | str]:
-        counts = {**self._streams.statistics(), **self._udp.statistics()}
+        counts = {**self._streams.statistics(), **self._udp.statistics(), "waiting_visitors": self._visitors.waiting}
         return {"listening": len(self._tunnels) - len(self._why_closed), "connections": len(self._sockets), **counts}
 
     def findings(self) -> Iterator[Finding]:
@@ -217,7 +251,7 @@ class TunnelActor(MajulaActor):
         remote = self._remote.core.get(rule)
         sent_bytes = tunnel.sent_bytes + sum(connection.read_bytes for connection in tunnel.connections)
         received_bytes = tunnel.received_bytes + sum(connection.written_bytes for connection in tunnel.connections)
-        unreachable = self._unreachable(rule) if self._streams.knows_paths else ""
+        unreachable = self._visitors.why_away(rule) if self._streams.knows_paths else ""
         closed = self._why_closed.get(rule.socket, "")
         remote_error = remote.error if remote is not None else ""
         errors = (closed, remote_error, unreachable, tunnel.failed)  # the line shows the first
@@ -261,17 +295,11 @@ class TunnelActor(MajulaActor):
         """Connect to a service once. Returns why that failed; None: it did not."""
         if rule.node != self.node_id:
             await self._paths_known.wait()  # this actor may have just started, for this rule
-            unreachable = self._unreachable(rule)
-            return Failure(unreachable) if unreachable else await self._check_stream(rule)
+            unreachable = self._visitors.why_away(rule)
+            return Failure(unreachable, NODE_AWAY) if unreachable else await self._check_stream(rule)
         if rule.protocol == "udp":
             return await self._udp.services.check(rule.at or rule.node, rule.target)
         return await self._dial(rule.at or rule.node, rule.target, TunnelSocket.close)
-
-    def _unreachable(self, rule: Rule) -> str:
-        """Why the tunnel actor that dials for a rule cannot be reached now; empty: it can."""
-        if rule.node == self.node_id or self._streams.has_role(rule.node):
-            return ""
-        return why_unreachable(rule.node, rule.target, own_node=self.node_id, has_path=self._streams.has_path(rule.node))
 
     async def _check_stream(self, rule: Rule) -> Failure | None:
         request = TunnelRequest(rule.target, rule.name, rule.protocol)
@@ -283,9 +311,7 @@ class TunnelActor(MajulaActor):
             return await answer
         finally:
             del self._checks[stream]
-            side = StreamSide(self._streams, stream, request, None)
-            side.end()  # services log a reset as an error
-            self.loop.call_later(_CHECK_END_S, side.reset, BROKEN_OFF)
+            StreamSide(self._streams, stream, request, None).leave()
 
     # --- for the proxy manager
 
@@ -305,7 +331,13 @@ class TunnelActor(MajulaActor):
                     self._for_proxies.pop(name).close()
             for name in rules.keys() - self._for_proxies:
                 tunnel = ActiveTunnel(rules[name], proxy_socket=name)
-                make = partial(TunnelSocket, partial(self._accepted_for_proxy, tunnel), partial(self._closed, tunnel))
+                make = partial(
+                    VisitorSocket,
+                    self._visitors,
+                    tunnel,
+                    partial(self._accepted_for_proxy, tunnel),
+                    partial(self._closed, tunnel),
+                )
                 try:
                     bound = listening(split_target(tunnel.rule.listen))
                     tunnel.port = await self.loop.create_server(make, sock=bound, backlog=_PROXY_BACKLOG)
@@ -313,18 +345,10 @@ class TunnelActor(MajulaActor):
                 except OSError as error:
                     problem = f"the socket for {tunnel.rule.target} cannot be opened: {describe(error)}"
             for name, tunnel in self._for_proxies.items():
-                tunnel.is_down = wanted.sockets[name].is_down
-            for side in self._sides.values():
-                if side.stream.state is State.OPENING and side.tunnel and (reason := self._why_hopeless(side.tunnel)):
-                    side.reset(Failure(reason))
+                tunnel.group = wanted.sockets[name].group
+                tunnel.is_up = wanted.sockets[name].is_up
+            self._visitors.use(self._for_proxies.values())
         self.send(sender, Outcome(wanted.number, problem))
-
-    def _why_hopeless(self, tunnel: ActiveTunnel) -> str:
-        """A visitor gets 502 at once if the target is down and its node is away. Requests that have reached it go on."""
-        rule = tunnel.rule
-        if not tunnel.is_down or rule.node == self.node_id or self._streams.has_path(rule.node):
-            return ""
-        return why_unreachable(rule.node, rule.target, own_node=self.node_id, has_path=False)
 
     def _accepted_for_proxy(self, tunnel: ActiveTunnel, sock: TunnelSocket) -> None:
         peer = sock.peer()
@@ -408,7 +432,6 @@ class TunnelActor(MajulaActor):
         sock.rights = rule.rights
         tunnel.began(sock)
         self._sockets.add(sock)
-        request = TunnelRequest(rule.target, rule.name)
         if rule.proxy_protocol:
             if sock.program is None or sock.listener is None:
                 sock.reset(BROKEN_OFF)  # the service would take the program's first bytes for the header
@@ -418,20 +441,30 @@ class TunnelActor(MajulaActor):
             self._check_rights(sock)  # the port closes a moment after the withdrawal
             if len(self._sockets) + self._dials_here > self.settings.connections:
                 raise LimitReached(f"there are {self.settings.connections} connections already", limit="connections")
-            if reason := self._why_hopeless(tunnel):
-                raise Unavailable(reason)
-            if rule.node == self.node_id:
-                self._dials_here += 1
-                self.spawn(self._connect_here(tunnel, sock, request), name="tunnel.connect")
-                return
-            stream = self._streams.core.open(rule.node, encode_request(request), self._streams.now)
+            if isinstance(sock, VisitorSocket):
+                self._visitors.route(sock)
+            elif side := self._connect(tunnel, sock, TunnelRequest(rule.target, rule.name)):
+                side.join(sock)
         except MajulaError as error:
-            self._failed(request, rule.node, error.message, tunnel)
+            self._refused(tunnel, error.message)
             sock.reset(Failure.of(error))
-            return
+
+    def _refused(self, tunnel: ActiveTunnel, reason: str) -> None:
+        self._failed(TunnelRequest(tunnel.rule.target, tunnel.rule.name), tunnel.rule.node, reason, tunnel)
+
+    def _connect_visitor(self, tunnel: ActiveTunnel, sock: TunnelSocket) -> StreamSide | None:
+        return self._connect(tunnel, sock, TunnelRequest(tunnel.rule.target, tunnel.rule.name, is_for_visitors=True))
+
+    def _connect(self, tunnel: ActiveTunnel, sock: TunnelSocket, request: TunnelRequest) -> StreamSide | None:
+        """Returns a stream for the caller to join; None: the service is at this node. Raises LimitReached."""
+        if tunnel.rule.node == self.node_id:
+            self._dials_here += 1
+            self.spawn(self._connect_here(tunnel, sock, request), name="tunnel.connect")
+            return None
+        stream = self._streams.core.open(tunnel.rule.node, encode_request(request), self._streams.wake())
         side = self._sides[stream] = StreamSide(self._streams, stream, request, tunnel)
-        side.join(sock)
-        self._streams.wake()
+        side.socket = sock
+        return side
 
     async def _connect_here(self, tunnel: ActiveTunnel, sock: TunnelSocket, request: TunnelRequest) -> None:
         def opened(target: TunnelSocket) -> None:
@@ -533,12 +566,17 @@ class TunnelActor(MajulaActor):
                 self._requested(stream, request)
             case Opened() if side is not None and side.tunnel is not None:
                 side.tunnel.streak.end()
+                if side.request.is_for_visitors and side.socket is not None:
+                    side.join(side.socket)  # only now: until here, its request could go elsewhere
             case PeerEnded() if side is not None and side.socket is not None:
                 side.socket.end()
             case Writable() if side is not None and side.socket is not None:
                 side.socket.resume()
             case Closed() if side is not None:
                 del self._sides[stream]
+                self._served_visitors.discard(stream)
+                if not self._served_visitors:
+                    self._visitors_left.set()
                 side.cancel()
                 if failure:
                     if failure.code != BROKEN_OFF.code:
@@ -550,8 +588,11 @@ class TunnelActor(MajulaActor):
             case _:
                 assert_never(event)
 
-    def _receive_datagrams(self, node: str, chunk: bytes, at: int, end: int) -> None:
-        self._udp.receive(node, chunk, at, end)
+    def _receive_other_frames(self, node: str, chunk: bytes, at: int, end: int) -> None:
+        if notice := read_draining(chunk, at, end):
+            self._visitors.node_drains(node, notice)
+        else:
+            self._udp.receive(node, chunk, at, end)
 
     def _requested(self, stream: Stream, encoded: bytes) -> None:
         try:
@@ -559,6 +600,11 @@ class TunnelActor(MajulaActor):
         except MajulaError as error:
             stream.reset(error.message, self._streams.now, error.code)
             return
+        if request.is_for_visitors:
+            if not self._takes_visitors:  # the stream gets no answer: a reset would reach the visitor
+                self._announce_drain(stream.node, 0.0)
+                return
+            self._served_visitors.add(stream)
         side = self._sides[stream] = StreamSide(self._streams, stream, request, self._tunnel_for(stream.node, request))
         side.task = self.spawn(self._serve(side), name="tunnel.serve")
 

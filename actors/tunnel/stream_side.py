@@ -9,9 +9,10 @@ from majula.actors.tunnel.linger import LINGER_S, Linger
 from majula.actors.tunnel.tcp import ActiveTunnel, TunnelSocket
 from majula.stream import Stream
 from majula.stream.stream import State
-from majula.tunnel.failures import Failure
+from majula.tunnel.failures import BROKEN_OFF, Failure
 from majula.tunnel.request import TunnelRequest
 
+_LEAVE_S = 1.0  # for a service to end a connection that is no longer needed
 _NOT_READ = Failure(f"the connection broke at one end, and the program at the other end read nothing for {LINGER_S:g} s")
 
 
@@ -41,6 +42,16 @@ class StreamSide:
         self.socket = sock
         sock.node = self.stream.node
         sock.join(self)
+
+    def leave(self) -> None:
+        """End the stream, but not the connection that it was joined to."""
+        self.socket = None
+        if self.stream.state is State.OPENING:
+            self.reset(BROKEN_OFF)
+            return
+        self.resume()
+        self.end()  # services log a reset as an error
+        asyncio.get_running_loop().call_later(_LEAVE_S, self.reset, BROKEN_OFF)
 
     def write(self, data: bytes | memoryview) -> bool:
         return self.stream.write(bytes(data), self._streams.wake())
@@ -78,6 +89,6 @@ class StreamSide:
     def received(self, data: bytes | memoryview, now: float) -> None:
         """Bytes have come from the other node. This is called within a turn, so nothing needs waking."""
         self._unread += len(data)
-        if self.socket is not None and self.socket.write(data):
+        if self.socket is None or self.socket.write(data):
             self.stream.consume(self._unread, now)
             self._unread = 0

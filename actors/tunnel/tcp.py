@@ -89,7 +89,9 @@ class ActiveTunnel(Struct, eq=False):
     """Why the last connection that failed did so."""
     proxy_socket: str = ""
     """The name that the proxy manager has given it; empty: it is a tunnel."""
-    is_down: bool = False
+    group: str = ""
+    """As in `ProxySocket`."""
+    is_up: bool = False
     """As in `ProxySocket`."""
     streak: FailureStreak = field(default_factory=FailureStreak)
 
@@ -164,6 +166,11 @@ class TunnelSocket(asyncio.Protocol):
     def partner(self) -> TunnelSocket | None:
         """The other side, if that is a connection too."""
         return self._other if isinstance(self._other, TunnelSocket) else None
+
+    @property
+    def is_over(self) -> bool:
+        """Whether it is closed, or about to be."""
+        return self._is_over
 
     async def connect(self, address: str, port: int) -> None:
         """Dial an IP address. If this is cancelled after `opened` was called, `closed` follows.

@@ -1,7 +1,7 @@
 """Messages between the proxy manager and the tunnel actor.
 
-proxy_manager -> tunnel     OpenSockets, CheckService
-tunnel -> proxy_manager     Outcome, for each of them; DialFailed
+proxy_manager -> tunnel     OpenSockets, CheckService, ProxyStops
+tunnel -> proxy_manager     Outcome, for each of them; DialFailed, NodeReturned
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ class ProxySocket(Struct, frozen=True, array_like=True):
         name: of the proxy, or the mapped path.
         node, target: the node of the service, and its `host:port`.
         rights: of a mapped path, as in a tunnel's `Rule`.
-        is_down: its checks fail, so a connection does not wait for a path to the node.
+        group: the same for the targets of one proxy, or the socket's name for a mapped path. Empty: it is for checks or for a
+            former target, and its connections do not wait for the node.
+        is_up: its checks pass, so it takes the connections of its group whose node is away.
     """
 
     host: str
@@ -28,7 +30,8 @@ class ProxySocket(Struct, frozen=True, array_like=True):
     node: str
     target: str
     rights: tuple[tuple[str, str, str], ...] = ()
-    is_down: bool = False
+    group: str = ""
+    is_up: bool = False
 
 
 class OpenSockets(Message, frozen=True, array_like=True, tag="proxy.OpenSockets"):
@@ -52,6 +55,16 @@ class DialFailed(Message, frozen=True, array_like=True, tag="proxy.DialFailed"):
     """A connection of this socket has not reached its service."""
 
     socket: str
+
+
+class NodeReturned(Message, frozen=True, array_like=True, tag="proxy.NodeReturned"):
+    """The node of a target can be reached again."""
+
+    node: str
+
+
+class ProxyStops(Message, frozen=True, array_like=True, tag="proxy.ProxyStops"):
+    """nginx ends after its last request. End the connections that it would wait for in vain."""
 
 
 class Outcome(Message, frozen=True, array_like=True, tag="proxy.Outcome"):

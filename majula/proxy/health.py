@@ -33,6 +33,8 @@ class Health(Struct):
     """How many of the last checks have failed in a row."""
     is_late: bool = False
     """The last check has got no answer in time."""
+    is_away: bool = False
+    """At the last check its node was stopping, starting or without a path."""
     is_listed_up: bool = True
     """Follows `is_up` when nginx has taken the change."""
     has_passed: bool = False
@@ -58,20 +60,29 @@ class Health(Struct):
         """The name of the proxy, the node of the service, and its `host:port`."""
         return self.proxy.name, self.target.node, service_of(self.target.url).address
 
+    @property
+    def group(self) -> str:
+        """Equal for targets that can take each other's connections."""
+        return f"{self.proxy.name} {service_of(self.target.url).scheme} {self.proxy.grpc}"
+
     def apply(self, proxy: Proxy, target: ProxyTarget) -> None:
         """Take over a changed entry."""
         if (proxy.check, proxy.verify, proxy.tls_name) != (self.proxy.check, self.proxy.verify, self.proxy.tls_name):
             self.has_passed = False
         self.proxy, self.target = proxy, target
 
-    def record_check(self, problem: str, *, is_late: bool = False) -> bool:
+    def record_check(self, problem: str, *, is_late: bool = False, is_away: bool = False) -> bool:
         """Returns whether this can change which targets are tried. problem: empty if the check has passed."""
-        before = self.is_up, self.is_up or self.is_late
+        before = self._standing()
         self.error = problem
         self.failures = self.failures + 1 if problem else 0
         self.is_late = is_late
+        self.is_away = is_away
         self.has_passed = self.has_passed or not problem
-        return (self.is_up, self.is_up or self.is_late) != before
+        return self._standing() != before
+
+    def _standing(self) -> tuple[bool, bool, bool]:
+        return self.is_up, self.is_up or self.is_late, self.is_up or self.is_away
 
     def line(self) -> ProxyTargetLine:
         target = self.target
@@ -83,14 +94,15 @@ class Health(Struct):
 def tried_targets(targets: Mapping[str, Health]) -> set[str]:
     """The names of the targets that get new requests.
 
-    If no target of a proxy is up, the late ones are tried: they may only be busy. Without a path to check all are tried, because
-    a request then finds out as much as a check. So the restart of a lone service reloads nothing.
+    If no target of a proxy is up, the late ones are tried: they may only be busy. So are those whose node is away: visitors
+    wait for it. Without a path to check all are tried, because a request then finds out as much as a check. So the restart of a
+    lone service reloads nothing.
     """
     served = {one.proxy.name for one in targets.values() if one.is_up and one.target in one.proxy.targets}
     return {
         name
         for name, one in targets.items()
-        if one.is_up or (one.proxy.name not in served and (one.is_late or not one.proxy.check))
+        if one.is_up or (one.proxy.name not in served and (one.is_late or one.is_away or not one.proxy.check))
     }
 
 
@@ -106,9 +118,11 @@ def outages(targets: Mapping[str, Health]) -> Iterator[Finding]:
 def open_sockets(targets: Mapping[str, Health]) -> dict[str, tuple[str, str, str]]:
     """The sockets that must be open, each with its service. targets: by the name of their own socket.
 
-    Until nginx has reloaded, the closed socket makes it try the next target, also for a POST.
+    Until nginx has reloaded, the closed socket makes it try the next target, also for a POST. The socket of a target whose node
+    is away stays open: the tunnel actor passes its connections to another target, and closing would reset those in its queue.
     """
-    for_requests = {name: targets[name].service for name in tried_targets(targets)}
+    away = {name for name, one in targets.items() if one.is_away}
+    for_requests = {name: targets[name].service for name in tried_targets(targets) | away}
     for_checks = {check_socket(name): one.service for name, one in targets.items() if one.speaks_in_checks}
     return for_requests | for_checks
 

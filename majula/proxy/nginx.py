@@ -44,7 +44,7 @@ def configuration(
     for_addresses = without_name(by_host, certificates)
     if for_addresses is None and any(map(is_address, public_hosts)):
         for_addresses = ENVELOPE
-    http += [upstream(proxy, machine) for proxy in proxies]
+    http += [upstream(proxy, machine, settings.tunnel.node_id) for proxy in proxies]
     http += _other_hosts(settings, machine, for_addresses)
     if public_hosts:
         http.append(signaling_upstream(machine))

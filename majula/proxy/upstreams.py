@@ -23,6 +23,8 @@ PERMIT_CACHED_S: Final = 1
 # Services close an idle connection after 2 s (gunicorn) or more. A request that is on its way then is lost, and nginx cannot
 # repeat a POST. So nginx closes first, on paths with a round trip of up to a second.
 _IDLE: Final = "1s"
+# The tunnel actor cannot see where a request ends in TLS or HTTP/2. So a node that stops waits until nginx closes the connection.
+_OPAQUE_REUSED: Final = "2s"
 _NO_ROUTE: Final = Route("127.0.0.1:1", is_tried=False)  # of a target that is not stored yet, for `nginx -t`
 
 
@@ -31,8 +33,11 @@ def upstream_name(proxy: Proxy) -> str:
     return f"{proxy.name}-{target_socket(proxy, proxy.targets[0])}"
 
 
-def upstream(proxy: Proxy, machine: Machine) -> Directive:
+def upstream(proxy: Proxy, machine: Machine, own_node: str) -> Directive:
     kept = [line("keepalive", 64), line("keepalive_timeout", _IDLE)]
+    is_opaque = proxy.grpc or proxy.targets[0].url.startswith("https")
+    if is_opaque and machine.nginx_version >= (1, 19, 10) and any(one.node != own_node for one in proxy.targets):
+        kept.append(line("keepalive_time", _OPAQUE_REUSED))
     return block("upstream", upstream_name(proxy), of=[*_servers(proxy, machine), *kept])
 
 

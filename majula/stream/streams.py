@@ -172,6 +172,10 @@ class Streams:
         self._hopeless_reason = reason
         self._hopeless_until = now + self.limits.without_path_s
 
+    def why_no_paths(self, now: float) -> str:
+        """The reason of `expect_no_paths` while that holds; else empty."""
+        return self._hopeless_reason if now < self._hopeless_until else ""
+
     def congestion_changed(self, hop: str, is_congested: bool, now: float) -> None:
         """The queue of the link to this neighbour is long, or short again. Meanwhile only interactive streams send there."""
         self._hop(hop).is_congested = is_congested

@@ -354,6 +354,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
     "tunnel": {
         "listening": Metric("Tunnels of this node."),
         "connections": Metric("TCP connections of programs and to services."),
+        "waiting_visitors": Metric("Requests of proxies and mapped paths that wait for the node of their service."),
         "udp_clients": Metric("Programs that use a UDP tunnel of this node."),
         "udp_services": Metric("Sockets to UDP services, for clients at other nodes."),
         "datagrams_lost_total": _count("Datagrams that this node has dropped."),

@@ -30,6 +30,8 @@ BROKEN_OFF: Final = Failure("the program at one end has broken off the connectio
 """A reset that is no fault of the tunnel."""
 SOCKET_FAILED: Final = Unavailable.code
 """The code if a connection has broken in another way than by a reset, such as a timeout."""
+NODE_AWAY: Final = "node_away"
+"""The code of a check if the node of the service stops, starts or has no path. It is not sent to other nodes."""
 
 # Nodes of d0238aa send no code, and look for these words in our reasons. So the words are part of the protocol.
 _CODE_OF_WORDS: Final = {

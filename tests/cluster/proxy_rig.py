@@ -51,7 +51,7 @@ class Service:
                 await answer.send_str(message.data)
             return answer
         if request.path == "/events":
-            await (answer := web.StreamResponse()).prepare(request)
+            await (answer := web.StreamResponse(headers={"Content-Type": "text/event-stream"})).prepare(request)
             await answer.write(b"data: 1\n\n")
             await asyncio.Event().wait()
         size = sum([len(piece) async for piece in request.content.iter_any()])
@@ -78,6 +78,7 @@ class ProxyRig:
         connector = aiohttp.TCPConnector(force_close=True)
         async with MeshRig(folder, more=more) as mesh, aiohttp.ClientSession(connector=connector) as self.session:
             self.node, self.client = mesh.nodes["a"], await mesh.client("a")
+            self.mesh = mesh
             self.nginx = self.node.run_dir / "nginx"
             yield self
 

@@ -47,6 +47,15 @@ def test_without_a_healthy_target_those_that_may_work_are_tried(check, states, t
     assert tried_targets(targets | {"other": Health(replace(SHOP, name="other"), TARGET)}) == {"other", *tried.split()}
 
 
+def test_target_whose_node_is_away_keeps_its_socket_and_is_tried_if_no_other_is_up():
+    away = Health(SHOP, TARGET, failures=2)
+    assert away.record_check("no path", is_away=True)
+    assert tried_targets({"t1": away}) == {"t1"}
+    both = {"t1": away, "t2": Health(SHOP, TARGET)}
+    assert tried_targets(both) == {"t2"}
+    assert "t1" in open_sockets(both)
+
+
 def test_status_names_a_proxy_only_when_all_its_targets_are_down():
     down, up = Health(SHOP, TARGET, "refused", failures=2), Health(SHOP, TARGET)
     assert not list(outages({"a": down, "b": up}))

@@ -71,7 +71,7 @@ async def test_worker_that_lends_no_socket_is_ended(tmp_path, monkeypatch):
 def lines(*are_tried):
     proxy = Proxy("shop", ("shop.test",), tuple(ProxyTarget(f"http://h:{port + 1}") for port in range(len(are_tried))))
     routes = {target_socket(proxy, one): Route(one.url[7:], tried) for one, tried in zip(proxy.targets, are_tried, strict=True)}
-    found = upstream(proxy, Machine("/run", False, "/ca", routes=routes))["block"]
+    found = upstream(proxy, Machine("/run", False, "/ca", routes=routes), "a")["block"]
     return [" ".join([one["directive"], *one["args"]]) for one in found]
 
 
@@ -83,6 +83,21 @@ def test_target_that_is_not_tried_is_down_and_a_lone_one_is_its_own_backup():
     assert servers(True, False, True) == [("h:1", "max_fails=0"), ("h:2", "down"), ("h:3", "max_fails=0")]
     assert servers(False, True) == [("h:2", "max_fails=0"), ("h:2", "backup")]
     assert servers(False) == [("h:1", "down")]
+
+
+@pytest.mark.parametrize(
+    ("scheme", "node", "version", "is_limited"),
+    [
+        ("https", "b", (1, 22), True),
+        ("http", "b", (1, 22), False),
+        ("https", "a", (1, 22), False),
+        ("https", "b", (1, 19, 5), False),
+    ],
+)
+def test_encrypted_connection_to_another_node_is_reused_only_briefly(scheme, node, version, is_limited):
+    proxy = Proxy("shop", ("shop.test",), (ProxyTarget(f"{scheme}://h:1", node),))
+    found = upstream(proxy, Machine("/run", False, "/ca", nginx_version=version), "a")["block"]
+    assert any(one["directive"] == "keepalive_time" for one in found) == is_limited
 
 
 def test_checks_verify_chains_as_nginx_does_on_every_python(monkeypatch):

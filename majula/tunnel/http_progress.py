@@ -1,0 +1,163 @@
+"""Follows the bytes between a proxy and a service, to tell whether a request is running. It changes and refuses nothing.
+
+Between two requests, a connection of the proxy can continue on another connection to the service. An error here could turn the
+rest of a body into a request, so every doubt makes the connection `OPAQUE` for good. The framing is that of RFC 9112, 6.3.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import Final
+
+from majula.wire.http_head import SERVICE_HEAD_BYTES
+
+_HEAD_BYTES: Final = 5 * SERVICE_HEAD_BYTES  # nginx has four buffers for a head, and adds headers
+_CHUNKED: Final = -1
+_UNTIL_CLOSED: Final = 1 << 62
+
+# These match a head in lower case.
+_REQUEST: Final = re.compile(rb"([a-z_-]+) [^\r\n]+ http/1\.[01]\r\n")
+_STATUS: Final = re.compile(rb"http/1\.[01] ([0-9]{3})")
+_FRAMING: Final = re.compile(rb"\n(content-length|transfer-encoding):([^\r\n]*)")
+_EVENT_STREAM: Final = re.compile(rb"\ncontent-type:[ \t]*text/event-stream")
+_CHUNK: Final = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t;\r]")
+
+
+class Phase(Enum):
+    """What a connection carries now."""
+
+    IDLE = auto()
+    """Each request and each response is complete."""
+    RUNNING = auto()
+    ENDLESS = auto()
+    """A WebSocket, or the event stream of a GET. It does not end by itself, and its client expects to reconnect."""
+    OPAQUE = auto()
+    """TLS, HTTP/2, or malformed HTTP/1."""
+
+
+class HttpProgress:
+    """One connection."""
+
+    __slots__ = ("_has_switched", "_is_answered", "_is_last", "_method", "_requests", "_responses", "phase")
+
+    def __init__(self) -> None:
+        self.phase = Phase.IDLE
+        self._requests = _Messages()
+        self._responses = _Messages()
+        self._method = b""
+        self._is_answered = True
+        self._is_last = self._has_switched = False
+
+    def sent(self, data: bytes) -> None:
+        """Bytes of the proxy."""
+        if self.phase is Phase.IDLE:
+            self.phase = Phase.RUNNING if data[:1].isalpha() else Phase.OPAQUE
+        if self.phase is not Phase.OPAQUE and not self._has_switched:
+            self._follow(self._requests, data, self._request_body)
+
+    def received(self, data: bytes | memoryview) -> None:
+        """Bytes of the service."""
+        if self.phase is Phase.IDLE:
+            self.phase = Phase.OPAQUE
+        elif self.phase is not Phase.OPAQUE:
+            self._follow(self._responses, data, self._response_body)
+
+    def _follow(self, messages: _Messages, data: bytes | memoryview, body_of: Callable[[bytes], int]) -> None:
+        try:
+            messages.skip(data, body_of)
+        except ValueError:
+            self.phase = Phase.OPAQUE
+            return
+        if self._is_answered and self._responses.is_complete() and self._requests.is_complete():
+            self.phase = Phase.IDLE
+
+    def _request_body(self, head: bytes) -> int:
+        found = _REQUEST.match(head)
+        if found is None or not self._is_answered:
+            raise ValueError("not the next request of HTTP/1")
+        self._method = found[1]
+        self._is_answered = False
+        self._is_last = b"\nconnection: close\r" in head
+        return _announced_body(head, default=0)
+
+    def _response_body(self, head: bytes) -> int:
+        found = _STATUS.match(head)
+        if found is None or self._is_answered:
+            raise ValueError("not the response to a request")
+        status = found[1]
+        if status < b"200" and status != b"101":
+            return 0
+        self._is_answered = True
+        self._has_switched = status == b"101"
+        if self._has_switched or (self._method == b"get" and _EVENT_STREAM.search(head)):
+            self.phase = Phase.ENDLESS
+        if self._has_switched or self._is_last:
+            return _UNTIL_CLOSED
+        if self._method == b"head" or status in (b"204", b"304"):
+            return 0
+        return _announced_body(head, default=_UNTIL_CLOSED)
+
+
+def _announced_body(head: bytes, *, default: int) -> int:
+    """The length of the body, or `_CHUNKED`. Raises ValueError."""
+    found = _FRAMING.findall(head)
+    if not found:
+        return default
+    name, value = found[0]
+    if len(found) == 1 and name == b"content-length" and value.strip().isdigit():
+        return int(value)
+    if len(found) == 1 and name == b"transfer-encoding" and value.strip() == b"chunked":
+        return _CHUNKED
+    raise ValueError("the length of the body is ambiguous")
+
+
+class _Messages:
+    """Finds the ends of the messages in one direction."""
+
+    __slots__ = ("_held", "_is_in_chunks", "_is_in_trailers", "_left_bytes")
+
+    def __init__(self) -> None:
+        self._held = b""  # an incomplete head or line
+        self._left_bytes = 0  # of the body or chunk
+        self._is_in_chunks = self._is_in_trailers = False
+
+    def is_complete(self) -> bool:
+        return not (self._left_bytes or self._is_in_chunks or self._held)
+
+    def skip(self, data: bytes | memoryview, body_of: Callable[[bytes], int]) -> None:
+        """body_of: gets each head in lower case, and returns the length of its body. Raises ValueError."""
+        if len(data) <= self._left_bytes:
+            self._left_bytes -= len(data)
+            return
+        searched = len(self._held) - 3
+        data = self._held + data
+        at = self._left_bytes
+        while at < len(data):
+            mark = b"\r\n" if self._is_in_chunks else b"\r\n\r\n"
+            end = data.find(mark, max(at, searched))
+            if end < 0:
+                break
+            end += len(mark)
+            size = self._after_line(data[at:end]) if self._is_in_chunks else body_of(data[at:end].lower())
+            if size == _CHUNKED:
+                self._is_in_chunks = True
+                size = 0
+            at = end + size
+        self._held = data[at:]
+        self._left_bytes = max(0, at - len(data))
+        if len(self._held) > _HEAD_BYTES:
+            raise ValueError("the head is too long")
+
+    def _after_line(self, line: bytes) -> int:
+        """How many bytes of a chunked body follow this line before the next one."""
+        if self._is_in_trailers:
+            self._is_in_chunks = self._is_in_trailers = line != b"\r\n"
+            return 0
+        found = _CHUNK.match(line)
+        if found is None:
+            raise ValueError("the size of a chunk is malformed")
+        size = int(found[1], 16)
+        self._is_in_trailers = not size
+        return size + 2 if size else 0

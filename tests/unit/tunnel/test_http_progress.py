@@ -1,0 +1,73 @@
+"""Whether a request is running on the connection of a proxy."""
+
+import pytest
+
+from majula.tunnel.http_progress import HttpProgress, Phase
+
+GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
+POST = b"POST / HTTP/1.1\r\nContent-Length: %d\r\n\r\n%s" % (len(GET), GET)
+STATUS = b"HTTP/1.1 200 OK\r\n"
+OK = STATUS + b"content-length:2\r\n\r\nok"
+CHUNKS = b"Transfer-Encoding: chunked\r\n\r\n5\r\n0\r\n\r\n\r\nA;a=b\r\n0123456789\r\n0\r\n"
+EVENTS = STATUS + b"Content-Type: text/event-stream\r\n" + CHUNKS
+
+
+def phases(progress, take, data, size):
+    found = []
+    for at in range(0, len(data), size):
+        take(data[at : at + size])
+        found.append(progress.phase)
+    return found
+
+
+@pytest.mark.parametrize("size", [1, 2, 7, 1_000])
+@pytest.mark.parametrize(
+    ("sent", "received"),
+    [
+        (GET, OK),
+        (POST, b"HTTP/1.1 100 Continue\r\n\r\n" + OK),
+        (b"PUT / HTTP/1.1\r\n" + CHUNKS + b"\r\n", b"HTTP/1.1 204 No Content\r\n\r\n"),
+        (GET, STATUS + CHUNKS + b"Trailer: 1\r\n\r\n"),
+        (GET, b"HTTP/1.1 304 Not Modified\r\nContent-Length: 9\r\n\r\n"),
+        (GET.replace(b"GET", b"HEAD"), OK[:-2]),
+        (POST, EVENTS + b"\r\n"),
+    ],
+)
+def test_request_runs_until_the_last_byte_of_its_response(sent, received, size):
+    progress = HttpProgress()
+    for _ in range(2):
+        seen = phases(progress, progress.sent, sent, size) + phases(progress, progress.received, memoryview(received), size)
+        assert (set(seen[:-1]), seen[-1]) == ({Phase.RUNNING}, Phase.IDLE)
+
+
+def test_rest_of_a_body_after_an_early_response_is_no_request():
+    progress = HttpProgress()
+    progress.sent(POST.removesuffix(GET))
+    progress.received(OK)
+    assert progress.phase is Phase.RUNNING
+    progress.sent(GET)
+    assert progress.phase is Phase.IDLE
+
+
+@pytest.mark.parametrize(
+    ("sent", "received", "phase"),
+    [
+        (GET, STATUS + b"\r\nuntil it closes", Phase.RUNNING),
+        (b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n", OK, Phase.RUNNING),
+        (GET, b"HTTP/1.1 101 Switching Protocols\r\n\r\n" + OK, Phase.ENDLESS),
+        (GET, EVENTS, Phase.ENDLESS),
+        (b"\x16\x03\x01", OK, Phase.OPAQUE),
+        (b"PRI * HTTP/2.0\r\n\r\n", OK, Phase.OPAQUE),
+        (GET + GET, OK, Phase.OPAQUE),
+        (GET, OK + OK, Phase.OPAQUE),
+        (GET, STATUS + b"Content-Length: -1\r\n\r\n", Phase.OPAQUE),
+        (GET, STATUS + b"Content-Length: 0\r\n" + CHUNKS, Phase.OPAQUE),
+        (GET, STATUS + b"Transfer-Encoding: chunked\r\n\r\n-5\r\n", Phase.OPAQUE),
+        pytest.param(GET, STATUS * 30_000, Phase.OPAQUE, id="endless head"),
+    ],
+)
+def test_connection_without_a_certain_end_is_not_idle(sent, received, phase):
+    progress = HttpProgress()
+    progress.sent(sent)
+    progress.received(received)
+    assert progress.phase is phase
