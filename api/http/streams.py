@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 
 import msgspec
@@ -42,7 +42,7 @@ async def stream_result(
     async with attached(context, http) as asker:
         start = _starter(context, asker, call, arguments)
         async with aclosing(read_parts(start, timeout_s=timeout_s, first_timeout_s=call.timeout_ms / 1e3)) as parts:
-            events = _Events(context, _render(await anext(parts)))
+            events = _Events(_render(await anext(parts)), lambda: context.switch.is_draining)
             reading = context.spawn(events.read(parts), name="streamed result")
             try:
                 return await respond(http, events, b"")
@@ -82,8 +82,8 @@ def _starter(context: GatewayContext, asker: RequestSession, call: Call, argumen
 class _Events:
     """An `OpenStream`. It holds the events of one part."""
 
-    def __init__(self, context: GatewayContext, first: bytes) -> None:
-        self._switch = context.switch
+    def __init__(self, first: bytes, is_draining: Callable[[], bool] = lambda: False) -> None:
+        self._is_draining = is_draining
         self.is_over = False
         self.news = asyncio.Event()
         self._waiting = first
@@ -106,7 +106,7 @@ class _Events:
         return waiting
 
     def finish(self) -> None:
-        if not self._switch.is_draining:  # a drain ends the stream's calls when their time is over
+        if not self._is_draining():  # a drain ends the stream's calls when their time is over
             self._end(_error_event(Draining("the connection ends before the stream")))
 
     def _end(self, event: bytes) -> None:
