@@ -30,6 +30,8 @@ _TEST_S = 60.0
 _OLDEST = (1, 19, 5)  # the first with the option -e
 _ERROR_LOG_BYTES = 64 << 10
 _POLL_S = 0.01  # nginx tells nobody when it has reloaded
+_LOOK_S = 0.25  # between two looks for requests, at the end
+_QUIET_LOOKS = 3  # a visitor who has just connected has so long to begin a request
 
 
 class Nginx:
@@ -116,10 +118,22 @@ class Nginx:
         return self._master is not None
 
     async def finish(self) -> None:
-        """Let it finish the requests under way, and end."""
-        if self._master is not None:
-            os.kill(self._master.pid, signal.SIGQUIT)
-            await self._is_gone.wait()
+        """Let it finish the requests under way.
+
+        nginx itself also waits for visitors who have sent nothing, and for the members that reach the signaling server by it.
+        """
+        if self._master is None:
+            return
+        pid = self._master.pid
+        ports = {sock.getsockname()[1] for sock in self.served}
+        os.kill(pid, signal.SIGQUIT)
+        quiet_looks = 0
+        while quiet_looks < _QUIET_LOOKS:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_LOOK_S):
+                    await self._is_gone.wait()
+                return
+            quiet_looks = 0 if await asyncio.to_thread(_has_requests, pid, ports) else quiet_looks + 1
 
     def kill(self) -> None:
         """End all its processes. The workers of a dead master would go on serving."""
@@ -239,6 +253,16 @@ class Nginx:
                 return (await reader.read()).rpartition(b"\n")[2].decode()
         except (ConnectionError, FileNotFoundError):
             return ""
+
+
+def _has_requests(master_pid: int, ports: set[int]) -> bool:
+    """Whether a worker is connected to a target, or has bytes for a visitor. ports: where visitors connect. It blocks."""
+    try:
+        workers = psutil.Process(master_pid).children()
+        sockets = linux.tcp_sockets([worker.pid for worker in workers])
+    except (OSError, psutil.Error):  # a worker or a socket has just ended
+        return True
+    return any(port not in ports or unacknowledged for port, unacknowledged in sockets)
 
 
 def _kill_group(master_pid: int) -> None:

@@ -12,6 +12,7 @@ import os
 import signal
 import sys
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 assert sys.platform == "linux"
@@ -114,3 +115,16 @@ def _checked(result: int) -> int:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
     return result
+
+
+def tcp_sockets(pids: list[int]) -> list[tuple[int, int]]:
+    """The local port and the unacknowledged bytes of each TCP socket of these processes. It blocks, and raises OSError."""
+    held = {str(entry.readlink()) for pid in pids for entry in Path(f"/proc/{pid}/fd").iterdir()}
+    found = []
+    for table in filter(Path.exists, (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))):
+        for line in table.read_text("ascii").splitlines()[1:]:
+            fields = line.split()
+            address, queues, inode = fields[1], fields[4], fields[9]
+            if f"socket:[{inode}]" in held:
+                found.append((int(address.partition(":")[2], 16), int(queues.partition(":")[0], 16)))
+    return found

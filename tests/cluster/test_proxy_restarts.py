@@ -154,12 +154,14 @@ async def test_visitor_who_has_waited_in_vain_gets_an_error(rig):
             assert (found, await status(mapped)) == ([502] * 3, "503")
 
 
-async def test_proxy_stops_despite_a_websocket_and_its_first_visitors_wait_for_the_link(rig):
+async def test_proxy_stops_despite_idle_connections_and_its_first_visitors_wait_for_the_link(rig):
     async with Service() as service:
         await rig.set("early", ProxyTarget(service.url, "b"))
-        async with rig.websocket("early"):
-            await begin_stop(rig, "a")
-            await until_stopped(rig, "a")
+        _, silent = await asyncio.open_connection("127.0.0.1", rig.http)
+        with contextlib.closing(silent):
+            async with rig.websocket("early"), asyncio.timeout(45):  # nginx itself waits 60 s for a request
+                await begin_stop(rig, "a")
+                await until_stopped(rig, "a")
         await rig.mesh.stop("b")
         await rig.mesh.restart("a")
         rig.node, rig.client = rig.mesh.nodes["a"], await rig.mesh.client("a")
