@@ -114,6 +114,8 @@ class Neighbours:
         self._chosen: dict[str, Connection] = {}
         self._roles: dict[Role, int] = {}
         self._count = 0
+        self.restarted: set[str] = set()
+        """Neighbours whose held LINKS are of a former start. The link to them would make that start reachable again."""
         self.channels: dict[Role, link.Channel] = {}
         self.ends: dict[str, tuple[str, float]] = {}
         """Former neighbour -> why its last connection ended, and when."""
@@ -170,7 +172,11 @@ class Neighbours:
 
     def adjacencies(self) -> dict[str, Adjacency]:
         """The links that this node announces."""
-        return {peer: Adjacency(connection.announced_cost, connection.mark) for peer, connection in sorted(self._chosen.items())}
+        return {
+            peer: Adjacency(connection.announced_cost, connection.mark)
+            for peer, connection in sorted(self._chosen.items())
+            if peer not in self.restarted
+        }
 
     def configure(self, *, auto_connect: AutoConnect, max_links: int, listed: Mapping[str, tuple[str, ...]]) -> None:
         """Apply changed settings."""

@@ -420,8 +420,18 @@ class RouterCore:
         self.flooding.disconnected(peer)
         if self.neighbours.get(peer) is not None:
             self.flooding.connected(peer, now)
+        if self._holds_former_start(peer):
+            self.neighbours.restarted.add(peer)
+        else:
+            self.neighbours.restarted.discard(peer)
         self.announcer.links_changed(now)
         self.reach.moved(peer, now)
+
+    def _holds_former_start(self, peer: str) -> bool:
+        connection, origin = self.neighbours.get(peer), self.origins.get(peer)
+        if connection is None or origin is None or origin.introduction is None:
+            return False
+        return origin.introduction.boot_epoch < connection.up.boot_epoch
 
     def _received(self, peer: str, body: bytes, now: float) -> None:
         # If the neighbour's link was closed for wrong signatures, messages that were under way are ignored too.
@@ -505,6 +515,10 @@ class RouterCore:
             self._effects += self.neighbours.check(lost)
             if self.node_id in lost:
                 self._effects += self.neighbours.check([node], is_doubted=True)
+        if node in self.neighbours.restarted and not self._holds_former_start(node):
+            self.neighbours.restarted.remove(node)
+            self.announcer.links_changed(now)
+            self.reach.linked(now)
         self.reach.announced(node, now)
         if is_reached:
             self._effects += self.reach.row(node)

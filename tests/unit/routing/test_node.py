@@ -369,6 +369,20 @@ def test_other_node_with_our_id_and_another_key_is_an_alarm_that_names_both() ->
     assert [(alarm["id"], alarm["other"]) for alarm in alarms] == [("n0", "n0:1")]
 
 
+def test_link_to_a_restarted_node_does_not_make_its_former_start_reachable() -> None:
+    made = world((0, 1))
+    made.join("n1", "n2", 0.1)  # the link is up well before the first announcement has crossed it
+    made.run(6.0)
+    made.kill("n2")
+    made.run(12.0)
+    heard = [listen(made.nodes[name]) for name in ("n0", "n1")]
+    made.start("n2")
+    made.run(18.0)
+    for orders in heard:
+        puts = [order for order in orders if isinstance(order, effects.Put) and (order.table, order.key) == (FORWARDING, "n2")]
+        assert {decode_hop(put.value).boot_epoch for put in puts} == {made.nodes["n2"].boot_epoch}
+
+
 def test_what_an_earlier_life_with_a_larger_epoch_has_said_is_overtaken() -> None:
     made = world((0, 1))
     made.kill("n1")
