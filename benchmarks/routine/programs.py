@@ -157,7 +157,7 @@ async def _user(machine: str, tunnel_port: str, proxy_port: str, timeout_s: str)
 
 async def _provider(machine: str) -> None:
     async with majula.connect() as client:
-        await offer_functions(client)
+        await offer_functions(client, sync=True)  # it is ready when every node knows it
         report(Idle(machine))
         await client.run_until_stopped()
 

@@ -223,7 +223,7 @@ def receive_messages(client):
     client.on_message(received)
 
 
-async def offer_functions(client):
+async def offer_functions(client, **options):
     def double(number: int) -> int:
         return 2 * number
 
@@ -232,8 +232,8 @@ async def offer_functions(client):
             yield number
             await asyncio.sleep(pause_s)
 
-    await client.register("count", count)
-    await client.register("double", double)
+    await client.register("count", count, **options)
+    await client.register("double", double, **options)
 
 
 async def answer_at_vps(client):
