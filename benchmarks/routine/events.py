@@ -55,11 +55,12 @@ def change_settings(mesh: Mesh) -> float:
     return time.monotonic()
 
 
-_OF_A_RESTART = ("calls", "streams", "publications", "retain", "lock")
+_OF_A_NEW_PATH = ("publications",)  # one that is overtaken is dropped, and on a busy machine paths change at any time
+_OF_A_RESTART = (*_OF_A_NEW_PATH, "calls", "streams", "retain", "lock")
 EVENTS = {
     "restart-home": Event(partial(restart, "home"), (*_OF_A_RESTART, "tcp")),
     "restart-laptop": Event(partial(restart, "laptop"), (*_OF_A_RESTART, "tcp")),
     "restart-vps": Event(partial(restart, "vps"), (*_OF_A_RESTART, "proxy", "post")),
-    "workers": Event(replace_workers),
-    "settings": Event(change_settings),
+    "workers": Event(replace_workers, _OF_A_NEW_PATH),
+    "settings": Event(change_settings, _OF_A_NEW_PATH),
 }
