@@ -59,6 +59,7 @@ LOWERED = {
     "routing.origins": {"EXPIRED": 1},
     "routing.reach": {"AWAY_S": SOON_S},
     "routing.replicas": {"WAITING": 2, "SLACK_BYTES": 0},
+    "rpc.absences": {"_ENTRIES": 1, "_PROVIDERS": 1},
     "rpc.choice": {"TURNS_LIMIT": 1},
     "signaling.registry": {"_AWAITED": 1},
     "stream.peers": {"FINISHED_S": SOON_S},
