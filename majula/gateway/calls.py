@@ -14,7 +14,8 @@ as its origin. So either end can disappear, and the other is told. The other gat
     caller behind            -> its results wait, and their providers get HOLD (`overflows`)
     deadline                 -> `deadline_exceeded`, CANCEL to the provider
 
-A draining gateway takes only the calls that running work needs: those of open streams, and those of providers that answer a call.
+A draining gateway takes only the calls that running work needs: those of open streams, and those of its providers that answer
+a call. A provider at another gateway may call back the client that waits for it.
 """
 
 from __future__ import annotations
@@ -123,7 +124,7 @@ class Calls:
         self.services = Services(role)
         self._absences = Absences()
         self.services.on_offer = self._absences.came
-        self._finish_until = inf  # while it drains: when streams are ended, and no call is taken any more
+        self._finish_until = inf  # while it drains: when streams are ended, and its own clients' calls are refused
         self._is_finishing = False
         self._follow_until = inf
         self._role = role
@@ -293,7 +294,7 @@ class Calls:
             if header.provider == PROVIDER:
                 self._run_builtin(peer, header, body, now)
                 return
-            if self.is_draining and not self._is_needed(peer, header):
+            if self.is_draining and not (self._is_needed(peer, header) or self._calls_back(peer, header)):
                 raise Draining(f"the gateway of {header.provider!r} is stopping")
             service = self.services.get(header.function, header.provider)
             if service is None or service.gateway != self._role:
@@ -458,6 +459,11 @@ class Calls:
         """Whether a draining gateway takes this call."""
         is_of_handler = isinstance(origin, Session) and self._pending.count_target(origin) > 0 and not is_fetch(header.function)
         return self._is_finishing and (is_of_handler or continues_stream(header.headers))
+
+    def _calls_back(self, peer: Peer, header: Call) -> bool:
+        """Whether the provider of this call waits for an answer of its caller."""
+        session = self._session_of(header.provider)
+        return any(call.origin is session and call.context.provider == header.source for call in self._pending.find_target(peer))
 
     def _cut_off(self, is_meant: Callable[[Call], bool], reason: str, now: float) -> None:
         for call in self._pending.all():

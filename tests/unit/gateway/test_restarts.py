@@ -95,6 +95,7 @@ def test_draining_gateway_takes_the_calls_of_running_handlers_only():
     called(outer)
     assert drain(node, outer, inner, caller) == {True}
     assert refusal(caller, "g") == ("draining", AWAY)
+    assert refusal(outer, "@store.jobs.fetch") == ("draining", AWAY)
     outer.send(Call(1, "g"))
     assert called(inner)[0].source == "p"
 
@@ -167,3 +168,53 @@ def test_only_or_named_provider_may_not_decline():
     for number in (3, 4):
         caller.send(Call(number, "f", provider="p"))
     assert [call.node for call in worker.headers()] == [""] * 4
+
+
+def test_handler_at_another_node_calls_back_its_caller_until_the_end_of_a_drain():
+    mesh = Mesh(2)
+    caller, worker = provider(mesh["a"], "c", function="progress"), provider(mesh["b"], "p")
+    caller.send(Call(1, "f"))
+    work, _ = called(worker)
+    drain(mesh["a"], caller)
+    mesh.advance(6)
+    assert refusal(mesh["b"].client("other"), "progress") == ("draining", AWAY)
+    worker.send(Call(1, "progress"))
+    caller.send(Result(called(caller)[0].call))
+    assert worker.headers() == [Result(1)]
+    worker.send(Result(work.call))
+    assert refusal(worker, "progress") == ("draining", AWAY)
+
+
+def test_call_that_is_lost_with_its_gateway_is_not_marked_as_away():
+    node = Node(3)
+    worker, caller = provider(node, "p", 2), node.client("c")
+    caller.send(Call(1, "f", idempotent=True))
+    called(worker)
+    provider(node, "q", 3)
+    node.kill(3)
+    node.kill(2)
+    lost = caller.only()[0].fault
+    assert (lost.code, lost.type) == ("provider_lost", "")
+
+
+def test_busy_provider_does_not_hide_that_a_call_may_have_run():
+    node = Node()
+    first, *others = (provider(node, name) for name in "pqr")
+    caller = node.client("c")
+    caller.send(Call(1, "f", idempotent=True))
+    called(first)
+    first.leave()
+    for worker in 4 * others:
+        for call in worker.headers():
+            worker.send(Result(call.call, 0, DECLINED))
+    assert fault(caller) == (1, "provider_lost")
+
+
+def test_provider_may_decline_a_call_only_once_however_late_the_others_answer():
+    node = Node()
+    workers, caller = [provider(node, "p"), provider(node, "q")], node.client("c")
+    caller.send(Call(1, "f"))
+    for worker in workers:
+        node.advance(2)
+        worker.send(Result(called(worker)[0].call, 0, DECLINED))
+    assert called(workers[0])[0].node == ""
