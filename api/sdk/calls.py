@@ -293,6 +293,8 @@ class Caller:
         """Whether the session is open; if not, calls wait for it."""
         self.is_leaving = False
         """The gateway is stopping. Only the calls of running handlers and open streams are still sent to it."""
+        self.may_handlers_call = False
+        """Whether that gateway takes the calls of handlers. One of 0.3.0 would refuse them."""
         self.sweep_at = inf
         """When `sweep` is due, loop time."""
         self._outbox = outbox
@@ -364,7 +366,7 @@ class Caller:
                     raise Overloaded("the buffer of this client is full", retry_after_s=0.01)
             if len(self.waiting_calls) >= _WAITING_FACTOR * self._open.limit:
                 raise LimitReached(f"{len(self.waiting_calls)} calls of this client wait to be sent", limit="pending_calls")
-        elif self.is_leaving and (arrival.get() is not None or continues_stream(headers)):
+        elif self.is_leaving and ((self.may_handlers_call and arrival.get() is not None) or continues_stream(headers)):
             self._sweep_soon(now)
             return self._write(future, deadline, body, fields, headers)
         elif len(self.waiting_calls) >= self._open.limit:
@@ -468,6 +470,7 @@ class Caller:
         deadline, _, fields, headers = written
         return (
             (self.is_leaving or now < self._settled_at)
+            and fault.code != RemoteError.code  # its type is the name of any exception
             and (fault.type == AWAY or fault.code in (NoProvider.code, NoSuchNode.code))
             and not (is_reserved(fields[0]) or continues_stream(headers))
             and now + 2 * SWEEP_S < deadline
@@ -486,6 +489,8 @@ class Caller:
             self._is_settling, self._settled_at = True, now + SETTLING_S
         self.is_open = self._was_open = True
         self._open.limit = limit
+        if self.sweep_at < inf:  # it may be the distant deadline of a call that was cancelled
+            self._sweep_soon(now)
         self._send_waiting(now)
 
     def end_session(self, error: MajulaError, *, for_good: bool) -> None:

@@ -297,6 +297,7 @@ class Session:
                     self._flush()
                     self._is_open = self._caller.is_open = False
                     self._caller.is_leaving = True
+                    self._caller.may_handlers_call = self._core.is_asked_to_stay
                     self._end_if_drained()
                 case events.Withdrawn(key, error):
                     self._drop_withdrawn(key, error)

@@ -152,7 +152,7 @@ export class Calls {
       this.#provider.offerToItself(name);
       session.write([CALL, number, name, encoding, leftMs, provider, node, idempotent, "", kept], body);
     };
-    const isNeeded = isBound || this.#provider.isAnswering;
+    const isNeeded = isBound || (session.mayHandlersCall && this.#provider.isAnswering);
     const waitsForProvider = !isBound && !RESERVED.test(name);
     const outgoing = { write, body: data, isBorrowed: encoding === RAW, isCall: true, isBound, isNeeded, waitsForProvider };
     return this.#requests.send(outgoing, { timeoutMs, signal });

@@ -189,7 +189,7 @@ export class Requests {
    */
   #pause(number, [code, , type]) {
     const exchange = this.#open.get(number);
-    const isMissing = type === "away" || code === "no_provider" || code === "no_such_node";
+    const isMissing = (type === "away" && code !== "remote_error") || code === "no_provider" || code === "no_such_node";
     if (!exchange?.isKept || !isMissing || !this.#isSettling) return false;
     if (performance.now() + 2 * PAUSE_MS > exchange.deadline) return false;
     if (this.#paused.size >= this.#session.limits.pending_calls) return false;

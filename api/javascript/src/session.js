@@ -54,6 +54,8 @@ export class Session {
   /** @type {() => boolean} Whether calls are open, in either direction. */
   isBusy = () => false;
   offersFunctions = () => false;
+  /** Whether the stopping gateway takes the calls of handlers. One of 0.3.0 would refuse them. */
+  mayHandlersCall = false;
 
   /** @type {"dialling" | "greeting" | "restoring" | "open" | "leaving" | "waiting" | "closed"} */
   #phase = "waiting";
@@ -369,7 +371,8 @@ export class Session {
       else throw new ProtocolError("the first frame is not WELCOME");
     } else if (type === RECONNECT) {
       this.#reconnectAfterMs = Math.min(header[1] ?? 0, 60_000);
-      this.#stays = header[3] === true && this.#addresses.length === 1 && this.offersFunctions();
+      this.mayHandlersCall = header[3] === true;
+      this.#stays = this.mayHandlersCall && this.#addresses.length === 1 && this.offersFunctions();
       this.#phase = "leaving";
       this.callEnded();
     } else this.#receivers.get(type)?.(header, body);

@@ -186,10 +186,16 @@ test("for some seconds after a reconnection, a call that has not run waits for i
   fault = null;
   await gateway.pass(500);
   assert.deepEqual([...await call], [1]);
-  fault = ["unavailable"];
-  await assert.rejects(client.call("f"), { code: "unavailable" });
+  for (fault of [["unavailable"], ["provider_lost"], ["remote_error", "", "away"]]) {
+    await assert.rejects(client.call("f"), { code: fault[0] });
+  }
   fault = ["no_provider"];
-  await gateway.pass(4000);
+  const controller = new AbortController();
+  const aborted = assert.rejects(client.call("g", null, { signal: controller.signal }));
+  await gateway.pass(100);
+  controller.abort();
+  await Promise.all([aborted, gateway.pass(4000)]);
+  assert.equal(gateway.framesOf(CALL).filter(([header]) => header[2] === "g").length, 1);
   await assert.rejects(client.call("f"), { code: "no_provider" });
   await client.close();
 });
@@ -205,5 +211,16 @@ test("a provider stays at a stopping gateway that asks for it, and only running 
   call(1);
   await gateway.pass(100);
   assert.deepEqual([gateway.sockets.length, gateway.framesOf(CALL).map(([header]) => header[2])], [1, ["g"]]);
+  await Promise.all([client.close(), other]);
+});
+
+test("a provider makes no call at a stopping gateway that would refuse it", async (t) => {
+  const { gateway, client, call } = await provider(t, () => new Promise(() => {}));
+  call(1);
+  gateway.socket.deliver([RECONNECT, 0, ""]);
+  await gateway.pass(100);
+  const other = assert.rejects(client.call("other"), { code: "connection_lost" });
+  await gateway.pass(100);
+  assert.deepEqual(gateway.framesOf(CALL), []);
   await Promise.all([client.close(), other]);
 });

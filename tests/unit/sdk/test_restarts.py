@@ -7,8 +7,8 @@ import pytest
 
 import majula
 from majula.api.sdk import calls
-from majula.errors import ConnectionLost, Draining, NoProvider, Unavailable
-from majula.wire.calls import AWAY
+from majula.errors import ConnectionLost, Draining, NoProvider
+from majula.wire.calls import AWAY, STREAM
 from majula.wire.headers import Call, Fault, Reconnect, Result
 from tests.local_gateway import serve_http
 from tests.patience import PATIENCE_S
@@ -72,11 +72,37 @@ async def test_call_to_nats_and_one_near_its_deadline_do_not_wait(gateway, clien
     assert len(gateway.of(Call)) == 1
 
 
-async def test_call_that_may_have_run_is_not_sent_again(gateway, clients):
+async def test_open_stream_does_not_wait_for_its_provider(gateway, clients):
     caller = await clients.connect()
     await reconnect(clients)
-    with pytest.raises(Unavailable):
-        await asyncio.gather(answer(gateway, Fault("unavailable")), caller.call("f"))
+    with pytest.raises(NoProvider):
+        await caller.call("f", headers={STREAM: "pull x"})
+    assert len(gateway.of(Call)) == 1
+
+
+@pytest.mark.parametrize("fault", [Fault("unavailable"), Fault("provider_lost"), Fault("remote_error", "", AWAY)])
+async def test_call_that_may_have_run_is_not_sent_again(gateway, clients, fault):
+    caller = await clients.connect()
+    await reconnect(clients)
+    with pytest.raises(majula.MajulaError) as raised:
+        await asyncio.gather(answer(gateway, fault), caller.call("f"))
+    assert (raised.value.code, len(gateway.of(Call))) == (fault.code, 1)
+
+
+async def test_call_that_was_cancelled_without_a_connection_delays_no_later_one(gateway):
+    is_back = asyncio.Event()
+
+    def changed(state):
+        if state.name == "disconnected":
+            caller.start_call("g", timeout_s=3600).cancel()
+        elif state.name == "connected":
+            is_back.set()
+
+    async with majula.connect(gateway.address, on_state=changed) as caller, asyncio.timeout(PATIENCE_S):
+        is_back.clear()
+        gateway.cut()
+        await is_back.wait()
+        await asyncio.gather(answer(gateway, Fault("no_provider"), None), caller.call("f"))
 
 
 async def test_call_that_was_sent_again_is_cancelled_and_a_waiting_one_ends_with_its_client(gateway, clients):
@@ -107,6 +133,24 @@ async def test_call_that_crosses_the_notice_of_a_stop_goes_to_the_next_gateway(g
     assert await call == 1
 
 
+async def test_task_of_a_handler_does_not_call_at_a_stopping_gateway_that_would_refuse_it(gateway, clients):
+    worker, slow, started = await clients.connect(), Slow(), []
+
+    async def work():
+        await slow(0)
+        started.append(worker.start_call("f"))
+
+    await worker.register("f", lambda: 1)
+    await worker.register("work", work)
+    call = worker.start_call("work")
+    await slow.has_begun.wait()
+    gateway.sessions[0].send(Reconnect())  # without `stay`, as from 0.3.0
+    await worker.flush()
+    slow.go.set()
+    await call
+    assert (await started[0], clients.names().count("connected")) == (1, 2)
+
+
 async def test_only_retry_waits_for_a_function_that_is_away_and_keeps_its_attempts(gateway, clients):
     caller = await clients.connect()
     away, lost = Fault("no_provider", "", AWAY), Fault("provider_lost")
@@ -115,6 +159,19 @@ async def test_only_retry_waits_for_a_function_that_is_away_and_keeps_its_attemp
     for options in ({}, {"type": int}, RETRIED | {"timeout_s": 0.1}):
         with pytest.raises(NoProvider):
             await asyncio.gather(answer(gateway, away), caller.call("f", **options))
+
+
+async def test_retry_does_not_wait_for_a_bridge_that_is_away(gateway, clients):
+    caller = await clients.connect()
+    with pytest.raises(NoProvider):
+        await asyncio.gather(answer(gateway, Fault("no_provider", "", AWAY)), caller.call("@nats.door", **RETRIED))
+
+
+def test_function_is_expected_for_half_a_minute_after_the_session():
+    expectations = calls.Expectations()
+    expectations.answered("f")
+    expectations.session_ended(0)
+    assert [expectations.is_away("f", NoProvider(""), now) for now in (29, 31)] == [True, False]
 
 
 async def test_retry_waits_for_a_function_that_went_away_with_its_own_gateway(gateway, clients, monkeypatch):
