@@ -9,7 +9,7 @@ import majula
 from majula.api.sdk import calls
 from majula.errors import ConnectionLost, Draining, NoProvider
 from majula.wire.calls import AWAY, STREAM
-from majula.wire.headers import Call, Fault, Reconnect, Result
+from majula.wire.headers import Call, Fault, Reconnect, Register, Result
 from tests.local_gateway import serve_http
 from tests.patience import PATIENCE_S
 from tests.unit.sdk.test_drain import Slow
@@ -149,6 +149,13 @@ async def test_task_of_a_handler_does_not_call_at_a_stopping_gateway_that_would_
     slow.go.set()
     await call
     assert (await started[0], clients.names().count("connected")) == (1, 2)
+
+
+async def test_provider_that_knows_another_gateway_does_not_stay(gateway, tmp_path):
+    async with majula.connect([gateway.address, f"unix:{tmp_path}/other.sock"]) as worker:
+        await worker.register("f", lambda: 1)
+        gateway.sessions[0].send(Reconnect(stay=True))
+        await gateway.until(lambda: len(gateway.of(Register)) == 2)
 
 
 async def test_only_retry_waits_for_a_function_that_is_away_and_keeps_its_attempts(gateway, clients):
