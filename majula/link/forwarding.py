@@ -4,6 +4,9 @@ Where a frame goes follows from its source and from `rest`, the part of its head
 and cached by source until a path changes. A frame in transit is neither decoded nor decrypted; only its hop count is rewritten.
 The usual chunk is one frame with a cached route to or from a neighbour. `lone_neighbour` and `lone_role` say where that goes.
 
+Gateways, links and other nodes learn of a new path at different moments. A frame whose sender is behind takes the former path if
+it cannot take the new one. A unicast frame whose sender is ahead is held until the table has changed here too.
+
 What is enforced:
 - an actor of this node sends in its own name only, and nobody else sends in the name of this node;
 - unsealed unicast from outside comes from its origin itself, over the link on which the origin has authenticated;
@@ -79,6 +82,7 @@ class _Route:
         "drop",
         "line",
         "may_be_unsealed",
+        "may_wait",
         "neighbour",
         "next_hops",
         "origin",
@@ -103,6 +107,8 @@ class _Route:
         self.origin_key = b""
         self.may_be_unsealed = True
         """Whether unsealed unicast frames are accepted."""
+        self.may_wait = False
+        """They have no next hop, but the next change of the table may give them one."""
         self.line = self.spread = 0
         """See `Peer.try_put`."""
         self.partner = ""
@@ -178,6 +184,8 @@ class Forwarder:
         self.forwarded = self.delivered = 0
         self.control = ControlFrames(self)
         self._removed: frozenset[str] = frozenset()
+        self._former: dict[str, tuple[Hop, int]] = {}  # rows whose path was replaced, each with the value of `_seconds` then
+        self._seconds = 0
         self._sources: dict[str, Source] = {}
         self._held: deque[tuple[Source, str, bytes, Span, str]] = deque()
         self._held_bytes = self._held_before = 0
@@ -197,19 +205,29 @@ class Forwarder:
         """Apply changes of the forwarding table. Cached routes survive if only costs and loads have changed."""
         has_changed = False
         for node, hop in rows.items():
-            has_changed = has_changed or _path(self.hops.get(node)) != _path(hop)
+            old = self.hops.get(node)
+            if _path(old) != _path(hop):
+                has_changed = True
+                if old is not None:
+                    self._former[node] = (old, self._seconds)
             self.hops[node] = hop
         for node in removed:
+            self._former.pop(node, None)
             has_changed = self.hops.pop(node, None) is not None or has_changed
         if has_changed:
             self.forget_routes()
-        if any(origin in self.hops for _, origin, _, _, _ in self._held):
+        if any(origin in self.hops or (has_changed and origin == self.node_id) for _, origin, _, _, _ in self._held):
             held, self._held, self._held_bytes, self._held_before = self._held, deque(), 0, 0
             for source, _, frame, span, _ in held:
                 self.forward(source, frame, (span,))
 
     def on_second(self) -> None:
-        """Call it once a second. Drops the frames that were held for a whole one."""
+        """Call it once a second. Drops the frames that were held for a whole one, and the former paths of that age."""
+        recent = {node: former for node, former in self._former.items() if former[1] == self._seconds}
+        if len(recent) < len(self._former):
+            self._former = recent
+            self.forget_routes()
+        self._seconds += 1
         for _ in range(self._held_before):
             self._drop_held()
         self._held_before = len(self._held)
@@ -362,9 +380,9 @@ class Forwarder:
             self._pass(route, source, chunk, span, flags)
 
     def _drop_or_hold(self, route: _Route, source: Source, chunk: bytes, span: Span, flags: int) -> None:
-        """Drop a frame without a route. Unicast frames of peers are held for a while: when a path has just changed, the sender
+        """Drop a frame without a route. Unicast frames are held for a while: when a path has just changed, the sender
         may know it earlier than this node, and a call that is lost here would end only at its deadline."""
-        if route.drop == "no_way" and source.peer is not None and not flags & TOPIC:
+        if route.may_wait and not flags & TOPIC:
             self._hold(source, route.origin, chunk, span, "no_way")
         else:
             self.drop(route.drop or "malformed", source, route.origin)
@@ -401,7 +419,12 @@ class Forwarder:
 
     def next_hop(self, source: Source, node: str, *, may_return: bool = False) -> Peer | Role:
         """The next hop to `node`: a peer of this link, or another link of this node; empty: there is none."""
-        hop = self.hops.get(node)
+        return self._next_by(self.hops.get(node), source, node, may_return=may_return)
+
+    def _former_hop(self, source: Source, node: str) -> Peer | Role:
+        return self._next_by(self._former[node][0], source, node) if node in self._former else ""
+
+    def _next_by(self, hop: Hop | None, source: Source, node: str, *, may_return: bool = False) -> Peer | Role:
         if hop is not None and source.peer is not None and hop.link != self.role and self._has_role(hop.link):
             # With two links to that peer, the router has chosen which of them stays.
             return hop.link if may_return or hop.peer != source.peer.node_id else ""
@@ -460,12 +483,13 @@ class Forwarder:
                     return
                 route.deliver = header.role
                 continue
-            next_hop = self.next_hop(source, node)
+            next_hop = self.next_hop(source, node) or self._former_hop(source, node)
             if next_hop:
                 nodes_by_hop.setdefault(next_hop, []).append(node)
         route.next_hops = [(next_hop, _header_for(header, nodes)) for next_hop, nodes in nodes_by_hop.items()]
         if route.deliver is None and not route.next_hops:
             route.drop = "no_way"
+            route.may_wait = peer is not None or header.destinations[0] in self.hops
         elif is_topic:
             return
         elif route.deliver is not None:

@@ -260,6 +260,37 @@ def test_a_call_waits_on_the_way_for_a_path_that_its_sender_has_found_sooner() -
     assert node.sent("c") == [frame("a", "d", flags=INTERACTIVE | SEALED, hops=8)]
 
 
+@pytest.mark.parametrize("flags", [CALL, PUBLICATION])
+def test_a_frame_takes_the_former_path_if_its_gateway_does_not_know_the_new_one_yet(flags: int) -> None:
+    node = Node("a", "b")
+    node.route("c", "b")
+    node.route("c", "c", link="link:two")
+    node.forwarder.on_second()
+    node.take(node.gateway, frame("a", "c", flags=flags))
+    (sent,) = node.sent("b")
+    assert bool(read(sent)[0].flags & SEALED) == (flags == CALL)
+    node.forwarder.on_second()
+    node.take(node.gateway, frame("a", "c", flags=flags))
+    assert node.sent("b") == []
+
+
+def test_a_call_takes_the_former_path_if_the_new_one_leads_back_to_its_sender() -> None:
+    node = Node("b", "a")
+    node.route("c", "c", link="link:two")
+    node.route("c", "a")
+    node.take("a", frame("a", "c", flags=CALL | SEALED, hops=9))
+    assert node.forwarder.to_links == {"link:two": [frame("a", "c", flags=CALL | SEALED, hops=8)]}
+
+
+def test_a_call_waits_for_a_path_that_its_gateway_has_learned_before_the_link() -> None:
+    node = Node("a", "b")
+    node.route("c", "c", link="link:two")
+    node.take(node.gateway, frame("a", "c", flags=CALL))
+    node.route("c", "b")
+    (sent,) = node.sent("b")
+    assert read(sent)[0].flags & SEALED
+
+
 def test_a_call_for_which_no_path_comes_is_dropped_and_counted() -> None:
     node = Node("b", "a")
     node.take("a", frame("a", "d", flags=INTERACTIVE | SEALED))
