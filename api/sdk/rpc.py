@@ -346,11 +346,17 @@ class Rpc(Session):
         """
         offered = self._provider.functions.get(name)
         if offered is not None:
+            had_streams = self._provider.is_needed(name)
             try:
                 async with asyncio.timeout(timeout_s):
                     with suppress(ConnectionLost):  # then no calls come or run any more
                         await self.unregister(name)
                     await self._finish_calls(offered)
+                    if had_streams and name not in self._provider.functions and not self._provider.is_needed(name):
+                        # It may have stayed registered for its streams. Calls under way must get their refusal before a close.
+                        self._step(events.RemoveDesired(("function", name)))
+                        with suppress(ConnectionLost):
+                            await self.flush()
             except TimeoutError:
                 raise DeadlineExceeded(f"calls of {name} still run after {timeout_s:g} s") from None
 
