@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import Enum
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -117,6 +117,8 @@ def _dumper_of(kind: Any) -> Callable[[Any], Any]:
         return partial(_dump_in_fields, kind.__struct_fields__, msgspec.structs.force_setattr)
     if fields := dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else getattr(kind, "__attrs_attrs__", ()):
         return partial(_dump_in_fields, tuple(field.name for field in fields), object.__setattr__)
+    if issubclass(kind, Iterator) and not hasattr(kind, "read"):  # the error about a file names its class
+        return lambda items: (_dump_models(item) for item in items)
     return lambda value: value
 
 
@@ -156,17 +158,28 @@ def _model_dumper(kind: Any) -> Callable[[Any], Any]:
     schema = dict(adapter.core_schema)
     options = _dump_options(schema)
     has_own_dump = issubclass(kind, pydantic.BaseModel) and kind.model_dump is not pydantic.BaseModel.model_dump
-    if fits_json(schema) and not has_own_dump:
-        return partial(adapter.serializer.to_python, mode="json", fallback=plain, **options)
-    dump = serializer_of(schema, _dump_models).to_python
+    in_json_mode = partial(adapter.serializer.to_python, mode="json", warnings="error", **options)
+    changed_serializer = cache(partial(serializer_of, schema, _dump_models))
+
+    def dump_in_json_mode(model: Any) -> Any:
+        try:
+            return in_json_mode(model)
+        except ValueError:  # a validator or an assignment may have put a secret or an array into a field of another type
+            return dump_in_python_mode(model)
+
+    def dump_in_python_mode(model: Any) -> Any:
+        return _builtins(changed_serializer().to_python(model, **options))
 
     def dump_by_method(model: Any) -> Any:
         """The class's own `model_dump` may leave fields out. It runs on a copy that has the changed serializer."""
+        dump = changed_serializer().to_python
         twin = copy.copy(model)
         vars(twin)["__pydantic_serializer__"] = SimpleNamespace(to_python=lambda _, **given: dump(model, **given))
         return _builtins(twin.model_dump(**options))
 
-    return dump_by_method if has_own_dump else lambda model: _builtins(dump(model, **options))
+    if has_own_dump:
+        return dump_by_method
+    return dump_in_json_mode if fits_json(schema) else dump_in_python_mode
 
 
 def _dump_options(model: Schema) -> dict[str, bool]:

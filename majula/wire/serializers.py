@@ -11,7 +11,8 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any
+from functools import cache
+from typing import Annotated, Any
 
 from majula.wire.arrays import is_numpy
 
@@ -56,8 +57,27 @@ def serializer_of(schema: Schema, dump_models: Callable[[Any], Any]) -> Any:
 
     Args:
         dump_models: replaces the models in a value for which the schema has no type.
+    Raises:
+        TypeError: this version of Pydantic would skip serializers.
     """
     build = sys.modules["pydantic_core"].SchemaSerializer
+    if not _uses_changed_schemas(build):
+        version = sys.modules["pydantic"].VERSION
+        raise TypeError(f"Pydantic {version} would skip the model's serializers for JSON; update Majula, or use Pydantic 2.14")
+    return _built(build, schema, dump_models)
+
+
+@cache
+def _uses_changed_schemas(build: Any) -> bool:
+    """Try it with a model, because `_built` relies on behaviour that Pydantic does not promise."""
+    pydantic = sys.modules["pydantic"]
+    mask = pydantic.PlainSerializer(lambda _: "masked", when_used="json")
+    probe = pydantic.create_model("Probe", text=(Annotated[str, mask], "open"))
+    serializer = _built(build, probe.__pydantic_core_schema__, lambda value: value)
+    return bool(serializer.to_python(probe()) == {"text": "masked"})
+
+
+def _built(build: Any, schema: Schema, dump_models: Callable[[Any], Any]) -> Any:
     # Pydantic would take the finished serializer of each class, and ignore its changed schema. The option exists since 2.13.
     options = {"_use_prebuilt": False} if "_use_prebuilt" in inspect.signature(build).parameters else {}
     return build(_Rewriter(dump_models).rewritten(schema, {}), **options)
@@ -182,7 +202,9 @@ def _wrapped(schema: Schema, function: Callable[[Any, Any], Any]) -> Schema:
 
 
 def _set_items(value: Any, handler: Any) -> Any:
-    return tuple(handler(list(value))) if isinstance(value, set | frozenset) else handler(value)
+    if not isinstance(value, set | frozenset):  # the handler would take a list, which may belong to another member of a union
+        raise sys.modules["pydantic_core"].PydanticSerializationUnexpectedValue("Expected a set")
+    return tuple(handler(list(value)))
 
 
 def _is_of_pydantic(function: Any) -> bool:

@@ -17,6 +17,7 @@ import attrs
 import msgspec
 import numpy as np
 import pydantic
+import pydantic_core
 import pytest
 from pydantic import BaseModel, ConfigDict, Field, PlainSerializer, SecretStr, WrapSerializer
 
@@ -124,6 +125,7 @@ FIELDS = [
     (Open, Open(more=Card())),
     (Card, GoldCard()),
     (dict[str, Any] | Card, GoldCard()),
+    (set[str] | list[Masked], ["1234"]),
     (Base, Derived()),
     (pydantic.SerializeAsAny[Card], GoldCard()),
     (pydantic.InstanceOf[Card], Card()),
@@ -219,3 +221,31 @@ def test_a_failing_serializer_or_a_cycle_is_an_invalid_request():
     for value in (Card(number=""), [CardRecord("")], cycle):
         with pytest.raises(InvalidRequest, match="cannot be sent"):
             arrived(value)
+
+
+def test_serializers_run_for_the_models_of_a_generator_in_an_untyped_field():
+    assert arrived(Open(more=(card for card in [Card()])))["more"] == [{"number": "*4"}]
+
+
+@pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+@pytest.mark.parametrize("value", [SecretStr("hush"), b"text", np.ones(1)])
+def test_a_value_that_json_lacks_also_travels_in_a_field_of_another_type(value):
+    class Converted(Card):
+        field: Annotated[str, pydantic.AfterValidator(lambda _: value)]
+
+    assert arrived(Converted(field="")) == {"number": "*4", "field": arrived(value)}
+
+
+@pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+def test_a_pydantic_that_ignores_changed_schemas_sends_no_model_that_needs_them(monkeypatch):
+    class Scanned(Card):
+        image: bytes = b""
+
+    class Plain(ByMethod):
+        pass
+
+    by_finished_serializers = pydantic_core.SchemaSerializer({"type": "any"})
+    monkeypatch.setattr(pydantic_core, "SchemaSerializer", lambda schema: by_finished_serializers)
+    with pytest.raises(InvalidRequest, match="would skip the model's serializers"):
+        arrived(Scanned())
+    assert arrived(Plain()) == {"number": "*4"}
