@@ -18,8 +18,9 @@ restarts without gateways gets everything back from the nodes that have adopted 
 that its rules decide who reads them, and not those of the adopter.
 
 *A removal is a record, too.* Its key is the topic behind a line feed, and it is kept for 24 hours. A node that comes back
-within a day with an older value drops it. A node that was cut off for longer brings its old value back. Removing a topic
-without a value does nothing. Any wall clock may be wrong. So a node keeps a removal until it is a day old by its sequence and
+within a day with an older value drops it. A node that was cut off for longer brings its old value back. A removal is also
+recorded if the topic has no value here, because a node that has just started or is cut off may not know the value.
+Any wall clock may be wrong. So a node keeps a removal until it is a day old by its sequence and
 has been here for a day. It takes one that looks older only if that removes something, so that forgotten ones do not return.
 
 All values together have a limit of 64 MiB. A publisher beyond it is refused. Values of other nodes beyond it are not stored
@@ -213,10 +214,7 @@ class RetainedOrder:
         return self._done(now, wall_us)
 
     def remove(self, topic: str, now: float, wall_us: int, proposal: Proposal = _NO_PROPOSAL) -> RetainedChanges:
-        """A client removes the value."""
-        record = self._records.get(topic)
-        if (record is None or record.order[2]) and all(order[2] for order, _ in self._others.get(topic, _NOTHING).values()):
-            return self._take()
+        """A client removes the value, which may so far be only at nodes that cannot be reached."""
         if self._is_superseded(topic, b"", proposal):
             return self._take()
         sequence = self._choose_sequence(topic, proposal, wall_us)

@@ -150,16 +150,13 @@ def test_later_publish_wins_though_the_clock_went_back() -> None:
     assert (sequence, kept) == (WALL + 1, frame("a", b"new"))
 
 
-def test_removal_of_what_no_one_has_leaves_no_trace() -> None:
-    keeper = Keeper()
+@pytest.mark.parametrize("former", [{}, {f"{REMOVAL}a": removal(WALL - 9, "n1")}], ids=["restarted", "cut off"])
+def test_removal_also_removes_an_earlier_value_that_comes_later(former: dict[str, bytes]) -> None:
+    keeper = Keeper(former=former)
     keeper.remove("a")
-    assert keeper.here == {}
-    keeper.put("a")
-    keeper.remove("a")
-    before = dict(keeper.here)
-    keeper.remove("a")
-    assert keeper.here == before
-    assert set(before) == {f"{REMOVAL}a"}
+    keeper.hears(far("n2", "a", record("a", WALL - 5, "n2")))
+    assert keeper.values() == {}
+    assert keeper.told[f"{REMOVAL}a"] == removal(WALL, "n1")
 
 
 def test_node_that_is_alone_announces_only_that_it_is_here() -> None:
