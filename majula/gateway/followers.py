@@ -145,18 +145,20 @@ class Followers:
     # --- live values
 
     def deliver(self, sessions: Sequence[Session], frame: bytes, count: int, now: float) -> None:
-        """Send a publication with RETAIN to these subscribers. Only followers get its version, as equal headers are cheaper."""
+        """Send a publication with RETAIN to these subscribers.
+
+        All get its version, because a client may have a subscription with `retained` whose SUBSCRIBE is still under way.
+        """
         header, run = _split(frame)
-        version = header.version if self._clock.accept(header.version) else UNKNOWN_VERSION
-        if not sessions:
-            return
+        if not self._clock.accept(header.version):
+            header = replace(header, version=UNKNOWN_VERSION)
+            frame = _reframed(header, run, frame)
         clients = {one.client.session: one.client for one in self._followers_of(header.topic) if not one.queue}
         if clients:
-            self._deliver_to_followers(clients.values(), replace(header, version=version), run, frame, count, now)
-        if others := [session for session in sessions if session not in clients]:
-            plain = _reframed(replace(header, version=""), run, frame) if header.version else frame
-            for session in others:
-                self._egress.publish(session, plain, count, now)
+            self._deliver_to_followers(clients.values(), header, run, frame, count, now)
+        for session in sessions:
+            if session not in clients:
+                self._egress.publish(session, frame, count, now)
 
     def _deliver_to_followers(  # noqa: PLR0917 - the parts of one frame
         self, clients: Iterable[_Client], header: Publish, run: bytes, frame: bytes, count: int, now: float
@@ -182,7 +184,6 @@ class Followers:
             live.digest = hash(last_of_run(run))
         else:
             live.version, live.digest = version, None
-        frame = _reframed(header, run, frame)
         for client in clients:
             if self._egress.publish(client.session, frame, count, now):
                 client.due.discard((topic, ""))

@@ -109,7 +109,7 @@ def test_a_late_live_value_is_marked_and_corrected_for_followers_and_unchanged_f
     gateway.live(1, b"1")
     gateway.wait()
     assert got(client) == [(b"2", RETAINED), (b"1", RETAIN | OUTDATED), (b"2", RETAINED)]
-    assert plain.headers() == [Publish("a", flags=RETAIN)]
+    assert plain.headers() == [Publish("a", flags=RETAIN, version=version_of(1, "far"))]
 
 
 def test_a_replay_that_waits_does_not_follow_a_later_live_value() -> None:
@@ -118,6 +118,17 @@ def test_a_replay_that_waits_does_not_follow_a_later_live_value() -> None:
     client = gateway.follower(reads=False)
     gateway.live(2, b"2")
     assert client.messages() == [b"2"]
+
+
+def test_a_subscription_does_not_go_back_from_a_value_that_came_for_another_one_of_its_client() -> None:
+    gateway, last_values = Gateway(), LastValues()
+    client = gateway.node.client()
+    client.send(Subscribe(0, "a"))
+    gateway.store(1, b"1")
+    gateway.live(2, b"2")
+    client.send(Subscribe(0, "*", True, retained=True))
+    gateway.store(2, b"2")
+    assert [last_of_run(run) for header, run in client.frames() if last_values.admit(header, last_of_run(run))] == [b"2"]
 
 
 def test_a_slow_follower_gets_the_last_of_the_values_that_it_has_lost() -> None:
