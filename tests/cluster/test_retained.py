@@ -1,9 +1,11 @@
 """Subscriptions with `retained` follow the state of a real mesh, by every transport and between releases."""
 
 import asyncio
+import json
 import sys
 from contextlib import AsyncExitStack
 
+import aiohttp
 import pytest
 import pytest_asyncio
 
@@ -136,3 +138,52 @@ async def test_what_changed_while_the_own_node_restarted_comes_once(mesh, stack)
     await expect(subscriptions, "new", b"")
     await clients[0].publish("own.end", "end")
     await expect(subscriptions, "end")
+
+
+async def test_an_overtaken_value_reaches_only_subscriptions_without_retained(mesh, stack):
+    far, node = await mesh.client("a"), mesh.nodes["b"]
+    clients = await all_clients(stack, node)
+    plain = [await client.subscribe("late", sync=True) for client in clients]
+    following = [await client.subscribe("late", retained=True) for client in clients]
+    http = await stack.enter_async_context(aiohttp.ClientSession(f"http://127.0.0.1:{node.ports[0]}"))
+    stream = await stack.enter_async_context(http.get("/majula/v1/topics/late/messages?retained=true"))
+    events = (json.loads(line.removeprefix(b"data:"))["args"] async for line in stream.content if line.startswith(b"data:"))
+    mesh.relays[LINK].freeze()
+    await far.publish("late", "older", retain=True, ack=True)
+    await clients[0].publish("late", "newer", retain=True, ack=True)
+    mesh.relays[LINK].flow()
+    await expect(plain, "newer", "older")
+    assert [await anext(events), await anext(events)] == ["newer", "newer"]  # the second is for clients that ignore OUTDATED
+    await far.publish("late", "end")
+    await expect(following, "newer", "end")
+
+
+async def test_what_a_program_does_before_its_restarted_node_is_linked_takes_effect(mesh):
+    display = await mesh.client("a")
+    await display.publish("alarm", "on", retain=True, ack=True)
+    alarms = await display.subscribe("alarm", retained=True)
+    await expect([alarms], "on")
+    display.on_message(lambda _: None)
+    await mesh.stop("b")
+    mesh.relays[LINK].freeze()
+    await mesh.restart("b")
+    program = await mesh.client("b")
+    first_messages = [program.send_nowait(display.client_id, "back", node=node) for node in ("", "a")]
+    await program.publish("alarm", retain=True, ack=True)
+    mesh.relays[LINK].flow()
+    await expect([alarms], b"")
+    assert await asyncio.gather(*first_messages) == ["delivered"] * 2
+
+
+async def test_a_sealed_value_is_followed_only_at_the_nodes_that_may_read_it(mesh):
+    publisher, between, reader = [await mesh.client(name) for name in ("old", "a", "b")]
+    await publisher.deny("a", ["subscribe:safe.code"])
+    denied, allowed = [await client.subscribe("safe.*", retained=True, sync=True) for client in (between, reader)]
+    mesh.relays[LINK].cut()
+    await mesh.until_reached("old", lambda routes: "b" not in routes)
+    await publisher.publish("safe.code", 4711, retain=True, ack=True)
+    mesh.relays[LINK].mend()
+    await mesh.until_linked()
+    await expect([allowed], 4711)
+    await publisher.publish("safe.end", "end")
+    await expect([denied, allowed], "end")
