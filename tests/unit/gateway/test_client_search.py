@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from majula.wire.frames import split_run
+from majula.wire.frames import encode_run, split_run
 from majula.wire.headers import JSON, Error, Request, Send
 
 from .mesh_world import Mesh
@@ -115,6 +115,15 @@ def test_messages_continue_soon_after_the_restart_of_the_receivers_node(sender: 
     bob = mesh["b"].client("bob", speaks_flows=False)
     mesh.advance(0.65)
     assert private(bob) == [b"6", b"7"]
+
+
+def test_only_a_new_flow_is_told_to_wait_for_a_node_that_has_just_gone() -> None:
+    mesh = Mesh(2)
+    ann = mesh["a"].client("ann")
+    mesh.cut("a", "b")
+    for flow, oldest in ((1, 1), (2, 5)):
+        ann.send(Send("bob", "b", flow, sequence=oldest, oldest=oldest, ttl_ms=1_000), encode_run([b"5"]))
+    assert [header.code for header in ann.headers()] == ["unavailable", "no_such_node"]
 
 
 def test_a_client_whose_node_stays_away_has_no_route_after_half_a_minute() -> None:

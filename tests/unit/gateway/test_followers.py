@@ -95,6 +95,7 @@ def test_the_table_does_not_overtake_a_stream_of_live_values() -> None:
     client = gateway.follower()
     gateway.live(1, b"1")
     gateway.store(3, b"3")
+    gateway.wait(0.1)
     gateway.live(2, b"2")
     gateway.live(3, b"3")
     gateway.wait()
@@ -192,6 +193,24 @@ def test_a_new_value_is_later_than_what_its_gateway_has_seen_whatever_the_clock_
     (message,) = gateway.switch.session_changes.values_to_send()
     assert message.sequence == ahead + 1
     assert client.headers()[-1] == Publish("a", flags=RETAIN, version=version_of(ahead + 1, "n1"))
+
+
+def test_a_live_value_that_is_never_stored_outdates_others_only_for_a_minute() -> None:
+    gateway = Gateway()
+    client = gateway.follower()
+    gateway.live(9, b"refused")
+    gateway.wait(61)
+    gateway.live(1, b"1")
+    assert got(client) == [(b"refused", RETAIN), (b"1", RETAIN)]
+
+
+def test_the_topic_manager_learns_which_values_were_published_before_the_table_came() -> None:
+    gateway = Gateway()
+    client, changes = gateway.node.client(), gateway.switch.session_changes
+    client.publish("a", b"1", flags=RETAIN)
+    changes.clock.table_arrived()
+    client.publish("a", b"2", flags=RETAIN)
+    assert [message.is_informed for message in changes.values_to_send()] == [False, True]
 
 
 def test_a_client_cannot_choose_a_version() -> None:
