@@ -219,7 +219,7 @@ async def test_a15_nobody_publishes_for_the_node_whatever_he_may_do(guarded: Gua
     for again in (Publish(topic, JSON, flags), Publish(topic, JSON, flags, queue="g")):  # as a known header, and with a queue
         peer.send(again, encode_run([b"{}"]))
         assert isinstance((await peer.read())[0], Error)
-    assert not guarded.gateway.switch.session_changes.retained.get(topic)
+    assert not guarded.gateway.switch.session_changes.followers.values.get(topic)
 
 
 async def test_a15_header_that_was_allowed_to_one_client_is_not_to_another(guarded: Guarded) -> None:
