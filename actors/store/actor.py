@@ -15,6 +15,7 @@ from majula import findings
 from majula.actors.io.nats import NatsConnection
 from majula.actors.io.own_client import connect_own
 from majula.actors.store.capture import Capture
+from majula.actors.store.fetches import Fetches
 from majula.actors.store.forward import Forwarder
 from majula.actors.store.functions import StoreFunctions
 from majula.actors.store.jetstream import JetStreamEngine
@@ -46,6 +47,7 @@ _LOOK_S: Final = 1.0
 _READY_S: Final = 1.0  # a start waits so long for the gateway, so that a node that is ready usually has its stores
 _CALLS: Final = 8_192  # under way, waiting fetches included
 _DESCRIBE_S: Final = 4.0
+_LAST_FETCHES_S: Final = 1.0
 _BURY_S: Final = 2.0
 _ANSWER_S: Final = 0.25  # a fetch stops waiting so long before its caller does: a message would be taken for nobody
 _LOSS_EVENT_S: Final = 10.0
@@ -76,6 +78,7 @@ class StoreActor(MajulaActor):
         self._other_engine = OtherEngine(Path(config.data_dir, "stores"), self._store, self._engine)
         self.spawn(self._other_engine.look(), name="store.other_engine")
         self._functions = StoreFunctions(self._store, self._engine, message_bytes=config.message_bytes, bury=self._bury)
+        self._fetches = Fetches(self._functions)
         self._capture = Capture(self._store, self._functions.store, record_bytes=self._functions.record_bytes)
         self.spawn(self._capture.write(), name="store.capture")
         self.spawn(self._watch(), name="store.watch")
@@ -97,6 +100,14 @@ class StoreActor(MajulaActor):
         connection = NatsConnection(self._config.nats, name=f"{self.node_id} {self.role}")
         self.spawn(connection.run(), name="store.nats")
         return connection
+
+    async def on_quiesce(self, deadline: float) -> None:
+        """The answers of the last fetches must pass the gateway before that drains. A stuck engine does not hold up the stop."""
+        with suppress(MajulaError, TimeoutError):
+            async with asyncio.timeout(_LAST_FETCHES_S):
+                await self._fetches.finish()
+                if self._client is not None:
+                    await self._client.flush()
 
     async def on_drain(self, deadline: float) -> None:
         if not self._engine.problem:
@@ -161,8 +172,9 @@ class StoreActor(MajulaActor):
         return handle
 
     async def _fetch(self, request: FetchRequest) -> object:
-        wait_s = min(request.wait_s, max(0.0, current_call().remaining_s - _ANSWER_S))
-        return await self._functions.fetch(msgspec.structs.replace(request, wait_s=wait_s))
+        call = current_call()
+        request = msgspec.structs.replace(request, wait_s=min(request.wait_s, max(0.0, call.remaining_s - _ANSWER_S)))
+        return await self._fetches.fetch(request, call.headers.get(declared.FETCH_HEADER, ""))
 
     async def _bury(self, message: NewMessage) -> None:
         if self._client is None:

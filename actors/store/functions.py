@@ -106,6 +106,15 @@ class StoreFunctions:
                     self.redelivered += sum(1 for message in messages if message.attempt > 1)
                     return FetchAnswer(messages, self._settings.ack_s)
 
+    def end_fetch(self, worker: str) -> None:
+        """Let the open fetch of this worker return with what it has; if there is no such fetch, its next one."""
+        if calls := self._fetching.get(worker):
+            calls.set()
+            return
+        self._called_early[worker] = None
+        if len(self._called_early) > _EARLY_CALLS:
+            del self._called_early[next(iter(self._called_early))]
+
     @contextmanager
     def _callable(self, worker: str) -> Iterator[asyncio.Event | None]:
         """The event that a `settle` of this worker sets."""
@@ -159,12 +168,8 @@ class StoreFunctions:
     async def settle(self, request: SettleRequest) -> None:
         if request.how == "give_up" and self._settings.name.endswith(DEAD):
             raise InvalidRequest(f"the messages of {self._settings.name} are dead letters already")
-        if calls := self._fetching.get(request.worker):
-            calls.set()
-        elif request.worker:
-            self._called_early[request.worker] = None
-            if len(self._called_early) > _EARLY_CALLS:
-                del self._called_early[next(iter(self._called_early))]
+        if request.worker:
+            self.end_fetch(request.worker)
         error = request.error[:ERROR_CHARACTERS]
         if dead := await self._engine.settle(request.consumer, request.receipts, request.how, request.delay_s, error):
             await self._give_up(request.consumer, dead)

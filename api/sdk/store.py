@@ -99,6 +99,13 @@ def _new_id() -> str:
     return f"{time.time_ns() >> 20 & 0xFFFF:04x}{secrets.token_urlsafe(9)}"
 
 
+class _Numbering(msgspec.Struct):
+    """The last fetch that a worker has sent, and the last that was answered. The store takes back what those between had got."""
+
+    sent: int = 0
+    answered: int = 0
+
+
 class Store:
     """A queue or log of messages on disk, at any node of the mesh; made by `client.store(name)`.
 
@@ -113,6 +120,7 @@ class Store:
         self._consumers = consumers
         self._middleware = middleware
         self._is_old_until = -inf
+        self._numberings: dict[str, _Numbering] = {}  # by the name of each worker of `consume`
 
     @property
     def name(self) -> str:
@@ -227,8 +235,13 @@ class Store:
             has_threads=threads is not None,
         )
         self._consumers.add(made)
-        made.begin(first, on_end=self._consumers.discard)
+        self._numberings[worker] = _Numbering()
+        made.begin(first, on_end=partial(self._forget_worker, worker))
         return made
+
+    def _forget_worker(self, worker: str, ended: Consumer) -> None:
+        self._consumers.discard(ended)
+        del self._numberings[worker]
 
     async def fetch(
         self,
@@ -360,7 +373,7 @@ class Store:
             sent = _without_hints(request) if is_old else request
             try:
                 left_s = max(deadline - loop.time(), 1e-3)
-                return await self._client.call(function, sent, timeout_s=left_s, type=type, headers=Passed())
+                return await self._call_once(function, sent, left_s, type)
             except MajulaError as error:
                 if isinstance(error, ProviderLost | ConnectionLost | NoProvider):
                     self._is_old_until = -inf  # another version may come back
@@ -371,6 +384,17 @@ class Store:
                     raise InvalidRequest(f"the node of the store {self._name} is too old for `{field}`; upgrade it") from None
             is_old = True
             self._is_old_until = loop.time() + _OLD_S
+
+    async def _call_once(self, function: str, request: msgspec.Struct, timeout_s: float, type: Any) -> Any:
+        numbering = self._numberings.get(request.worker) if isinstance(request, declared.FetchRequest) else None
+        headers = Passed()
+        if numbering is not None:
+            numbering.sent += 1
+            headers[declared.FETCH_HEADER] = f"{numbering.sent} {numbering.answered}"
+        answer = await self._client.call(function, request, timeout_s=timeout_s, type=type, headers=headers)
+        if numbering is not None:
+            numbering.answered = numbering.sent
+        return answer
 
     def _pause_s(self, attempt: int, error: MajulaError) -> float | None:
         """None: another attempt does not help."""

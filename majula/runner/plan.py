@@ -62,8 +62,8 @@ OBSERVING: Mapping[Role, str] = {roles.TELEMETRY: "majula.actors.telemetry.Telem
 DATA_DRAIN = (
     # Visitors and calls from NATS. The programs that serve them may need all the rest.
     DrainStage(0.0, drains=(roles.PROXY_MANAGER,), quiesces=(roles.TUNNEL, roles.NATS)),
-    # The bridge is a client of a gateway, and can withdraw its function only while that serves.
-    DrainStage(0.45, drains=(roles.NATS,)),
+    # These are clients of a gateway. While that serves, the bridge withdraws its function, and stores answer their last fetches.
+    DrainStage(0.45, drains=(roles.NATS,), quiesces=(roles.kind_of(roles.STORES),)),
     # Candidates stay on duty while clients can publish, because exports and captures are duties. Gateways wait for their leave.
     DrainStage(0.5, drains=(roles.kind_of(roles.GATEWAYS),), notifies=(roles.ELECTION_GROUP,)),
     DrainStage(0.75, drains=(roles.kind_of(roles.RAFT_GROUPS),)),

@@ -98,6 +98,10 @@ class AppendAnswer(msgspec.Struct, frozen=True):
     sequences: list[int]
 
 
+FETCH_HEADER: Final = "majula-fetch"
+"""A header of a worker's fetch: its number, and that of the last one that was answered. Older stores would refuse a field."""
+
+
 class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """consumer: workers that give the same name share the messages. limit: most messages. wait_s: how long to wait for the first
     one; the call needs a longer timeout. start: where a new consumer of a log begins: at the `first` message that is kept, at

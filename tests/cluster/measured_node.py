@@ -32,6 +32,7 @@ LOWERED = {
     "actors.config.tokens": {"_RECENT_ENTRIES": 4, "SWEEP_S": SOON_S},
     "actors.io.streams": {"_ORIGINS": 1},
     "actors.proxy.targets": {"_RETIRED_S": SOON_S},
+    "actors.store.fetches": {"_WORKERS": 1},
     "actors.transfer.actor": {"_FINISHED": 2},
     "actors.tunnel.udp": {"_IDLE_CHECK_S": SOON_S},
     "actorsystem.endpoint": {"_ROUTES_LIMIT": 1},

@@ -16,7 +16,7 @@ import majula
 import majula.sync
 from benchmarks.before import unpack
 from majula import NewMessage
-from majula.errors import DeadlineExceeded, InvalidRequest
+from majula.errors import DeadlineExceeded, InvalidRequest, ProviderLost
 from majula.testing import Node, SyncNode
 from tests.cluster.test_store_contract import take
 from tests.nats_servers import NatsServers
@@ -30,6 +30,7 @@ OF_EACH_ENGINE = {
     "drained": {"attempts": 1},
     "ended": {"attempts": 1},
     "finished": {},
+    "lost": {"attempts": 1, "ack_s": 3600},
     "first": {"attempts": 3},
     "postponed": {"attempts": 2},
     "hopeless": {"attempts": 5},
@@ -449,3 +450,25 @@ async def test_a_worker_uses_a_store_of_the_last_release_and_goes_on_when_its_no
         dead = await first_dead_letter(client, "jobs")
         assert dead.payload == "after" and dead.headers["Majula-Error"] == "ZeroDivisionError: division by zero"
         await worker.drain()
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_job_whose_delivery_is_lost_comes_again_without_a_failure_and_before_its_lease_ends(client, engine):
+    store, got = client.store(f"lost-{engine}"), asyncio.Queue()
+    call, losses = client.call, [ProviderLost()]
+
+    async def losing(function, *arguments, **options):
+        answer = await call(function, *arguments, **options)
+        if losses and getattr(answer, "messages", None):
+            raise losses.pop()
+        return answer
+
+    async def handle(message):
+        got.put_nowait((message.payload, message.attempt, message.failures))
+        await asyncio.Event().wait()
+
+    client.call = losing
+    await store.consume("workers", handle, concurrency=8)
+    for payload, attempt in (("lost", 2), ("next", 1), ("last", 1)):
+        await store.append("job", payload)
+        assert await got.get() == (payload, attempt, 0)

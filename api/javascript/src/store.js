@@ -102,7 +102,10 @@ export class Store {
   async consume(consumer, handler, options) {
     checkValue(consumer, "the name of a consumer", STORE_NAME);
     checkValue(handler, "the handler", JOB_HANDLER);
-    const source = { consumer, worker: randomId(), call: this.#call.bind(this) };
+    const numbering = { sent: 0, answered: 0 };
+    /** @type {(verb: string, request: object, limits: api.WaitOptions) => Promise<any>} */
+    const call = (verb, request, limits) => this.#call(verb, request, limits, verb === "fetch" ? numbering : undefined);
+    const source = { consumer, worker: randomId(), call };
     return await this.#consumers.start(source, handler, checkOptions(options, CONSUME_OPTIONS));
   }
 
@@ -115,8 +118,9 @@ export class Store {
    * @param {string} verb
    * @param {object} request
    * @param {api.WaitOptions} options
+   * @param {{ sent: number, answered: number }} [numbering] of a worker's fetches; the store takes back what a lost one had got.
    */
-  async #call(verb, request, { timeoutMs = STORE_PATIENCE_MS, signal }) {
+  async #call(verb, request, { timeoutMs = STORE_PATIENCE_MS, signal }, numbering) {
     const deadline = performance.now() + timeoutMs;
     let mayHaveRun = false;
     let cause = ""; // the last attempt is cut short, so its error says little
@@ -124,7 +128,10 @@ export class Store {
       const wasClosed = this.#session.isClosed;
       try {
         const leftMs = Math.max(1, deadline - performance.now());
-        return await this.#calls.call(`@store.${this.name}.${verb}`, request, { timeoutMs: leftMs, signal });
+        const headers = numbering && { "majula-fetch": `${++numbering.sent} ${numbering.answered}` };
+        const answer = await this.#calls.call(`@store.${this.name}.${verb}`, request, { timeoutMs: leftMs, signal, headers });
+        if (numbering) numbering.answered = numbering.sent;
+        return answer;
       } catch (error) {
         if (signal?.aborted || !(error instanceof MajulaError)) throw error;
         mayHaveRun ||= !wasClosed && leavesOutcomeOpen(error);

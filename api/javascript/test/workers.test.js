@@ -281,3 +281,15 @@ test("a job is done if its last line stops the worker, also if it has read its s
   await store.pass(200);
   assert.deepEqual(store.heard, [DONE]);
 });
+
+test("each fetch names the last one that was answered", async (t) => {
+  const store = new FakeStore(t);
+  const client = await store.connect();
+  await client.store("jobs").consume("workers", () => {});
+  await store.pass(200);
+  store.socket.close();
+  await store.pass(1000);
+  store.answerFetch();
+  await store.pass(200);
+  assert.deepEqual(store.framesOf(CALL).map(([header]) => header[9]["majula-fetch"]), ["1 0", "2 1", "3 1", "4 3"]);
+});
