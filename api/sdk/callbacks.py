@@ -171,11 +171,16 @@ def callers() -> set[asyncio.Task[Any] | None]:
 
 
 handler_tasks: WeakSet[asyncio.Task[Any]] = WeakSet()
-"""The tasks in which any client runs functions, streams and jobs."""
+"""The tasks in which any client runs functions."""
+
+parent_handler: ContextVar[asyncio.Task[Any] | None] = ContextVar("parent_handler", default=None)
+"""The task of a stream or job. The tasks that it starts are part of it while it runs."""
 
 
 def is_in_handler() -> bool:
-    """Whether the present code is a function, a stream or a job, in its task or its thread."""
+    """Whether the present code is a function, a stream or a job, in its task or its thread; see also `parent_handler`."""
+    if (parent := parent_handler.get()) is not None and not parent.done():
+        return True
     task = asyncio.current_task() if asyncio._get_running_loop() is not None else None
     return task in handler_tasks or callback_task.get() in handler_tasks
 
@@ -183,7 +188,7 @@ def is_in_handler() -> bool:
 def lasting_context() -> Context:
     """A copy of the present context for code that runs later. It is no part of the handler or callback that runs now."""
     context = copy_context()
-    for variable in (arrival, callback_task):
+    for variable in (arrival, callback_task, parent_handler):
         if variable.get() is not None:  # else the context may stay empty, which is faster
             context.run(variable.set, None)
     return context

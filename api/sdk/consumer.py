@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any
 
 from majula.api.sdk.awaited_threads import Work, awaited_threads
-from majula.api.sdk.callbacks import callers, ends_task, handler_tasks, is_left
+from majula.api.sdk.callbacks import callers, ends_task, is_left, parent_handler
 from majula.api.sdk.jobs import Fetched, StoredMessage
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.verdicts import AFTER_ERROR_S, DONE, Owner, Source, Verdict, Verdicts, hand_back, is_final, verdict_on
@@ -280,7 +280,6 @@ class Consumer:
                 self._turns[job] = asyncio.get_running_loop().create_future()
             job.task = self._client.spawn(self._handle(job, turns, before), name=f"majula handler {self._store.name}")
             job.task.add_done_callback(partial(self._after_handler, job))
-            handler_tasks.add(job.task)
             self._jobs.add(job)
             self._held[message.receipt] = job
             if self._is_stopping:
@@ -315,6 +314,7 @@ class Consumer:
 
     async def _handle(self, job: _Job, turns: list[asyncio.Future[None]], before: list[asyncio.Future[None]]) -> None:
         """turns: of earlier suspects. before: for a suspect, the ends of all earlier jobs."""
+        parent_handler.set(job.task)
         if turns:
             await asyncio.wait(turns)
         if job.message.alone:

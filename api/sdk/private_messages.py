@@ -7,6 +7,7 @@ import logging
 from collections.abc import AsyncIterator
 from functools import partial
 
+from majula.api.sdk.callbacks import is_in_handler
 from majula.api.sdk.flows import UNKNOWN, Elsewhere
 from majula.api.sdk.inbox import Callback
 from majula.api.sdk.message import PrivateMessage
@@ -211,6 +212,8 @@ class PrivateMessages(Requests):
                 self._flows.inbox.failed(error)
             else:
                 yield admitted
+        if is_in_handler():  # its work must not look complete
+            raise ConnectionLost("the private messages have ended with their client")
 
 
 def _outcome(state: str, client: str, node: str, ttl_s: float) -> str:

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from majula.api.sdk.callbacks import ends_task, handler_tasks
+from majula.api.sdk.callbacks import ends_task, parent_handler
 from majula.api.sdk.functions import Function
 from majula.api.sdk.incoming import Arrival, arrival
 from majula.api.streams import HEADER, Batch
@@ -116,7 +116,6 @@ class Streams:
         items = source if isinstance(source, AsyncIterator) else _each(source)
         task = stream.task = self._spawn(stream.run(function, items, _for_stream(arrived)), name=f"majula stream {function.name}")
         self.tasks[task] = function
-        handler_tasks.add(task)
 
         def ended(_: object) -> None:
             if self._streams.get(key) is stream:
@@ -202,6 +201,7 @@ class _Stream:
 
     async def run(self, function: Function, items: AsyncIterator[Any], arrived: Arrival) -> None:
         arrival.set(arrived)
+        parent_handler.set(self.task)
         fault = None
         try:
             try:

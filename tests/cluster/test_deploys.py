@@ -187,6 +187,39 @@ async def test_stream_raises_when_the_other_client_that_it_reads_ends(worker, we
         await anext(pages)
 
 
+@pytest.mark.parametrize("source", ["topic", "private"])
+@pytest.mark.parametrize("kind", ["stream", "job"])
+async def test_task_of_a_handler_raises_then_too_but_not_after_that_handler(worker, web, kind, source):
+    news, tasks = await worker.subscribe("pages"), asyncio.Queue()
+
+    async def read():
+        return [message async for message in (news if source == "topic" else worker.messages())]
+
+    async def work(waits):
+        tasks.put_nowait(task := asyncio.create_task(read()))
+        if waits:
+            await asyncio.wait([task])
+
+    async def follow(waits):
+        yield await work(waits)
+
+    if kind == "job":
+        store = await web.create_store(source)
+        await store.consume("workers", lambda job: work(job.payload))
+        await store.append("job", False)
+        started = asyncio.ensure_future(store.append("job", True))
+    else:
+        await web.register("follow", follow)
+        assert [item async for item in web.stream("follow", False)] == [None]
+        started = asyncio.ensure_future(anext(web.stream("follow", True)))
+    left_behind, awaited = await tasks.get(), await tasks.get()
+    await worker.drain()
+    await started
+    assert await left_behind == []
+    with pytest.raises(ConnectionLost):
+        await awaited
+
+
 async def test_synchronous_stream_raises_then_too(node):
     def program():
         with majula.sync.connect(node.address()) as source, majula.sync.connect(node.address()) as client:
