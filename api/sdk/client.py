@@ -85,7 +85,9 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         token = callback_task.set(callback_task.get() or asyncio.current_task())  # for the tasks of `gather`
         try:
             async with asyncio.timeout(timeout_s):
-                await asyncio.gather(self._finish_handlers(timeout_s), self._flows.finish())
+                owed, _, _ = await asyncio.gather(self._count_received(), self._finish_handlers(timeout_s), self._flows.finish())
+                for subscription, received in owed.items():  # later messages were only taken for the handlers' sake
+                    subscription.forget_after(received)
                 await asyncio.gather(*(one.drain(timeout_s=timeout_s) for one in self._interests if one.has_callback))
                 self._provider.retired = {}
                 await self._provider.finish()
@@ -184,6 +186,15 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             *(consumer.drain(timeout_s=timeout_s) for consumer in list(self._consumers)),
             *map(provider.finish, provider.running_functions()),
         )
+
+    async def _count_received(self) -> dict[Subscription, int]:
+        """How many messages each callback has got that were published before now. Empty if no handler can be running."""
+        kept = [one for one in self._interests if one.has_callback and not (one.queue or one.unhandled)]
+        if not kept or not (self._provider.running or self._consumers):
+            return {}
+        with suppress(ConnectionLost, DeadlineExceeded):
+            await self.flush()
+        return {one: one.received for one in kept}
 
     async def _stop_iterator(self, subscription: Subscription) -> None:
         """Return when no further message comes. Its loop ends only with the client."""

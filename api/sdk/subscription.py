@@ -287,6 +287,11 @@ class Subscription:
         self._wake()
         return self._consumer
 
+    def forget_after(self, received: int) -> None:
+        """Drop the waiting messages that came after so many had been received."""
+        for _ in range(min(len(self._queue), self.received - received)):
+            self._queued_bytes -= len(self._queue.pop().data)
+
     def cut_off(self, error: MajulaError | None) -> None:
         """End with the client. error: by which the gateway has closed that."""
         self.is_cut_off = self.is_cut_off or not self._ended

@@ -271,3 +271,25 @@ async def test_call_goes_to_the_synchronous_worker_with_a_free_thread(node, opti
                 assert waiting.result() == "busy"
 
     await asyncio.to_thread(program)
+
+
+async def test_drain_does_not_wait_for_messages_that_came_while_a_handler_finished(worker, web):
+    go, heard = asyncio.Event(), []
+
+    async def slow(message):
+        heard.append(message.payload)
+        while not subscription.is_draining:
+            await web.flush()
+
+    await worker.register("wait", go.wait)
+    subscription = await worker.subscribe("pages", slow)
+    call = web.start_call("wait")
+    await web.flush()
+    await worker.flush()
+    draining = await begin_drain(worker, web)
+    await publish_pages(web)
+    await web.flush()
+    await worker.flush()
+    go.set()
+    await asyncio.gather(call, draining)
+    assert heard == [1]

@@ -30,6 +30,7 @@ def test_node_drains_from_the_outside_in() -> None:
         "quiesce nats": 0,
         "quiesce tunnel": 0,
         "nats": 1,
+        "quiesce store:a": 1,
         "gateway:1": 2,
         "election_group": 2,
         "raft_group:a": 3,

@@ -40,7 +40,7 @@ def test_connecting_takes_the_same_and_what_concerns_threads_and_processes() -> 
 
 
 def test_a_subscription_has_the_same_verbs() -> None:
-    inside = {"take", "end", "cut_off", "has_callback", "receive_some", "unhandled"}
+    inside = {"take", "end", "cut_off", "forget_after", "has_callback", "receive_some", "unhandled"}
     there = {name for name in vars(AsyncSubscription) if not name.startswith("_")} - inside
     assert there <= set(vars(Subscription))
 
