@@ -22,7 +22,12 @@ _REQUEST: Final = re.compile(rb"([a-z_-]+) [^\r\n]+ http/1\.[01]\r\n")
 _STATUS: Final = re.compile(rb"http/1\.[01] ([0-9]{3})")
 _FRAMING: Final = re.compile(rb"\n(content-length|transfer-encoding):([^\r\n]*)")
 _EVENT_STREAM: Final = re.compile(rb"\ncontent-type:[ \t]*text/event-stream")
-_CHUNK: Final = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t;\r]")
+_CHUNK: Final = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t;\r\n]")
+
+# nginx takes a bare LF for the end of a line (RFC 9112, 2.2), and both must find the same ends.
+_HEAD_END: Final = re.compile(rb"\n\r?\n")
+_LINE_END: Final = re.compile(rb"\n")
+_EMPTY_LINES: Final = (b"\r\n", b"\n")
 
 
 class Phase(Enum):
@@ -116,12 +121,12 @@ def _announced_body(head: bytes, *, default: int) -> int:
 class _Messages:
     """Finds the ends of the messages in one direction."""
 
-    __slots__ = ("_held", "_is_in_chunks", "_is_in_trailers", "_left_bytes")
+    __slots__ = ("_held", "_is_after_chunk", "_is_in_chunks", "_is_in_trailers", "_left_bytes")
 
     def __init__(self) -> None:
         self._held = b""  # an incomplete head or line
         self._left_bytes = 0  # of the body or chunk
-        self._is_in_chunks = self._is_in_trailers = False
+        self._is_in_chunks = self._is_in_trailers = self._is_after_chunk = False
 
     def is_complete(self) -> bool:
         return not (self._left_bytes or self._is_in_chunks or self._held)
@@ -135,11 +140,11 @@ class _Messages:
         data = self._held + data
         at = self._left_bytes
         while at < len(data):
-            mark = b"\r\n" if self._is_in_chunks else b"\r\n\r\n"
-            end = data.find(mark, max(at, searched))
-            if end < 0:
+            mark = _LINE_END if self._is_in_chunks else _HEAD_END
+            found = mark.search(data, max(at, searched))
+            if found is None:
                 break
-            end += len(mark)
+            end = found.end()
             size = self._after_line(data[at:end]) if self._is_in_chunks else body_of(data[at:end].lower())
             if size == _CHUNKED:
                 self._is_in_chunks = True
@@ -153,11 +158,17 @@ class _Messages:
     def _after_line(self, line: bytes) -> int:
         """How many bytes of a chunked body follow this line before the next one."""
         if self._is_in_trailers:
-            self._is_in_chunks = self._is_in_trailers = line != b"\r\n"
+            self._is_in_chunks = self._is_in_trailers = line not in _EMPTY_LINES
+            return 0
+        if self._is_after_chunk:
+            if line not in _EMPTY_LINES:
+                raise ValueError("a chunk is longer than its size")
+            self._is_after_chunk = False
             return 0
         found = _CHUNK.match(line)
         if found is None:
             raise ValueError("the size of a chunk is malformed")
         size = int(found[1], 16)
         self._is_in_trailers = not size
-        return size + 2 if size else 0
+        self._is_after_chunk = size > 0
+        return size

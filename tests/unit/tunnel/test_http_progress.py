@@ -30,6 +30,8 @@ def phases(progress, take, data, size):
         (GET, STATUS + CHUNKS + b"Trailer: 1\r\n\r\n"),
         (GET, b"HTTP/1.1 304 Not Modified\r\nContent-Length: 9\r\n\r\n"),
         (GET.replace(b"GET", b"HEAD"), OK[:-2]),
+        (GET, b"HTTP/1.1 200 OK\ncOnTeNt-LeNgTh: 6\n\n\r\n\r\nok"),
+        (GET, STATUS + b"Transfer-Encoding: Chunked\r\n\n2\nok\n1\r\n\n\n0\nTrailer: 1\n\n"),
         (POST, EVENTS + b"\r\n"),
     ],
 )
@@ -63,6 +65,7 @@ def test_rest_of_a_body_after_an_early_response_is_no_request():
         (GET, STATUS + b"Content-Length: -1\r\n\r\n", Phase.OPAQUE),
         (GET, STATUS + b"Content-Length: 0\r\n" + CHUNKS, Phase.OPAQUE),
         (GET, STATUS + b"Transfer-Encoding: chunked\r\n\r\n-5\r\n", Phase.OPAQUE),
+        (GET, STATUS + b"Transfer-Encoding: chunked\r\n\r\n1\r\nabc0\r\n\r\n", Phase.OPAQUE),
         pytest.param(GET, STATUS * 30_000, Phase.OPAQUE, id="endless head"),
     ],
 )
