@@ -154,8 +154,8 @@ class ProxyManagerActor(MajulaActor):
             task.cancel()
         self._certificates.stop()
         self.send_role(roles.TUNNEL, ProxyStops())
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._nginx.finish(), deadline - self.loop.time())
+        halfway_at = (self.loop.time() + deadline) / 2
+        await self._nginx.finish(self._targets.followed_endpoints(), others_until=halfway_at)
 
     async def on_stop(self) -> None:
         for task in self._tasks:  # else they would start nginx again

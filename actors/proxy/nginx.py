@@ -15,6 +15,7 @@ from pathlib import Path
 
 import psutil
 
+from majula.actors.io.loopback import Endpoint
 from majula.actors.proxy.access_log import AccessLog
 from majula.errors import Unavailable
 from majula.proxy.installation import NO_NGINX, find_nginx
@@ -117,10 +118,14 @@ class Nginx:
     def is_running(self) -> bool:
         return self._master is not None
 
-    async def finish(self) -> None:
+    async def finish(self, followed: set[Endpoint], *, others_until: float) -> None:
         """Let it finish the requests under way.
 
         nginx itself also waits for visitors who have sent nothing, and for the members that reach the signaling server by it.
+
+        Args:
+            followed: a connection to one of these addresses carries a request. Any other may be a WebSocket, which never ends.
+            others_until: the loop time until which those others are waited for.
         """
         if self._master is None:
             return
@@ -133,7 +138,9 @@ class Nginx:
                 async with asyncio.timeout(_LOOK_S):
                     await self._is_gone.wait()
                 return
-            quiet_looks = 0 if await asyncio.to_thread(_has_requests, pid, ports) else quiet_looks + 1
+            # The quiet looks are part of the others' time.
+            awaited = followed if self._loop.time() + _QUIET_LOOKS * _LOOK_S >= others_until else None
+            quiet_looks = 0 if await asyncio.to_thread(_has_requests, pid, ports, awaited) else quiet_looks + 1
 
     def kill(self) -> None:
         """End all its processes. The workers of a dead master would go on serving."""
@@ -255,10 +262,16 @@ class Nginx:
             return ""
 
 
-def _has_requests(master_pid: int, ports: set[int]) -> bool:
-    """Whether a worker is connected to a target, or has bytes for a visitor. ports: where visitors connect. It blocks."""
+def _has_requests(master_pid: int, ports: set[int], awaited: set[Endpoint] | None) -> bool:
+    """Whether a worker is connected to a target, or has bytes for a visitor. It blocks.
+
+    ports: where visitors connect. awaited: the targets that count; None: all.
+    """
     try:
         workers = psutil.Process(master_pid).children()
+        connections = [one for worker in workers for one in worker.net_connections("tcp")]
+        if dialled := {tuple(one.raddr) for one in connections if one.raddr and one.laddr and one.laddr.port not in ports}:
+            return awaited is None or not awaited.isdisjoint(dialled)
         sockets = linux.tcp_sockets([worker.pid for worker in workers])
     except (OSError, psutil.Error):  # a worker or a socket has just ended
         return True

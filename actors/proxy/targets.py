@@ -35,7 +35,7 @@ from majula.proxy.health import (
 )
 from majula.proxy.operations import MAP, ProxyTraffic
 from majula.proxy.traffic import count_requests
-from majula.proxy.upstreams import address_text
+from majula.proxy.upstreams import address_text, is_opaque
 from majula.tunnel.failures import NODE_AWAY
 from majula.tunnel.settings import TunnelSettings
 
@@ -88,6 +88,11 @@ class Targets:
             self._reserved[name] = reserve(f"{self._actor.run_dir}/{name}")
         host, port = self._reserved[name].getsockname()
         return host, port
+
+    def followed_endpoints(self) -> set[Endpoint]:
+        """The addresses at which the tunnel actor can tell a running request from a WebSocket."""
+        targets = {name: one for name, (one, _) in self._retired.items()} | self.health
+        return {self.endpoint(name) for name in targets.keys() & self._reserved.keys() if not is_opaque(targets[name].proxy)}
 
     def apply_settings(self, tunnel: TunnelSettings) -> tuple[bool, Withdrawal | None]:
         """Returns whether nginx needs a reload, and what must end after it."""

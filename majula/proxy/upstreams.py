@@ -33,10 +33,14 @@ def upstream_name(proxy: Proxy) -> str:
     return f"{proxy.name}-{target_socket(proxy, proxy.targets[0])}"
 
 
+def is_opaque(proxy: Proxy) -> bool:
+    """Whether nginx speaks TLS or HTTP/2 with its targets."""
+    return proxy.grpc or proxy.targets[0].url.startswith("https")
+
+
 def upstream(proxy: Proxy, machine: Machine, own_node: str) -> Directive:
     kept = [line("keepalive", 64), line("keepalive_timeout", _IDLE)]
-    is_opaque = proxy.grpc or proxy.targets[0].url.startswith("https")
-    if is_opaque and machine.nginx_version >= (1, 19, 10) and any(one.node != own_node for one in proxy.targets):
+    if is_opaque(proxy) and machine.nginx_version >= (1, 19, 10) and any(one.node != own_node for one in proxy.targets):
         kept.append(line("keepalive_time", _OPAQUE_REUSED))
     return block("upstream", upstream_name(proxy), of=[*_servers(proxy, machine), *kept])
 

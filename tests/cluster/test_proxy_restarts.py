@@ -43,6 +43,14 @@ async def until_stopped(rig, name):
 async def start(rig, name):
     await rig.mesh.restart(name)
     await rig.mesh.until_linked()
+    if name == "a":
+        rig.node, rig.client = rig.mesh.nodes["a"], await rig.mesh.client("a")
+
+
+def server_tls(rig):
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    rig.authority.issue_cert("127.0.0.1").configure_cert(tls)
+    return tls
 
 
 async def until_waiting(rig, visitors):
@@ -72,10 +80,8 @@ async def test_dense_orders_are_each_carried_out_once_and_idle_connections_hold_
             async with rig.request(name, path, "POST", data=bytes(50_000)) as answer:
                 answers[path] = (await answer.json())["size"] if answer.ok else answer.status
 
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    rig.authority.issue_cert("127.0.0.1").configure_cert(tls)
     (port,) = free_ports(1)
-    async with Service() as plain, Service(tls) as safe:
+    async with Service() as plain, Service(server_tls(rig)) as safe:
         await rig.set("plain", ProxyTarget(plain.url, "b"), check="/health", check_interval_s=0.1)
         await rig.set("safe", ProxyTarget(safe.url, "b"), verify=False)
         rule = {"name": "login", "listen": f"127.0.0.1:{port}", "node": "b", "target": f"127.0.0.1:{plain.port}"}
@@ -152,6 +158,40 @@ async def test_visitor_who_has_waited_in_vain_gets_an_error(rig):
         async with visitor(rig.node.ports[0], "localhost", "/vain") as (mapped, _):
             found = await asyncio.gather(rig.get("vain"), rig.get("vain", "/", "POST", data=bytes(500_000)), rig.get("vain-tls"))
             assert (found, await status(mapped)) == ([502] * 3, "503")
+
+
+async def test_target_that_stands_in_gets_a_dropped_get_once_for_each_target_and_a_post_once(rig):
+    async with RawService() as service:
+        await rig.set("three", *(ProxyTarget(service.url, node) for node in ("away", "gone", "b")), check_failures=100)
+        for method in ("GET", "POST"):
+            async with visitor(rig.http, "three.test", "/drop", method) as (reader, _):
+                assert await status(reader) == "502"
+        assert service.seen == {("GET", "/drop"): 3, ("POST", "/drop"): 1}
+
+
+async def test_websockets_that_the_node_cannot_see_do_not_use_up_the_drain_of_the_proxy(rig):
+    async with Service() as near, Service(server_tls(rig)) as safe:
+        await rig.set("direct", ProxyTarget(near.url, "a"))
+        await rig.set("opaque", ProxyTarget(safe.url, "b"), verify=False)
+        async with rig.websocket("direct"), rig.websocket("opaque"):
+            await begin_stop(rig, "a", {"drain_s": 8})
+            await until_stopped(rig, "a")
+    log = rig.node.log_text(1_000)
+    await start(rig, "a")
+    assert "not drained" not in log
+
+
+async def test_running_request_outlasts_the_gateways_of_the_proxys_node(rig):
+    async with RawService() as service:
+        await rig.set("slow", ProxyTarget(service.url, "b"))
+        async with visitor(rig.http, "slow.test", "/held", "POST") as (running, _):
+            await until(lambda: service.seen)
+            await begin_stop(rig, "a", {"drain_s": 8})
+            await until(lambda: rig.client.state.name != "connected")  # half of the time is over
+            service.release.set()
+            assert await status(running) == "200"
+    await until_stopped(rig, "a")
+    await start(rig, "a")
 
 
 async def test_proxy_stops_despite_idle_connections_and_its_first_visitors_wait_for_the_link(rig):
