@@ -1,0 +1,73 @@
+"""Where the connection of a proxy goes while a node stops or is away."""
+
+import asyncio
+from math import inf
+from types import SimpleNamespace
+
+from majula.actors.tunnel.tcp import ActiveTunnel
+from majula.actors.tunnel.visitors import Visitors
+from majula.auth.withdrawal import Withdrawals
+from majula.tunnel.settings import Rule, TunnelSettings
+from majula.wire.draining import Draining
+
+EPOCH = 1
+
+
+class RunningRequest:
+    is_over = can_leave = is_endless = False
+    side = failure = None
+    routed_at = inf
+
+    def __init__(self, tunnel):
+        self.tunnel = tunnel
+
+    def reset(self, failure):
+        self.failure = failure
+
+
+class Site:
+    """It has a target at each of the nodes `b` and `c`."""
+
+    def __init__(self, *, reachable):
+        self.visitors = Visitors(
+            SimpleNamespace(node_id="a", loop=asyncio.get_running_loop(), send_role=lambda *_: None),
+            TunnelSettings(node_id="a", boot_epoch=0),
+            SimpleNamespace(has_path=lambda node: node == reachable, core=SimpleNamespace(why_no_paths=lambda _: "")),
+            connect=lambda tunnel, _: SimpleNamespace(stream=SimpleNamespace(node=tunnel.rule.node)),
+            refused=lambda *_: None,
+        )
+        self.targets = {}
+        for node in "bc":
+            rule = Rule(name="site", listen="127.0.0.1:1", node=node, target="127.0.0.1:2")
+            self.targets[node] = ActiveTunnel(rule, proxy_socket=node, group="site", is_up=True)
+        self.visitors.use(self.targets.values())
+        self.visitors.path_changed(reachable, EPOCH)
+
+    def request(self, node):
+        request = RunningRequest(self.targets[node])
+        self.visitors.route(request)
+        return request
+
+
+async def test_target_that_is_down_stands_in_for_no_other():
+    site = Site(reachable="c")
+    assert site.request("b").side.stream.node == "c"
+    site.targets["c"].is_up = False
+    assert (site.request("b").side, site.visitors.waiting) == (None, 1)
+
+
+async def test_nobody_waits_for_a_removed_node():
+    site = Site(reachable="elsewhere")
+    request = site.request("b")
+    assert site.visitors.waiting == 1
+    site.visitors.withdraw(Withdrawals((), (), frozenset({"b"})))
+    assert (request.failure.reason, site.visitors.waiting) == ("node b was removed from the mesh", 0)
+
+
+async def test_long_drain_takes_new_requests_until_its_last_seconds():
+    site = Site(reachable="b")
+    site.request("b")
+    site.visitors.node_drains("b", Draining(EPOCH, 10_001))
+    assert site.request("b").side.stream.node == "b"
+    site.visitors.node_drains("b", Draining(EPOCH, 10_000))
+    assert (site.request("b").side, site.visitors.waiting) == (None, 1)
