@@ -47,7 +47,7 @@ async def pair(tmp_path_factory):
         client, far = await house.connect(client_id="printer"), await garage.connect(client_id="door")
         await linked(client, far)
         await client.register("label", label, sync=True)
-        await client.publish("sensors.cellar", bytes(2048), retain=True, ack=True)
+        await client.publish("sensors.cellar", bytes(2000), retain=True, ack=True)
         scopes = [f"{verb}:*" for verb in ("observe", "admin", "publish", "subscribe", "call", "proxy", "file", "raft", "elect")]
         token = (await client.create_token(scopes, note="operator")).secret
         yield SimpleNamespace(house=house, garage=garage, client=client, far=far, token=token, shelf=shelf)
