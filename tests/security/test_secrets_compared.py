@@ -35,6 +35,9 @@ ALLOWED = {
     # The digest of the list of removed keys, which every node announces.
     ("majula/identity/removals.py", "other != digest"),
     ("majula/identity/removals.py", "its == digest"),
+    # Hashes of retained values, which the subscriber gets anyway.
+    ("api/sdk/last_values.py", "digest != last.digest"),
+    ("majula/gateway/followers.py", "live.digest != self._stored_digest(topic)"),
 }
 
 

@@ -108,6 +108,7 @@ PASSED = {
     ("majula/actorsystem/pickling.py", "import pickle"): "see above",
     ("majula/system/programs/worker.py", "import pickle"): "between a command and its own child, through private pipes",
     ("majula/system/programs/worker.py", "pickle.loads"): "the same",
+    ("majula/wire/models.py", "import marshal"): "only `dumps`, as a test for built-in types; `loads` would be found too",
     ("majula/system/services/macos.py", "import xml.parsers.expat"): "only the error of plistlib, for the user's own file",
     ("majula/actorsystem/pickling.py", "pickle.loads"): "see above",
     ("api/websocket/handshake.py", "hashlib.sha1"): "RFC 6455 wants it; it protects nothing there",
