@@ -82,7 +82,6 @@ class _Route:
         "drop",
         "line",
         "may_be_unsealed",
-        "may_wait",
         "neighbour",
         "next_hops",
         "origin",
@@ -107,8 +106,6 @@ class _Route:
         self.origin_key = b""
         self.may_be_unsealed = True
         """Whether unsealed unicast frames are accepted."""
-        self.may_wait = False
-        """They have no next hop, but the next change of the table may give them one."""
         self.line = self.spread = 0
         """See `Peer.try_put`."""
         self.partner = ""
@@ -382,7 +379,7 @@ class Forwarder:
     def _drop_or_hold(self, route: _Route, source: Source, chunk: bytes, span: Span, flags: int) -> None:
         """Drop a frame without a route. Unicast frames are held for a while: when a path has just changed, the sender
         may know it earlier than this node, and a call that is lost here would end only at its deadline."""
-        if route.may_wait and not flags & TOPIC:
+        if route.drop == "no_way" and not flags & TOPIC:
             self._hold(source, route.origin, chunk, span, "no_way")
         else:
             self.drop(route.drop or "malformed", source, route.origin)
@@ -489,7 +486,6 @@ class Forwarder:
         route.next_hops = [(next_hop, _header_for(header, nodes)) for next_hop, nodes in nodes_by_hop.items()]
         if route.deliver is None and not route.next_hops:
             route.drop = "no_way"
-            route.may_wait = peer is not None or header.destinations[0] in self.hops
         elif is_topic:
             return
         elif route.deliver is not None:

@@ -291,12 +291,21 @@ def test_a_call_waits_for_a_path_that_its_gateway_has_learned_before_the_link() 
     assert read(sent)[0].flags & SEALED
 
 
+def test_a_call_waits_for_a_node_of_whose_return_its_gateway_has_learned_before_the_link() -> None:
+    node = Node("a", "b")
+    node.take(node.gateway, frame("a", "c", flags=CALL))
+    node.route("c", "b")
+    (sent,) = node.sent("b")
+    assert read(sent)[0].flags & SEALED
+
+
 def test_a_call_for_which_no_path_comes_is_dropped_and_counted() -> None:
     node = Node("b", "a")
     node.take("a", frame("a", "d", flags=INTERACTIVE | SEALED))
+    node.take(node.gateway, frame("b", "d", flags=CALL))
     for _ in range(2):
         node.forwarder.on_second()
-    assert node.dropped == {"no_way": 1}
+    assert node.dropped == {"no_way": 2}
 
 
 def test_what_another_link_has_the_peer_of_is_handed_to_it() -> None:
