@@ -62,6 +62,7 @@ from majula.raft.values import answer_to_json, check_page, put_as_write, result_
 from majula.raft.view import Groups, GroupView
 from majula.rpc.operations import Service
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
+from majula.wire.calls import AWAY_S
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, RAW, Ack, Call, Encoding, Error, Parameter, Reply, Request, Result
 from majula.wire.mesh import Ask
@@ -72,6 +73,8 @@ LEADER_S: Final = 2.0
 # A gateway that has just started may not have heard of all groups. Until then it refuses none as unknown,
 # or for its missing members.
 SETTLING_S: Final = 5.0
+# A request waits so long for the first link of a node, which leaves time to refuse it with the names of the missing members.
+LINKING_S: Final = ANSWER_S - 1.0
 # A request to another node is sent again when its answer is so late: twice within `ANSWER_S`.
 _SILENCE_S: Final = 4.0
 # All requests are searched for late ones at most this often.
@@ -164,6 +167,7 @@ class GroupRequests:
         self._repeat_at = inf
         self._kept_bytes = 0
         self._settled_at = now + SETTLING_S
+        self._linking_until = now + AWAY_S  # on a slow machine, or after a boot, the first link may come late
         self._writer = f"{random.getrandbits(80):020x}"
         self._writes = self._repeated = 0
 
@@ -294,6 +298,8 @@ class GroupRequests:
     def paths_changed(self, lost: Collection[str], now: float) -> None:
         """Other nodes can be reached now, perhaps a leader. lost: nodes to which requests, or from which answers may be lost,
         because a link on the path or the gateway there is gone."""
+        if self._mesh.hops:
+            self._linking_until = min(self._linking_until, now + SETTLING_S)
         if lost:
             for pending in self._pending:
                 if _asked(pending).node in lost:
@@ -476,6 +482,8 @@ class GroupRequests:
             asked.wait_until = now + LEADER_S
         else:
             asked.wait_until = max(now, asked.began_at + LEADER_S, self._settled_at)
+            if len(self.groups.view(pending.target).voters) > 1:
+                asked.wait_until = max(asked.wait_until, min(self._linking_until, asked.began_at + LINKING_S))
         self._chores.are_due = True
         self._waiting[pending.id] = pending
         self._wait_until = min(self._wait_until, asked.wait_until)

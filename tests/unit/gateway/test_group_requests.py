@@ -11,12 +11,13 @@ from majula.auth import grants_of
 from majula.auth.remote_policy import RemoteRule
 from majula.errors import MajulaError
 from majula.gateway.accounts import Identity
-from majula.gateway.group_requests import LEADER_S, SETTLING_S
+from majula.gateway.group_requests import LEADER_S, LINKING_S, SETTLING_S
 from majula.gateway.settings import GatewayLimits
 from majula.messages.operations import OperationRequest, answered, refused
 from majula.raft import operations as raft
 from majula.raft.groups import GroupMerge, Member, NotLeader, member_entry
 from majula.tables.mesh import mesh_key
+from majula.wire.calls import AWAY_S
 from majula.wire.headers import JSON, MSGPACK, Error, Reply, Request
 
 from .mesh_world import Mesh
@@ -225,6 +226,35 @@ def test_gateway_that_has_just_started_waits_longer_for_the_links_to_a_majority(
     assert client.frames() == []
     cluster.advance(0.02)
     assert error(client).code == "unavailable"
+
+
+def unlinked(monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """No node has had a link yet."""
+    with monkeypatch.context() as patch:
+        patch.setattr(Cluster, "connect", lambda *_: None)
+        return Cluster(leader="a")
+
+
+def test_request_waits_for_a_first_link_that_comes_late(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = unlinked(monkeypatch)
+    cluster.advance(2 * SETTLING_S)
+    client = cluster["c"].client()
+    put(client)
+    cluster.advance(LINKING_S - 0.01)
+    cluster.connect("a", "c")
+    cluster.connect("c", "a")
+    cluster.publish("a", term=1, is_leader=True)
+    assert client.frames() == [] and len(cluster.asked("a")) == 1
+
+
+@pytest.mark.parametrize(("age_s", "wait_s"), [(0.0, LINKING_S), (AWAY_S, LEADER_S)])
+def test_node_without_a_link_names_the_missing_members(monkeypatch: pytest.MonkeyPatch, age_s: float, wait_s: float) -> None:
+    cluster = unlinked(monkeypatch)
+    cluster.advance(age_s)
+    client = cluster["c"].client()
+    put(client)
+    cluster.advance(wait_s + 0.01)
+    assert error(client).detail["missing"] == ["a", "b"]
 
 
 @pytest.mark.parametrize("node", ["a", "b"])
