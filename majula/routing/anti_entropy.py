@@ -311,7 +311,7 @@ class Session:
             self.peer_has[key] = position
         self._in_flight_positions.pop(key, None)
         if position < self._origins.position(key):
-            self.pushing[key] = None
+            self._push(key)
             self._wants.add(key)
             self._push_at = min(self._push_at, now)
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from majula.routing.announcements import LINKS, STATE
 from majula.routing.anti_entropy import HAS_MAX, ROWS_MAX, Batch, Greet, Row, decode
-from majula.routing.flooding import HOLE_S, Flooding
+from majula.routing.flooding import HOLE_S, WANT_S, Flooding
 from majula.routing.origins import Accepted, NotAccepted, Origins, Recognise
 
 from .nodes import STRANGER, links, origins, part, recognise, recognise_all
@@ -127,6 +127,26 @@ def test_gateways_of_a_node_are_sent_before_its_tables_that_name_them() -> None:
     batch = decode(wires.messages[0][2])
     assert isinstance(batch, Batch)
     assert list(batch.blobs) == changes[::-1]
+
+
+@pytest.mark.parametrize("parts", [1, 40, 300])
+@pytest.mark.parametrize("step", range(4))
+def test_table_that_changes_while_neighbours_meet_needs_no_second_request(step: int, parts: int) -> None:
+    wires = Wires()
+    wires.sides = {name: Side(name) for name in "ab"}
+    giver, taker = wires.sides.values()
+    for blob in [links("x", 1), *(part("x", number) for number in range(1, parts + 1))]:
+        giver.hold(blob, 0.0)
+    wires.link("a", "b")
+    for turn in range(4):
+        for _, body in list(giver.flooding.take_messages(0.0)):
+            taker.receive("a", body, 0.0)
+        if turn == step:
+            giver.hold(part("x", parts + 1), 0.0)
+        for _, body in list(taker.flooding.take_messages(0.0)):
+            giver.receive("b", body, 0.0)
+    wires.settle(WANT_S / 2)
+    assert positions(taker) == positions(giver)
 
 
 def test_neighbour_that_held_nothing_when_they_met_is_waited_for_until_it_says_something() -> None:
