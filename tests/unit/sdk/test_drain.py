@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 
 from majula.api.sdk import Client, Message
 from majula.errors import ConnectionLost, DeadlineExceeded, NoProvider
-from majula.wire.headers import Publish, Unregister, Unsubscribe
+from majula.wire.headers import Call, Publish, Result, Unregister, Unsubscribe
 from tests.unit.sdk.conftest import Clients
 from tests.unit.sdk.gateway import FakeGateway
 
@@ -156,6 +157,29 @@ async def test_a_drained_function_answers_its_running_calls_and_takes_no_new_one
     assert await other == "b"
 
 
+async def test_the_gateway_knows_of_the_withdrawal_when_the_streams_of_a_function_are_drained(
+    slow: Slow, gateway: FakeGateway, clients: Clients
+) -> None:
+    async def pages() -> AsyncIterator[object]:
+        yield await slow(0)
+
+    async def read() -> list[object]:
+        return [page async for page in reader.stream("pages")]
+
+    async def drain() -> list[str]:
+        await worker.drain_function("pages")
+        return list(gateway.sessions[0].functions)
+
+    worker, reader = await clients.connect(), await clients.connect()
+    await worker.register("pages", pages)
+    reading = asyncio.ensure_future(read())
+    await slow.has_begun.wait()
+    draining = asyncio.ensure_future(drain())
+    await worker.flush()
+    slow.go.set()
+    assert await asyncio.gather(reading, draining) == [[0], []]
+
+
 async def test_a_call_under_way_is_answered_although_the_function_ends(clients: Clients) -> None:
     client, peer = await clients.connect(), await clients.connect()
     await client.register("f", lambda: "answer")
@@ -236,6 +260,25 @@ async def test_a_drain_raises_if_a_lost_connection_cancels_a_handler(slow: Slow,
         await draining
     assert (client.state.name, slow.finished) == ("closed", [])
     await asyncio.gather(call, return_exceptions=True)
+
+
+async def test_a_draining_client_refuses_a_caller_with_its_own_id_at_another_node(
+    slow: Slow, gateway: FakeGateway, clients: Clients
+) -> None:
+    worker, caller = await clients.connect(client_id="worker"), await clients.connect()
+    await worker.register("f", lambda _: 1)
+    await worker.register("slow", slow)
+    call = caller.start_call("slow", 1)
+    await slow.has_begun.wait()
+    draining = asyncio.ensure_future(worker.drain())
+    await gateway.until(lambda: len(gateway.of(Unregister)) == 2)
+    await worker.flush()
+    for number, node in enumerate(("n1", "n2"), 101):
+        gateway.sessions[0].send(Call(number, "f", source="worker", source_node=node))
+    await gateway.until(lambda: len(gateway.of(Result)) == 2)
+    assert {one.call: one.fault and one.fault.code for one in gateway.of(Result)} == {101: None, 102: "no_provider"}
+    slow.go.set()
+    await asyncio.gather(call, draining)
 
 
 async def test_a_handler_may_drain_the_client(clients: Clients) -> None:

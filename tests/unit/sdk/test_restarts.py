@@ -72,6 +72,30 @@ async def test_call_to_nats_and_one_near_its_deadline_do_not_wait(gateway, clien
     assert len(gateway.of(Call)) == 1
 
 
+async def test_only_as_many_calls_wait_for_their_provider_as_may_be_open(gateway, clients, monkeypatch):
+    monkeypatch.setattr(calls, "SWEEP_S", PATIENCE_S)
+    gateway.limits["pending_calls"] = 2
+    caller = await clients.connect()
+    await reconnect(clients)
+    waiting = [caller.start_call("f", timeout_s=3600) for _ in range(2)]
+    await caller.flush()
+    further = caller.start_call("f", timeout_s=3600)
+    await caller.flush()
+    assert [call.cancel() for call in (*waiting, further)] == [True, True, False]
+    assert isinstance(further.exception(), NoProvider)
+
+
+async def test_error_of_an_open_stream_does_not_say_that_its_function_has_not_run(gateway, clients):
+    reader, worker = await clients.connect(), await clients.connect()
+    await offer_pages(worker, Slow(), 1)
+    reading = asyncio.ensure_future(read_pages(reader))
+    pull = await tried(gateway, 3)
+    gateway.sessions[0].send(Result(pull.call, 0, Fault("draining", "", AWAY)))
+    with pytest.raises(Draining) as raised:
+        await reading
+    assert "is_away" not in raised.value.detail
+
+
 async def test_open_stream_does_not_wait_for_its_provider(gateway, clients):
     caller = await clients.connect()
     await reconnect(clients)
