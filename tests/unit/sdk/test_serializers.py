@@ -230,10 +230,14 @@ def test_serializers_run_for_the_models_of_a_generator_in_an_untyped_field():
 @pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
 @pytest.mark.parametrize("value", [SecretStr("hush"), b"text", np.ones(1)])
 def test_a_value_that_json_lacks_also_travels_in_a_field_of_another_type(value):
-    class Converted(Card):
+    class Converted(BaseModel):
         field: Annotated[str, pydantic.AfterValidator(lambda _: value)]
 
-    assert arrived(Converted(field="")) == {"number": "*4", "field": arrived(value)}
+    class WithSerializer(Converted, Card):
+        pass
+
+    assert arrived(Converted(field="")) == {"field": arrived(value)}
+    assert arrived(WithSerializer(field="")) == {"number": "*4", "field": arrived(value)}
 
 
 @pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
