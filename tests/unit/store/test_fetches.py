@@ -44,6 +44,17 @@ async def test_only_what_the_worker_has_not_got_is_taken_back():
     assert functions.returned.empty()
 
 
+async def test_worker_that_has_not_fetched_for_longest_is_forgotten():
+    functions = Functions()
+    fetches = Fetches(functions)
+    for number in range(1_025):
+        await fetches.fetch(FetchRequest("workers", worker=f"w{number}"), "1 0")
+    for worker in ("w1", "w0"):
+        await fetches.fetch(FetchRequest("workers", worker=worker), "2 0")
+    assert functions.returned.get_nowait() == ("postpone", ["r2"])
+    assert functions.returned.empty()
+
+
 @pytest.mark.parametrize("end", ["cancelled", "repeated", "store stops"])
 async def test_open_fetch_leaves_no_message_to_its_lease(end):
     functions = Functions(is_slow=True)

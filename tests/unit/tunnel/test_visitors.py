@@ -71,3 +71,24 @@ async def test_long_drain_takes_new_requests_until_its_last_seconds():
     assert site.request("b").side.stream.node == "b"
     site.visitors.node_drains("b", Draining(EPOCH, 10_000))
     assert (site.request("b").side, site.visitors.waiting) == (None, 1)
+
+
+async def test_notice_of_an_earlier_start_holds_no_request_back():
+    site = Site(reachable="b")
+    site.visitors.path_changed("b", EPOCH + 1)
+    site.visitors.node_drains("b", Draining(EPOCH, 0))
+    assert site.request("b").side.stream.node == "b"
+
+
+async def test_only_a_hundred_waiting_visitors_dial_at_once():
+    site = Site(reachable="elsewhere")
+    requests = [site.request("b") for _ in range(150)]
+    site.visitors.path_changed("b", EPOCH)
+    assert [request.side is not None for request in requests] == [True] * 100 + [False] * 50
+
+
+async def test_nobody_waits_at_a_proxy_that_stops():
+    site = Site(reachable="elsewhere")
+    request = site.request("b")
+    site.visitors.proxy_stops()
+    assert (request.failure is not None, site.visitors.waiting) == (True, 0)
