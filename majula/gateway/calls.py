@@ -461,7 +461,9 @@ class Calls:
         return self._is_finishing and (is_of_handler or continues_stream(header.headers))
 
     def _calls_back(self, peer: Peer, header: Call) -> bool:
-        """Whether the provider of this call waits for an answer of its caller."""
+        """Whether the provider of this call waits for an answer of its caller, and no other provider can take the call."""
+        if header.node == MAY_DECLINE:
+            return False
         session = self._session_of(header.provider)
         return any(call.origin is session and call.context.provider == header.source for call in self._pending.find_target(peer))
 

@@ -185,6 +185,18 @@ def test_handler_at_another_node_calls_back_its_caller_until_the_end_of_a_drain(
     assert refusal(worker, "progress") == ("draining", AWAY)
 
 
+def test_new_call_passes_a_draining_gateway_by_although_a_handler_there_waits_for_the_caller():
+    mesh = Mesh(3)
+    leaving, caller = provider(mesh["a"], "p"), provider(mesh["b"], "c", function="progress")
+    leaving.send(Call(1, "progress"))
+    called(caller)
+    staying = provider(mesh["c"], "q")
+    drain(mesh["a"], leaving)
+    for number in (1, 2, 3):
+        caller.send(Call(number, "f"))
+    assert (len(staying.frames()), leaving.frames()) == (3, [])
+
+
 def test_call_that_is_lost_with_its_gateway_is_not_marked_as_away():
     node = Node(3)
     worker, caller = provider(node, "p", 2), node.client("c")
