@@ -11,6 +11,7 @@ import inspect
 import logging
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator, Iterable
 from contextvars import Context, ContextVar, copy_context
+from time import monotonic
 from types import CoroutineType, coroutine
 from typing import Any, Final, TypeGuard
 from weakref import WeakSet
@@ -178,8 +179,13 @@ parent_handler: ContextVar[asyncio.Task[Any] | None] = ContextVar("parent_handle
 
 
 def is_in_handler() -> bool:
-    """Whether the present code is a function, a stream or a job, in its task or its thread; see also `parent_handler`."""
+    """Whether the present code is a function, a stream or a job, in its task or its thread, or a task that it has started.
+
+    The end of a call is not known here, so the tasks of a function count until the call's deadline.
+    """
     if (parent := parent_handler.get()) is not None and not parent.done():
+        return True
+    if parent is None and (call := arrival.get()) is not None and monotonic() < call[1] + call[0].timeout_ms / 1e3:
         return True
     task = asyncio.current_task() if asyncio._get_running_loop() is not None else None
     return task in handler_tasks or callback_task.get() in handler_tasks

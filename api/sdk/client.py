@@ -85,9 +85,11 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         token = callback_task.set(callback_task.get() or asyncio.current_task())  # for the tasks of `gather`
         try:
             async with asyncio.timeout(timeout_s):
-                owed, _, _ = await asyncio.gather(self._count_received(), self._finish_handlers(timeout_s), self._flows.finish())
-                for subscription, received in owed.items():  # later messages were only taken for the handlers' sake
-                    subscription.forget_after(received)
+                owed, _, _ = await asyncio.gather(self._count_enqueued(), self._finish_handlers(timeout_s), self._flows.finish())
+                for subscription, enqueued in owed.items():  # later messages were only taken for the handlers' sake
+                    subscription.forget_after(enqueued)
+                # First the callbacks at work, which may need a message of an idle one.
+                await asyncio.gather(*(one.drain(timeout_s=timeout_s) for one in self._interests if one.unhandled))
                 await asyncio.gather(*(one.drain(timeout_s=timeout_s) for one in self._interests if one.has_callback))
                 self._provider.retired = {}
                 await self._provider.finish()
@@ -164,22 +166,20 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
 
     async def _finish_running(self, timeout_s: float) -> None:
         """The part of `drain` for a program that is ending: handlers and callbacks that run may finish."""
-        for subscription in self._interests:
-            if subscription.unhandled and not subscription.serves_handler:
-                subscription.end()  # after its present message
+        busy = [one.end() for one in self._interests if one.unhandled and not one.serves_handler]  # after its present message
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                await self._finish_handlers(timeout_s)
+                await asyncio.gather(self._finish_handlers(timeout_s), wait_for_tasks([task for task in busy if task]))
                 await wait_for_tasks(self._end_callbacks())
 
     async def _finish_handlers(self, timeout_s: float) -> None:
-        """Take no new work, and wait for the functions, streams, jobs and callbacks that run.
+        """Take no new work, and wait for the functions, streams, jobs and callbacks of queue groups that run.
 
-        They keep this client's functions and subscriptions, except queue groups and those whose callback is itself at work.
+        They keep this client's functions and its other subscriptions.
         """
         provider = self._provider
         provider.retired |= {name: replace(function) for name, function in provider.functions.items()}
-        inputs = [one for one in self._interests if (one.queue or one.unhandled) and not one.serves_handler]
+        inputs = [one for one in self._interests if one.queue and not one.serves_handler]
         await asyncio.gather(
             *(one.drain(timeout_s=timeout_s) if one.has_callback else self._stop_iterator(one) for one in inputs),
             *(self.drain_function(name, timeout_s=timeout_s) for name in list(provider.functions)),
@@ -187,14 +187,14 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             *map(provider.finish, provider.running_functions()),
         )
 
-    async def _count_received(self) -> dict[Subscription, int]:
+    async def _count_enqueued(self) -> dict[Subscription, int]:
         """How many messages each callback has got that were published before now. Empty if no handler can be running."""
-        kept = [one for one in self._interests if one.has_callback and not (one.queue or one.unhandled)]
-        if not kept or not (self._provider.running or self._consumers):
+        kept = [one for one in self._interests if one.has_callback and not one.queue]
+        if not kept or not (self._provider.running or self._consumers or any(one.queue for one in self._interests)):
             return {}
         with suppress(ConnectionLost, DeadlineExceeded):
             await self.flush()
-        return {one: one.received for one in kept}
+        return {one: one.enqueued for one in kept}
 
     async def _stop_iterator(self, subscription: Subscription) -> None:
         """Return when no further message comes. Its loop ends only with the client."""

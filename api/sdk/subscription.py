@@ -132,12 +132,14 @@ class Subscription:
         self._max_queued = max_queued
         self._queue: deque[Message] = deque()
         self._queued_bytes = 0
+        self.enqueued = 0
+        """How many messages have ever entered the queue."""
         self._unreported = 0  # dropped since the last report
         self._is_slow = False
         self._waiters: list[asyncio.Future[None]] = []
         self.is_draining = False
         self.serves_handler = is_in_handler()
-        """A function, stream or job has subscribed, or has waited for a message."""
+        """A function, stream or job has subscribed, or has read a message of the queue group."""
         self.is_cut_off = False
         """It has ended with its client."""
         self._is_complete = False  # no further message comes
@@ -180,6 +182,8 @@ class Subscription:
             ConnectionLost: in a handler, if the subscription has ended with its client.
             MajulaError: the gateway withdrew the subscription.
         """
+        if self.queue and not self.serves_handler:
+            self.serves_handler = is_in_handler()
         while not self._queue:
             if self._error is not None:
                 raise self._error
@@ -187,8 +191,6 @@ class Subscription:
                 if self.is_cut_off and is_in_handler():
                     raise ConnectionLost(f"the subscription to {self.topic} has ended with its client")
                 raise StopAsyncIteration
-            if self.queue and is_in_handler():
-                self.serves_handler = True
             await self._arrival()
         return self._pop()
 
@@ -275,6 +277,7 @@ class Subscription:
             self._drop(len(messages) - room)
             messages = messages[:room]
         self._queue.extend(messages)
+        self.enqueued += len(messages)
         for message in messages:
             self._queued_bytes += len(message.data)
         if self._waiters:
@@ -287,9 +290,9 @@ class Subscription:
         self._wake()
         return self._consumer
 
-    def forget_after(self, received: int) -> None:
-        """Drop the waiting messages that came after so many had been received."""
-        for _ in range(min(len(self._queue), self.received - received)):
+    def forget_after(self, enqueued: int) -> None:
+        """Drop the waiting messages that came after so many had entered the queue."""
+        for _ in range(min(len(self._queue), self.enqueued - enqueued)):
             self._queued_bytes -= len(self._queue.pop().data)
 
     def cut_off(self, error: MajulaError | None) -> None:

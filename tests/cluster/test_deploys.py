@@ -56,6 +56,107 @@ async def publish_pages(web):
         await web.publish("pages", page)
 
 
+@pytest.mark.parametrize("later", ["fit", "unfit", "dropped"])
+async def test_messages_that_came_before_a_drain_are_handled_whatever_comes_later(worker, web, later):
+    go, heard = asyncio.Event(), []
+
+    async def hear(message):
+        heard.append(message.payload)
+        while not subscription.is_draining:
+            await web.flush()
+
+    await worker.register("wait", go.wait)
+    subscription = await worker.subscribe("pages", hear, type=int, max_queued=3 if later == "dropped" else 100)
+    call = web.start_call("wait")
+    await web.flush()
+    await worker.flush()
+    await publish_pages(worker)
+    draining = await begin_drain(worker, web)
+    for page in (4, 5, 6):
+        await web.publish("pages", "text" if later == "unfit" else page)
+    await web.flush()
+    await worker.flush()
+    go.set()
+    await asyncio.gather(call, draining)
+    assert heard == [1, 2, 3]
+
+
+async def test_function_gets_messages_of_a_callback_that_is_at_work_when_the_drain_begins(worker, web):
+    go, arrived = asyncio.Event(), asyncio.Queue()
+
+    async def pass_on(message):
+        await go.wait()
+        arrived.put_nowait(message.payload)
+
+    async def collect():
+        return [await arrived.get(), await arrived.get()]
+
+    await worker.subscribe("pages", pass_on)
+    await worker.register("collect", collect)
+    call = web.start_call("collect")
+    await web.publish("pages", 1)
+    await web.flush()
+    await worker.flush()
+    draining = await begin_drain(worker, web)
+    go.set()
+    await web.publish("pages", 2)
+    assert await asyncio.gather(call, draining) == [[1, 2], None]
+
+
+async def test_callback_that_begins_in_a_drain_gets_the_messages_of_an_idle_one(worker, web):
+    prices, paid = asyncio.Queue(), []
+
+    async def order(_):
+        for _ in range(5):
+            await worker.flush()
+        await web.publish("price", 7)
+        paid.append((await prices.get()).payload)
+
+    await worker.subscribe("price", prices.put)
+    await worker.subscribe("order", order)
+    await worker.publish("order", 1)
+    await worker.drain()
+    assert paid == [7]
+
+
+async def test_stream_keeps_a_queue_group_of_which_it_has_read_only_a_backlog(worker, web):
+    shared, go = await worker.subscribe("pages", queue="readers"), asyncio.Event()
+    await worker.publish("pages", 0)
+    await worker.flush()
+
+    async def follow():
+        async for page in three_of(shared):
+            yield page
+            await go.wait()
+
+    await worker.register("follow", follow)
+    pages = web.stream("follow")
+    await anext(pages)
+    draining = await begin_drain(worker, web)
+    go.set()
+    await publish_pages(web)
+    assert [page async for page in pages] == [1, 2, 3]
+    await draining
+
+
+async def test_function_that_reads_the_subscription_of_an_ending_client_in_a_task_fails(worker, web):
+    news, has_begun = await worker.subscribe("pages"), asyncio.Event()
+
+    async def collect():
+        has_begun.set()
+        return [message.payload async for message in news]
+
+    async def report():
+        return await asyncio.create_task(collect())
+
+    await web.register("report", report)
+    call = web.start_call("report")
+    await has_begun.wait()
+    await worker.drain()
+    with pytest.raises(RemoteError, match="has ended with its client"):
+        await call
+
+
 @pytest.mark.parametrize("source", ["own", "own queue", "shared", "shared queue", "callback"])
 async def test_stream_reads_its_subscription_during_a_drain(worker, web, source):
     queue, arrived = "readers" if "queue" in source else "", asyncio.Queue()
