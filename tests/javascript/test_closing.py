@@ -179,6 +179,21 @@ async def test_a_process_of_node_js_ends_by_itself(nodes, program):
                 await process.wait()
 
 
+async def test_drain_keeps_a_subscription_whose_callback_is_at_work_for_a_handler(js, py, name):
+    await js.connect()
+    script = """
+        await client.register(name, () => new Promise((resolve) => client.subscribe(name, async ({ payload }) => {
+            if (payload === 2) return resolve("complete");
+            client.drain();
+            for (let turn = 0; turn < 3; turn++) await client.flush();
+            await client.publish(name, 2);
+        }).then(() => client.publish(name, 1))), { sync: true });
+    """
+    await js.run(script)
+    assert await py.call(name) == "complete"
+    await js.run("await client.closed")
+
+
 async def test_drain_keeps_the_subscriptions_and_functions_that_a_stream_needs(js, py, name):
     await js.connect()
     script = """

@@ -129,7 +129,8 @@ class Client {
    */
   subscribe(topic, second, third) {
     const [callback, options] = typeof second === "object" && !third ? [undefined, second] : [/** @type {any} */ (second), third];
-    return this.#quietIfEnded(this.#topics.subscribe(topic, callback, options), options?.signal);
+    const mayServeHandler = this.#provider.isAnswering || this.#consumers.running.size > 0;
+    return this.#quietIfEnded(this.#topics.subscribe(topic, callback, options, mayServeHandler), options?.signal);
   }
 
   /** @type {api.Client["presence"]} */

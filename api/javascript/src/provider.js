@@ -124,6 +124,7 @@ export class Provider {
   #waitingBytes = 0;
   /** @type {Map<number, Job>} Async handlers and streams, by the number of their first call. */
   #running = new Map();
+  #isBeginning = false; // a handler runs up to its first `await`, and is not in `#running` yet
   /** @type {Map<string, Job>} */
   #streams = new Map();
   /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -164,7 +165,7 @@ export class Provider {
   }
 
   get isAnswering() {
-    return this.#running.size > 0;
+    return this.#isBeginning || this.#running.size > 0;
   }
 
   get worksForOthers() {
@@ -307,6 +308,7 @@ export class Provider {
       return;
     }
     job.body = NO_BYTES;
+    this.#isBeginning = true;
     try {
       const value = handler(args, new IncomingCall(job));
       if (isThenable(value) || isStream(value)) this.#finish(job, value);
@@ -314,6 +316,7 @@ export class Provider {
     } catch (error) {
       this.#failed(job.number, error);
     }
+    this.#isBeginning = false;
   }
 
   /**

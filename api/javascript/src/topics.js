@@ -56,6 +56,7 @@ export function levelsMatch(pattern, topic) {
  * @property {number} unreported
  * @property {Inbox<api.Message>} inbox
  * @property {StandingRequest} request
+ * @property {boolean} mayServeHandler a function or a job may have made it.
  * @property {boolean} [isStopped] by a drain.
  * @property {(() => void) | undefined} [stopListening] to its signal.
  */
@@ -119,9 +120,10 @@ export class Topics {
    * @param {string} topic
    * @param {api.Callback<api.Message> | undefined} callback
    * @param {api.SubscribeOptions | undefined} options
+   * @param {boolean} mayServeHandler
    * @returns {Promise<api.Subscription>}
    */
-  async subscribe(topic, callback, options) {
+  async subscribe(topic, callback, options, mayServeHandler) {
     const { queue = "", retained = false, sync = false, pattern, maxQueued = MAX_QUEUED, timeoutMs, signal } =
       checkOptions(options, SUBSCRIBE_OPTIONS);
     checkName(topic, "a topic", TOPIC_BYTES);
@@ -130,7 +132,7 @@ export class Topics {
     const isPattern = pattern !== false && /[*>]/.test(topic);
     /** @type {Interest} */
     const interest = {
-      topic, queue, maxQueued,
+      topic, queue, maxQueued, mayServeHandler,
       levels: isPattern ? topic.split(".") : undefined,
       lastValues: retained ? new LastValues() : undefined,
       dropped: 0,
@@ -164,9 +166,9 @@ export class Topics {
     return subscriptionOf(interest, unsubscribe);
   }
 
-  /** Drains the subscriptions that bring work: those of queue groups, and those whose callback is running. */
+  /** Drains the subscriptions that bring work: those of queue groups, and those whose callback is running for no handler. */
   stopWork() {
-    return this.#stop(this.#all().filter(({ queue, inbox }) => queue || inbox.isCalling));
+    return this.#stop(this.#all().filter(({ queue, inbox, mayServeHandler }) => queue || (inbox.isCalling && !mayServeHandler)));
   }
 
   /** Stops all subscriptions, and resolves when their callbacks have handled what was under way. */
