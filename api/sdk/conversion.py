@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterator
 from functools import lru_cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -151,6 +151,8 @@ def field_keys(annotation: Any) -> frozenset[str]:
     origin, arguments = get_origin(annotation), get_args(annotation)
     if origin is Annotated:
         return field_keys(arguments[0])
+    if isinstance(annotation, TypeVar):
+        return frozenset().union(*map(field_keys, (annotation.__bound__, *annotation.__constraints__)))
     if origin in (Union, UnionType):
         return frozenset().union(*map(field_keys, arguments))
     kind = origin or annotation

@@ -6,7 +6,7 @@ import functools
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from dataclasses import dataclass, field, make_dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, TypedDict
+from typing import TYPE_CHECKING, Annotated, Any, TypedDict, TypeVar
 
 import attrs
 import msgspec
@@ -274,6 +274,11 @@ def test_a_map_with_an_unknown_argument_is_not_taken_for_the_model(kind):
             answer(archive, known | {"notify": True})
     for payload in ({"selection": sent, "is_dry": True}, sent | {"new_field": 1}):
         assert decode_value(*encode_value(answer(archive, payload))) == sent
+
+
+def test_a_type_variable_counts_as_its_bound():
+    with pytest.raises(InvalidRequest, match="takes a map with"):
+        answer(archive_of(TypeVar("S", bound=Selection)), {"selection": {"owner": "ann"}, "notify": True})
 
 
 @pytest.mark.parametrize("kind", [Any, dict, dict[str, int] | None])
