@@ -11,6 +11,7 @@ from majula.actors.io.nats import NatsConnection, check_size
 from majula.actors.io.waiting import until_first
 from majula.actors.nats.counts import Counts
 from majula.actorsystem.actor import MajulaActor
+from majula.api.sdk.calls import SETTLING_S, SWEEP_S
 from majula.api.sdk.client import Client
 from majula.api.sdk.incoming import current_call
 from majula.api.sdk.provider import Refusal
@@ -147,6 +148,7 @@ class IncomingCalls:
         self._listening: set[asyncio.Task[None]] = set()  # one for each connection
         self._running: set[asyncio.Task[None]] = set()
         self._running_bytes = 0
+        self._settled_at = actor.loop.time() + SETTLING_S
 
     async def subscribe(self, nats: SingleUseClient) -> None:
         if self._is_ending.is_set():
@@ -203,13 +205,26 @@ class IncomingCalls:
             self._counts.refuse(request.subject, error)
             raise
         try:
-            result = await _call(self._client, function, arguments, timeout_s, headers)
+            result = await self._call_when_offered(function, arguments, timeout_s, headers)
             data, headers = envelopes.pack(result.encoding, result.data, None)
             check_size(self._replying(nats), data, headers)
         except TooLarge as error:
             self._counts.refuse(request.subject, error)
             raise
         return data, headers
+
+    async def _call_when_offered(self, function: str, arguments: Encoded, timeout_s: float, headers: dict[str, str]) -> Encoded:
+        """A bridge starts before its node's links and workers are back, so its first calls wait for them."""
+        time = self._actor.loop.time
+        deadline = time() + timeout_s
+        while True:
+            try:
+                return await _call(self._client, function, arguments, timeout_s, headers)
+            except NoProvider:
+                if time() + 2 * SWEEP_S >= min(deadline, self._settled_at):
+                    raise
+            await asyncio.sleep(SWEEP_S)
+            timeout_s = max(deadline - time(), 1e-3)
 
     def _replying(self, nats: NatsClient) -> NatsClient:
         """The connection of the request while it lasts, because a server's `allow_responses` holds only there."""
