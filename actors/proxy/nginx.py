@@ -270,12 +270,13 @@ def _has_requests(master_pid: int, ports: set[int], awaited: set[Endpoint] | Non
     try:
         workers = psutil.Process(master_pid).children()
         connections = [one for worker in workers for one in worker.net_connections("tcp")]
-        if dialled := {tuple(one.raddr) for one in connections if one.raddr and one.laddr and one.laddr.port not in ports}:
-            return awaited is None or not awaited.isdisjoint(dialled)
+        dialled = {tuple(one.raddr) for one in connections if one.raddr and one.laddr and one.laddr.port not in ports}
+        if dialled if awaited is None else dialled & awaited:
+            return True
         sockets = linux.tcp_sockets([worker.pid for worker in workers])
     except (OSError, psutil.Error):  # a worker or a socket has just ended
         return True
-    return any(port not in ports or unacknowledged for port, unacknowledged in sockets)
+    return any(unacknowledged if port in ports else awaited is None for port, unacknowledged in sockets)
 
 
 def _kill_group(master_pid: int) -> None:

@@ -155,7 +155,7 @@ class MappedRequest:
             if status == 101 or status >= 200:
                 self._has_switched = status == 101 and may_switch(head)
                 self._is_answered.set()
-                if status == 101 or _EVENT_STREAM.search(returned):
+                if status == 101 or (head.method == "GET" and _EVENT_STREAM.search(returned)):
                     self.may_be_cut.set()
             await self._return(returned)
         while data := await service.read(_READ_BYTES):

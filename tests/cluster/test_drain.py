@@ -116,6 +116,12 @@ async def test_running_request_of_a_mapped_path_is_answered_and_its_endless_ones
             has_begun.set()
             await may_answer.wait()
             return web.Response(body=body)
+        if request.method == "POST":
+            events = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
+            await events.prepare(request)
+            await may_answer.wait()
+            await events.write(b"data: done\n\n")
+            return events
         events = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await (web.WebSocketResponse() if "Upgrade" in request.headers else events).prepare(request)
         return await asyncio.Future()
@@ -127,10 +133,11 @@ async def test_running_request_of_a_mapped_path_is_answered_and_its_endless_ones
             await http.get("/majula/map/start", params={"remote_node": "n2", "url": str(server.make_url("/shop"))})
             async with http.ws_connect("/shop/socket"), http.get("/shop/events"):
                 own_stream = await http.get("/majula/v1/topics/quiet/messages")
-                order = asyncio.ensure_future(http.get("/shop/order"))
+                order, chat = asyncio.ensure_future(http.get("/shop/order")), await http.post("/shop/chat")
                 await has_begun.wait()
                 node.process.terminate()
                 await own_stream.read()  # it ends when the gateway drains
                 may_answer.set()
                 assert await (await order).read() == body
+                assert await chat.read() == b"data: done\n\n"
                 assert await node.ended() == 0
