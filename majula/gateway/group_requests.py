@@ -482,8 +482,6 @@ class GroupRequests:
             asked.wait_until = now + LEADER_S
         else:
             asked.wait_until = max(now, asked.began_at + LEADER_S, self._settled_at)
-            if len(self.groups.view(pending.target).voters) > 1:
-                asked.wait_until = max(asked.wait_until, min(self._linking_until, asked.began_at + LINKING_S))
         self._chores.are_due = True
         self._waiting[pending.id] = pending
         self._wait_until = min(self._wait_until, asked.wait_until)
@@ -492,6 +490,9 @@ class GroupRequests:
         self._wait_until = inf
         for pending in list(self._waiting.values()):
             asked = _asked(pending)
+            # Not in `_wait`: after a restart, a request often comes before the member here has named its peers.
+            if len(self.groups.view(pending.target).voters) > 1 and not self.groups.has_majority(pending.target):
+                asked.wait_until = max(asked.wait_until, min(self._linking_until, asked.began_at + LINKING_S))
             if asked.wait_until > now:
                 self._wait_until = min(self._wait_until, asked.wait_until)
             elif asked.is_write and self.groups.has_full_disks(pending.target):
