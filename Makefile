@@ -1,11 +1,12 @@
 # Each target is one line that can be pasted.
-.PHONY: setup check test test-slow test-all test-systemd test-macos wine test-wine node javascript javascript-types test-long test-oldest test-newest lint types layers sim fault fault-layouts bench docs site demo
+.PHONY: setup check test test-slow test-alone test-all test-systemd test-macos wine test-wine node javascript javascript-types test-long test-oldest test-newest lint types layers sim fault fault-layouts bench docs site demo
 setup: ; python3 -m venv .venv && .venv/bin/pip install -q -e '.[dev,bench]'
 demo: ; .venv/bin/majula demo
 check: lint layers ; .venv/bin/python -m tests.systems.check_types linux && .venv/bin/python -m pytest tests --quick-half
 test: ; .venv/bin/python -m pytest
 test-slow: ; .venv/bin/python -m pytest -m 'slow and not long' tests/unit
-test-all: test-slow ; .venv/bin/python -m pytest tests --ignore=tests/unit --ignore=tests/cluster/test_main_path.py --ignore=tests/systems --ignore=tests/installed/test_systemd.py $(addprefix --ignore=,$(WITHOUT))
+test-alone: ; .venv/bin/python -m pytest -n0 tests/cluster/test_routine.py
+test-all: test-slow test-alone ; .venv/bin/python -m pytest tests --ignore=tests/unit --ignore=tests/cluster/test_main_path.py --ignore=tests/cluster/test_routine.py --ignore=tests/systems --ignore=tests/installed/test_systemd.py $(addprefix --ignore=,$(WITHOUT))
 test-systemd: ; .venv/bin/python -m pytest tests/installed/test_systemd.py
 test-macos: ; .venv/bin/python -m pytest tests/systems/test_main_path.py -k macos
 wine: ; .ci/wine
