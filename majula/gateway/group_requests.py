@@ -475,24 +475,21 @@ class GroupRequests:
 
     def _wait(self, pending: _Pending, asked: _Asked, now: float) -> None:
         asked.node = ""
-        if pending.id in self._waiting:
-            return
-        # A leader that has lost its majority notices it after up to 2 s. Do not add another 2 s to that.
-        if self.groups.has_majority(pending.target):
-            asked.wait_until = now + LEADER_S
-        else:
-            asked.wait_until = max(now, asked.began_at + LEADER_S, self._settled_at)
-        self._chores.are_due = True
-        self._waiting[pending.id] = pending
-        self._wait_until = min(self._wait_until, asked.wait_until)
+        has_majority = self.groups.has_majority(pending.target)
+        if pending.id not in self._waiting:
+            # A leader that has lost its majority notices it after up to 2 s. Do not add another 2 s to that.
+            asked.wait_until = now + LEADER_S if has_majority else max(now, asked.began_at + LEADER_S, self._settled_at)
+            self._chores.are_due = True
+            self._waiting[pending.id] = pending
+            self._wait_until = min(self._wait_until, asked.wait_until)
+        # Also if it waits already: after a restart, a request often comes before the member here has named its peers.
+        if not has_majority and len(self.groups.view(pending.target).voters) > 1:
+            asked.wait_until = max(asked.wait_until, min(self._linking_until, asked.began_at + LINKING_S))
 
     def _end_long_waits(self, now: float) -> None:
         self._wait_until = inf
         for pending in list(self._waiting.values()):
             asked = _asked(pending)
-            # Not in `_wait`: after a restart, a request often comes before the member here has named its peers.
-            if len(self.groups.view(pending.target).voters) > 1 and not self.groups.has_majority(pending.target):
-                asked.wait_until = max(asked.wait_until, min(self._linking_until, asked.began_at + LINKING_S))
             if asked.wait_until > now:
                 self._wait_until = min(self._wait_until, asked.wait_until)
             elif asked.is_write and self.groups.has_full_disks(pending.target):

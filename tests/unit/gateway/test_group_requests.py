@@ -261,6 +261,19 @@ def test_request_that_comes_before_the_own_member_waits_for_the_first_link_too(m
     assert client.frames() == [] and len(cluster.asked("a")) == 1
 
 
+def test_request_that_has_waited_for_the_first_link_waits_for_the_election_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = unlinked(monkeypatch)
+    client = cluster["c"].client()
+    put(client)
+    cluster.advance(SETTLING_S - 0.01)
+    cluster.connect("a", "c")
+    cluster.connect("c", "a")
+    cluster.publish("a", term=1)
+    cluster.advance(LEADER_S)
+    cluster.publish("a", term=2, is_leader=True)
+    assert client.frames() == [] and len(cluster.asked("a")) == 1
+
+
 @pytest.mark.parametrize(("age_s", "wait_s"), [(0.0, LINKING_S), (AWAY_S, LEADER_S)])
 def test_node_without_a_link_names_the_missing_members(monkeypatch: pytest.MonkeyPatch, age_s: float, wait_s: float) -> None:
     cluster = unlinked(monkeypatch)
