@@ -271,7 +271,7 @@ def _has_requests(master_pid: int, ports: set[int], awaited: set[Endpoint] | Non
         workers = psutil.Process(master_pid).children()
         connections = [one for worker in workers for one in worker.net_connections("tcp")]
         dialled = {tuple(one.raddr) for one in connections if one.raddr and one.laddr and one.laddr.port not in ports}
-        if dialled if awaited is None else dialled & awaited:
+        if dialled and (awaited is None or dialled & awaited):
             return True
         sockets = linux.tcp_sockets([worker.pid for worker in workers])
     except (OSError, psutil.Error):  # a worker or a socket has just ended
