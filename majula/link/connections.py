@@ -543,6 +543,7 @@ class Connections:
         heartbeat = protocol.heartbeat.statistics()
         heartbeat_s, dead_after_s = protocol.heartbeat.agreed
         queues = (protocol.send_queue, *peer.bulk.values())
+        protocols = [other.protocol for other in self.all if other.peer is peer] if peer.bulk else [protocol]
         return link.Measured(
             peer=peer.node_id,
             connection=connection.number,
@@ -552,9 +553,9 @@ class Connections:
             queue_bytes=sum(queue.waiting_bytes for queue in queues),
             queue_frames=sum(queue.waiting_frames for queue in queues),
             sent_bytes=sum(queue.sent_bytes for queue in queues),
-            received_bytes=sum(other.protocol.received_bytes for other in self.all if other.peer is peer),
+            received_bytes=sum(one.received_bytes for one in protocols),
             sent_frames=sum(queue.sent_frames for queue in queues),
-            received_frames=sum(other.protocol.received_frames for other in self.all if other.peer is peer),
+            received_frames=sum(one.received_frames for one in protocols),
             dropped_frames=sum(queue.dropped for queue in queues),
             is_congested=peer.node_id in self.congested,
             heartbeat_s=heartbeat_s,

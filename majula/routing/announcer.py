@@ -1,8 +1,8 @@
 """What this node announces, and when: its links, its load, and its tables `node.X`.
 
     links come and go      -> LINKS at once; at most twice a second for a link that flaps
-    costs of links change  -> LINKS, if a cost has changed by a fifth, at most once a second
-    load changes           -> LOAD, at most once a second, less often in a large mesh; seldom if nothing changes
+    costs of links change  -> LINKS, if a cost has changed by a fifth
+    load changes           -> LOAD; seldom if nothing changes. Both wait for `report_pause_s`
     tables change          -> STATE; acknowledged when every reachable node has acknowledged it
 
 *Restarts.* After a crash, the new router announces nothing until it knows the links that its predecessor knew. If the mesh
@@ -37,6 +37,7 @@ from majula.routing.link_state import (
     is_news,
     load_pause_s,
     load_recent_s,
+    report_pause_s,
 )
 from majula.routing.neighbours import Neighbours
 from majula.routing.origins import Origins, Verify
@@ -45,8 +46,7 @@ from majula.routing.settings import RouterSettings
 from majula.tables.effects import CompleteVersion
 from majula.wire.mesh import LIFE_BITS
 
-# Changed costs are announced once a second. Links that come or go are announced at once, but at most twice a second if they flap.
-TELL_COST_S: Final = 1.0
+# Links that come or go are announced at once, but at most twice a second if they flap.
 TELL_BURST, TELL_PER_S = 10.0, 2.0
 # A restarted router raises its epoch above its predecessor's. If that is needed again and again, another node has our key.
 RAISES, RAISES_S = 3, 60.0
@@ -153,15 +153,15 @@ class Announcer:
         wait_s = COALESCE_S if self._tell_budget.tokens(now) >= 1.0 else self._tell_budget.wait_s(now)
         self._links_at = min(self._links_at, now + wait_s)
 
-    def costs_changed(self, now: float) -> None:
-        """Only the costs of links have changed."""
-        self._links_at = min(self._links_at, max(now, self._links_told_at + TELL_COST_S))
+    def costs_changed(self, now: float, *, nodes: int) -> None:
+        """Only the costs of links have changed. nodes: number of other nodes in the mesh."""
+        self._links_at = min(self._links_at, max(now, self._links_told_at + report_pause_s(self._load_told, nodes=nodes)))
 
     def load_changed(self, load: Load, now: float, *, nodes: int) -> None:
-        """The load of this node was measured. nodes: number of other nodes in the mesh."""
+        """The load of this node was measured."""
         self.load = load
         self.load_measured_at = now
-        repeat_s = load_recent_s(nodes=nodes) if self._load_told_at < self._welcome_until else idle_repeat_s(nodes=nodes)
+        repeat_s = load_recent_s(nodes=nodes) if self._is_load_awaited else idle_repeat_s(nodes=nodes)
         if is_news(self._load_told, load) or now >= self._load_told_at + repeat_s:
             self._schedule_load(load, now, nodes=nodes)
 
@@ -323,9 +323,14 @@ class Announcer:
 
     # --- inside
 
+    @property
+    def _is_load_awaited(self) -> bool:
+        return self._load_told_at < self._welcome_until
+
     def _schedule_load(self, load: Load, now: float, *, nodes: int) -> None:
         if len(self._neighbours):
-            self._load_at = min(self._load_at, max(now, self._load_told_at + load_pause_s(self._load_told, load, nodes=nodes)))
+            pause_s = load_pause_s(self._load_told, load, nodes=nodes, is_awaited=self._is_load_awaited)
+            self._load_at = min(self._load_at, max(now, self._load_told_at + pause_s))
 
     def _announce_gateways(self, now: float) -> None:
         """Announce LINKS at once, so that no STATE names a client of a gateway that other nodes do not know yet."""

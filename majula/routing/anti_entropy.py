@@ -35,8 +35,10 @@ from majula.routing.origins import Origins
 
 # Changes are collected for so long before they are passed on, so that several make one message. Ten hops then take 50 ms.
 COALESCE_S: Final = 0.005
-# Every node announces its load each second, and nobody waits for it. It is sent with other changes, or five times a second.
+# Nobody waits for a load. It is sent with other changes, or five times a second.
 COALESCE_LOAD_S: Final = 0.2
+# Both times grow with the number of neighbours beyond this, so that a hub sends no more messages than a node with so many.
+FEW_NEIGHBOURS: Final = 10
 # Longer than a round trip between neighbours, so that an update which crosses ours can replace the acknowledgement. Changes that
 # follow each other are acknowledged together.
 ACK_S: Final = 0.1
@@ -181,8 +183,8 @@ class Session:
 
     # --- what is to go
 
-    def push(self, key: Key, now: float, *, is_urgent: bool) -> None:
-        """There is a new announcement in this stream. Send it if the neighbour lacks it."""
+    def push(self, key: Key, now: float, *, is_urgent: bool, neighbours: int) -> None:
+        """There is a new announcement in this stream. Send it if the neighbour lacks it. neighbours: of this node."""
         if not self.is_begun:
             return
         theirs = self.peer_has.get(key, NOWHERE)
@@ -201,7 +203,7 @@ class Session:
             pause_s = COALESCE_LOAD_S
         else:
             pause_s = COALESCE_S
-        self._push_at = min(self._push_at, now + pause_s)
+        self._push_at = min(self._push_at, now + pause_s * max(1.0, neighbours / FEW_NEIGHBOURS))
 
     def retract(self, key: Key, now: float) -> None:
         """This node does not hold the stream any more."""
@@ -279,7 +281,7 @@ class Session:
             self._begin(now)
         return True
 
-    def acknowledged(self, numbers: Iterable[int], now: float) -> None:
+    def acknowledged(self, numbers: Iterable[int]) -> None:
         """The neighbour has received these batches."""
         for number in numbers:
             flight = self._drop_flight(number)
@@ -288,8 +290,6 @@ class Session:
             self._resend_s = RESEND_S
             for key, position in flight.items.items():
                 self.knows(key, position)
-        if self.pushing or self.offering or self.wanting:
-            self._push_at = min(self._push_at, now)
 
     def knows(self, key: Key, position: Position) -> None:
         """The neighbour holds the stream up to this position."""

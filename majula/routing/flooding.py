@@ -10,7 +10,7 @@ obsolete. Such gaps are found within seconds, and requested again, from another 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from math import inf
 from typing import Final
 
@@ -44,12 +44,14 @@ class Flooding:
         self._gaps: set[Key] = set()
         self._givers: dict[str, dict[str, float]] = {}  # node -> neighbours that sent its log without the beginning -> when
         self._check_at = inf
+        self._due_at = inf  # no session is due earlier, so a message of one neighbour need not look at all the others
         self.unreadable = self.strays = 0
 
     def connected(self, peer: str, now: float) -> None:
         """There is a new connection to this neighbour, which replaces an earlier one."""
         self._lost(peer)
         self._sessions[peer] = Session(self._origins, number=self._draw(52) + 1, now=now)
+        self._note_deadline(self._sessions[peer])
         self._check_at = min(self._check_at, now + CHECK_S)
 
     def disconnected(self, peer: str) -> None:
@@ -81,13 +83,15 @@ class Flooding:
                 self._asked[key] = (of, now + WANT_S)
         for peer, session in self._sessions.items():
             if peer != of:
-                session.push(key, now, is_urgent=is_urgent)
+                session.push(key, now, is_urgent=is_urgent, neighbours=len(self._sessions))
+                self._note_deadline(session)
 
     def dropped(self, node: str, now: float) -> None:
         """The announcements of a node are no longer in the database."""
         for session in self._sessions.values():
             for stream in range(STREAMS):
                 session.retract((node, stream), now)
+            self._note_deadline(session)
 
     def received(self, peer: str, body: bytes, now: float) -> Batch | None:
         """Read a neighbour's message. If it returns a batch, process its `blobs`, then call `batch_processed`."""
@@ -97,14 +101,16 @@ class Flooding:
             self.unreadable += message is None
             return None
         session.received += 1
+        batch = None
         if isinstance(message, Greet):
             self._greeted(peer, session, message, now)
-            return None
-        if not session.is_of(message, now):
+        elif session.is_of(message, now):
+            session.acknowledged(message.acks)
+            batch = message if message.number else None
+        else:
             self.strays += 1
-            return None
-        session.acknowledged(message.acks, now)
-        return message if message.number else None
+        self._note_deadline(session)
+        return batch
 
     def batch_processed(
         self, peer: str, batch: Batch, taken: Iterable[tuple[Key, Position]], now: float, *, is_complete: bool
@@ -124,6 +130,7 @@ class Flooding:
         for origin, stream, epoch, sequence in batch.wants:
             session.lacks((origin, stream), (epoch, sequence), now)
         session.processed(batch, is_owed=is_owed, now=now)
+        self._note_deadline(session)
 
     def request_missing(self, key: Key, now: float) -> None:
         """There may be more of this stream. Request it from a neighbour that has it."""
@@ -158,7 +165,8 @@ class Flooding:
                 self._ask_for_beginning(node, givers, now)
 
     def next_deadline(self) -> float:
-        return min((session.next_deadline() for session in self._sessions.values()), default=inf)
+        """When to call `take_messages`. It may be too early."""
+        return self._due_at
 
     def check_at(self) -> float:
         """When to call `check`; inf: not needed."""
@@ -179,12 +187,16 @@ class Flooding:
                     self._ask(peer, session, key, now)
                     break
 
-    def take_messages(self, now: float) -> Iterator[tuple[str, bytes]]:
+    def take_messages(self, now: float) -> list[tuple[str, bytes]]:
         """The messages that are due, by neighbour."""
-        for peer, session in self._sessions.items():
-            if session.next_deadline() <= now:
-                for message in session.take_messages(now):
-                    yield peer, message
+        messages: list[tuple[str, bytes]] = []
+        if now >= self._due_at:
+            self._due_at = inf
+            for peer, session in self._sessions.items():
+                if session.next_deadline() <= now:
+                    messages += [(peer, message) for message in session.take_messages(now)]
+                self._note_deadline(session)
+        return messages
 
     def statistics(self) -> dict[str, int]:
         sessions = self._sessions.values()
@@ -198,6 +210,9 @@ class Flooding:
         }
 
     # --- inside
+
+    def _note_deadline(self, session: Session) -> None:
+        self._due_at = min(self._due_at, session.next_deadline())
 
     def _greeted(self, peer: str, session: Session, greet: Greet, now: float) -> None:
         if greet.of != session.peer_number:
@@ -223,6 +238,7 @@ class Flooding:
         if len(self._asked) < HAS_MAX * len(self._sessions):
             self._asked[key] = (peer, now + WANT_S)
             session.want(key, now)
+            self._note_deadline(session)
             self._check_at = min(self._check_at, now + CHECK_S)
 
     def _ask_for_beginning(self, node: str, givers: dict[str, float], now: float) -> None:

@@ -33,19 +33,24 @@ LINK_US: Final = 3_000
 # A link that loses half of its heartbeats costs six times as much.
 LOSS_FACTOR: Final = 10
 
-# Load is announced once a second, and less often in a large mesh, so that each node receives at most 100 a second. Each takes
-# 0.3 to 0.45 ms to process and pass on. So they cost a router at most 4 % of a processor, however many nodes there are.
-LOAD_S: Final = 1.0
-LOAD_RECENT_S: Final = 3.0
-LOADS_PER_S: Final = 100
+# Load and costs are announced once a second, and less often in a large mesh, so that each node receives at most 10 of either in
+# a second. Each takes 0.3 to 0.45 ms to process and pass on.
+REPORT_S: Final = 1.0
+REPORTS_PER_S: Final = 10
+# A gateway whose timer is so late is as busy as one that uses a whole processor.
+FULL_LAG_MS: Final = 100.0
+# Reports cause lag, so the pause grows with the lag beyond that, up to this factor.
+MOST_SLOWDOWN: Final = 4.0
+# Figures that only operators read wait so many times longer.
+DETAILS_FACTOR: Final = 5
+LOAD_RECENT_S, LOAD_RECENT_PER_NODE_S = 3.0, 0.01
 # A report costs each link 450 bytes with its acknowledgements. While nothing changes it is repeated after 30 s, and in a larger
 # mesh so seldom that a link carries one in 5 s; but at least every five minutes.
 IDLE_REPEAT_S, IDLE_REPEAT_PER_NODE_S, MOST_IDLE_REPEAT_S = 30.0, 5.0, 300.0
 MISSED_REPORTS: Final = 3
 # The figures of an idle node vary by less than this.
-CPU_CHANGE, LAG_CHANGE_MS = 0.05, 10.0
-# A change by this much is announced after a second in any mesh. Smaller ones do not change the forwarding table, where each
-# would cost an update in every gateway and link.
+CPU_CHANGE: Final = 0.05
+# Smaller changes do not change the forwarding table, where each would cost an update in every gateway and link.
 LOAD_CHANGE: Final = 0.1
 
 
@@ -114,7 +119,7 @@ class Load(Struct, frozen=True, array_like=True):
 
 def load_recent_s(*, nodes: int) -> float:
     """Seconds for which a measurement of the load is recent, in a mesh with so many other nodes."""
-    return max(LOAD_RECENT_S, nodes / LOADS_PER_S)
+    return max(LOAD_RECENT_S, nodes * LOAD_RECENT_PER_NODE_S)
 
 
 def idle_repeat_s(*, nodes: int) -> float:
@@ -123,21 +128,29 @@ def idle_repeat_s(*, nodes: int) -> float:
 
 
 def is_news(told: Load | None, load: Load) -> bool:
-    """Whether `load` differs from `told` by more than the noise of measuring."""
+    """Whether `load` differs from `told` by more than the noise of measuring. Lag that lasts is part of the load."""
     return (
         told is None
         or abs(told.load - load.load) >= LOAD_CHANGE
         or abs(told.cpu - load.cpu) >= CPU_CHANGE
-        or abs(told.lag_ms - load.lag_ms) >= LAG_CHANGE_MS
         or told != msgspec.structs.replace(load, load=told.load, cpu=told.cpu, lag_ms=told.lag_ms)
     )
 
 
-def load_pause_s(told: Load | None, load: Load, *, nodes: int) -> float:
-    """Seconds between the announcements of `told` and `load`, in a mesh with so many other nodes."""
-    if told is None or abs(told.load - load.load) >= LOAD_CHANGE or bool(told.problem) != bool(load.problem):
-        return LOAD_S
-    return max(LOAD_S, nodes / LOADS_PER_S)
+def report_pause_s(told: Load | None, *, nodes: int) -> float:
+    """The least time between two reports of load, or of costs, in a mesh with so many other nodes. told: the last load."""
+    slowdown = 1.0 if told is None else min(max(told.lag_ms / FULL_LAG_MS, 1.0), MOST_SLOWDOWN)
+    return min(slowdown * max(REPORT_S, nodes / REPORTS_PER_S), idle_repeat_s(nodes=nodes))
+
+
+def load_pause_s(told: Load | None, load: Load, *, nodes: int, is_awaited: bool = False) -> float:
+    """Seconds between the announcements of `told` and `load`. is_awaited: a newcomer needs a report, changed or not."""
+    if told is None or (load.problem and not told.problem):
+        return REPORT_S
+    pause_s = report_pause_s(told, nodes=nodes)
+    if is_awaited or abs(told.load - load.load) >= LOAD_CHANGE or told.problem != load.problem:
+        return pause_s
+    return min(max(pause_s, DETAILS_FACTOR * nodes / REPORTS_PER_S), idle_repeat_s(nodes=nodes))
 
 
 _encode = msgspec.msgpack.Encoder().encode

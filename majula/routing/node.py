@@ -184,10 +184,10 @@ class RouterCore:
                     self._effects += self.neighbours.check(self.neighbours.dialed_peers())
             case link.Measured():
                 if self.neighbours.measured(role, message, now):
-                    self.announcer.costs_changed(now)
+                    self.announcer.costs_changed(now, nodes=len(self.reach.rows))
             case link.WayChanged():
                 if self.neighbours.way_changed(role, message):
-                    self.announcer.costs_changed(now)
+                    self.announcer.costs_changed(now, nodes=0)  # rare, and traffic must leave a relay soon in any mesh
             case link.SentTo(nodes=nodes):
                 for node in nodes:
                     self.neighbours.sent_to(node, now, its_links=len(self.reach.topology.edges(node)))

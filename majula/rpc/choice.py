@@ -15,8 +15,8 @@ four passes of a link, and traffic on it. That pays off if calls queue up, not i
 outstanding calls, a near provider counts as keeping up. Each millisecond of the path counts as one more call. A busy node
 counts as farther, because calls queue there too.
 
-All sums are rounded to whole calls. Nodes announce their load once a second, and with finer values all gateways of the mesh
-would turn to the same node at the same moment. Their own counts, which change with each call, turn them away again.
+All sums are rounded to whole calls. Nodes announce their load once a second at most, and with finer values all gateways of
+the mesh would turn to the same node at the same moment. Their own counts, which change with each call, turn them away again.
 """
 
 from __future__ import annotations

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from typing import get_args
 
@@ -13,10 +14,11 @@ from majula.findings import Finding, Level, joined
 from majula.messages.base import Address, Role
 from majula.messages.routing import Busy
 from majula.messages.supervision import ChildStatus, Status
+from majula.routing.link_state import FULL_LAG_MS
 from majula.telemetry.operations import Ending, RoleLine
 
-# A gateway whose timer is 100 ms late is as busy as one that uses a whole processor.
-_FULL_LAG_MS = 100.0
+# Lag counts if so many measurements in a row show it. A single late turn is no load.
+_LAGS = 3
 
 
 def insecure_paths(lines: Iterable[RoleLine]) -> tuple[str, ...]:
@@ -127,6 +129,7 @@ class LoadMeter:
     def __init__(self, processors: int) -> None:
         self._processors = max(processors, 1)
         self._before: tuple[float, Mapping[Role, float]] | None = None
+        self._lags_ms: deque[float] = deque(maxlen=_LAGS)
 
     def measure(self, lines: Sequence[RoleLine], cpu_s: Mapping[Role, float], *, clients: int, now: float) -> Busy | None:
         """The load since the last call; None: this is the first. cpu_s: processor seconds of each role's process."""
@@ -136,13 +139,14 @@ class LoadMeter:
         passed_s = now - before[0]
         used = {role: max(total - before[1].get(role, total), 0.0) / passed_s for role, total in cpu_s.items()}
         gateways = [line for line in lines if line.role.startswith(roles.GATEWAYS)]
-        lag_ms = max((_number(line, "loop_lag_ms") for line in gateways), default=0.0)
+        self._lags_ms.append(max((_number(line, "loop_lag_ms") for line in gateways), default=0.0))
+        lag_ms = min(self._lags_ms)
         busiest = max((share for role, share in used.items() if role.startswith(roles.GATEWAYS)), default=0.0)
         processes = {line.role: line.pid for line in lines}
         by_process = {processes.get(role) or role: share for role, share in used.items()}  # roles may share one
         return Busy(
             # A gateway is one process with one loop, so one processor is its limit, however many the machine has.
-            load=round(max(busiest, lag_ms / _FULL_LAG_MS), 2),
+            load=round(max(busiest, lag_ms / FULL_LAG_MS), 2),
             cpu=round(min(sum(by_process.values()) / self._processors, 1.0), 3),
             lag_ms=round(lag_ms, 1),
             queued_bytes=int(

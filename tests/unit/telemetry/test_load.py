@@ -37,3 +37,10 @@ def test_new_process_of_a_role_does_not_count_backwards() -> None:
     told = meter.measure([], {"gateway:1": 0.5}, clients=0, now=2.0)
     assert told is not None
     assert told.load == told.cpu == 0.0
+
+
+def test_lag_counts_only_if_it_lasts() -> None:
+    meter = LoadMeter(1)
+    lags_ms = (0, 0, 300, 0, 200, 300, 400)
+    told = [meter.measure([gateway(loop_lag_ms=lag_ms)], {}, clients=0, now=at) for at, lag_ms in enumerate(lags_ms)]
+    assert [one.load for one in told if one is not None] == [0, 0, 0, 0, 0, 2.0]
