@@ -2,7 +2,7 @@
 
     python -m benchmarks peers|mesh|failover|kcp|actors|path|start|idle|idlemesh|memory|slow|slownode|tunnel|tunnelpath|
                          tunnelbusy|transfer|raft|raftfailover|raftload|election|signaling|console|compact|before|all|table|
-                         store|jetstream|nats|calls|javascript|proxy|balance|routine
+                         store|jetstream|nats|calls|javascript|proxy|balance|routine|fleet
 
 Read in this order:
 
@@ -28,6 +28,7 @@ Read in this order:
 - `store`       a store on SQLite beside one nats-server that syncs, and fetches from a small and a large backlog.
 - `jobs`        a part of `store`: a deploy, a restart and a crash, while each `jobs_worker` writes to a `jobs_ledger`.
 - `routine/`    the errors and pauses that programs see while nodes restart, workers are replaced and settings change.
+- `fleet`       whether fifty real members recover from a restart of their server, and from starved processors.
 - `jetstream`   a store on JetStream beside plain nats-py, and the pause after its leader's death.
 - `signaling`   a thousand simulated nodes on one signaling server.
 - `nats`        the bridge between two sites beside plain nats-py, and a node that calls 2,000 sites.

@@ -18,6 +18,7 @@ from benchmarks import (
     console,
     election,
     failover,
+    fleet,
     idle,
     idlelink,
     idlemesh,
@@ -58,6 +59,7 @@ _QUESTIONS = {
     "idle": idle,
     "idlelink": idlelink,
     "idlemesh": idlemesh,
+    "fleet": fleet,
     "compact": compact,
     "path": path,
     "memory": memory,
@@ -127,6 +129,8 @@ def render(file: Path) -> str:
             return compact.render(msgspec.json.decode(text, type=compact.CompactRun))
         case "idlemesh":
             return idlemesh.render(msgspec.json.decode(text, type=idlemesh.IdleMeshRun))
+        case "fleet":
+            return fleet.render(msgspec.json.decode(text, type=fleet.FleetRun))
         case "failover":
             return failover.render(msgspec.json.decode(text, type=failover.FailoverRun))
         case "kcp":
