@@ -152,7 +152,7 @@ class LinkActor(MajulaActor):
     def _accept_on(self, sockets: Iterable[socket.socket], admission: ConnectionAdmission) -> None:
         for bound in sockets:
             if self.settings.protocol == "tcp":
-                self._listeners.append(Listener(self, bound, admission, self._certificate, silence_s=self.settings.silence_s))
+                self._listeners.append(Listener(self, bound, admission, self._certificate))
             else:
                 assert self._certificate is not None
                 endpoint = KcpEndpoint(self, self._counts)
@@ -167,11 +167,6 @@ class LinkActor(MajulaActor):
             protocol = connection.protocol
             protocol.heartbeat.apply_settings(interval_s=config.heartbeat_s, dead_after_s=config.silence_s, now=now)
             protocol.send_queue.apply_settings(**self._queue_limits())
-        for sock in self._sockets.values():
-            sock.set_silence(config.silence_s)
-        for listener in self._listeners:
-            if isinstance(listener, Listener):
-                listener.silence_s = config.silence_s
         if admission := self._connections.admission:
             admission.apply_settings(per_s=config.max_connections_per_sec, networks=config.ip_whitelist)
         if self._certificate is not None:
@@ -210,6 +205,8 @@ class LinkActor(MajulaActor):
                 if connection is not None:
                     connection.protocol.send_queue.try_put_control(encode_frame(_ROUTING, body), is_routine=is_routine)
                     self._to_flush.add(connection)
+                self._schedule_flush()
+                return  # it changes no deadline, and a hub gets one for each of its peers
             case link.Check(peer=peer, connection=number, is_doubted=is_doubted):
                 connection = self._connections.find(peer, number)
                 if connection is not None:
@@ -410,14 +407,7 @@ class LinkActor(MajulaActor):
     async def _dial(self, target: Target, slot: int) -> None:
         reason = "no address"
         for address in target.addresses:
-            sock = LinkSocket(
-                self,
-                address=address,
-                silence_s=self.settings.silence_s,
-                dialer=target.dialer,
-                slot=slot,
-                expects=target.expects,
-            )
+            sock = LinkSocket(self, address=address, dialer=target.dialer, slot=slot, expects=target.expects)
             reason = await self._connect(sock)
             if not reason:
                 return

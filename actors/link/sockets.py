@@ -20,6 +20,7 @@ from majula.link.admission import ConnectionAdmission
 from majula.link.connections import Connection
 from majula.link.dialing import Dialer
 from majula.link.handshake import HANDSHAKE_S
+from majula.link.heartbeat import MOST_SILENCE_S
 from majula.link.send_queue import TAKE_BYTES
 from majula.system.sockets import allow_late_options, bind_port, limit_silence, writer_of
 
@@ -75,7 +76,6 @@ class LinkSocket(asyncio.Protocol):
         certificate: the listener's certificate, DER; empty: no TLS, or (when dialing) not known before the TLS handshake.
         dialer, slot: which dialer opened it, and for which of its slots; None: it was accepted.
         expects: the node that must answer; empty: any.
-        silence_s: seconds of silence after which a peer is considered dead; for TCP.
     """
 
     def __init__(
@@ -83,7 +83,6 @@ class LinkSocket(asyncio.Protocol):
         owner: SocketOwner,
         *,
         address: str,
-        silence_s: float = 0.0,
         certificate: bytes = b"",
         dialer: Dialer | None = None,
         slot: int = 0,
@@ -101,17 +100,11 @@ class LinkSocket(asyncio.Protocol):
         """Set by `SocketOwner.socket_opened`."""
         self.conversation: Conversation | None = None
         """None: TCP."""
-        self._silence_s = silence_s
         self._transport: asyncio.Transport | None = None
         self._write: Callable[[bytes], None] | None = None
         self._portions: Portions | None = None
         self._meter: Meter | None = None  # of an accepted connection, until its proof
         self._is_closing = False
-
-    def set_silence(self, silence_s: float) -> None:
-        """Apply a changed `dead_after_s`: else the kernel would end the connection by the old time."""
-        if self._transport is not None and self.conversation is None and (tcp := self._transport.get_extra_info("socket")):
-            tune(tcp, silence_s=silence_s)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # A cast: uvloop's transports have the methods of asyncio.Transport without being instances of it.
@@ -121,7 +114,7 @@ class LinkSocket(asyncio.Protocol):
         self._write = writer_of(self._transport) if self.conversation is None else self._transport.write
         if self.conversation is None:
             self._transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
-            tune(transport.get_extra_info("socket"), silence_s=self._silence_s)
+            tune(transport.get_extra_info("socket"))
             self._portions = Portions(self._owner.loop, transport.get_extra_info("socket"), self._writable)
         encryption = transport.get_extra_info("ssl_object")
         self.is_encrypted = encryption is not None
@@ -200,12 +193,12 @@ class LinkSocket(asyncio.Protocol):
             self._transport.abort()
 
 
-def tune(connection: Any, *, silence_s: float) -> None:
+def tune(connection: Any) -> None:
     """Set the TCP options of a link."""
     with contextlib.suppress(OSError):  # an old kernel lacks some, which costs speed only
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # The kernel closes the connection if written data is not acknowledged for so long, so it detects half-open ones too.
-        limit_silence(connection, max(1_000, round(3_000 * silence_s)))
+        # The heartbeats decide when a link is dead, also by the peer's settings. The kernel must not give up before them.
+        limit_silence(connection, round(1e3 * MOST_SILENCE_S))
 
 
 class Listener:
@@ -221,13 +214,11 @@ class Listener:
         listener: socket.socket,
         admission: ConnectionAdmission,
         certificate: Certificate | None,
-        silence_s: float,
     ) -> None:
         self._owner = owner
         self._listener = listener
         self.admission = admission
         self.certificate = certificate
-        self.silence_s = silence_s
         self._loop = owner.loop
         self._turns = Turns(owner.loop)
         self._is_open = True
@@ -280,7 +271,7 @@ class Listener:
             self.admission.handshake_ended(ip)
             return
         der = certificate.der if certificate is not None else b""
-        sock = LinkSocket(self._owner, address=address, certificate=der, silence_s=self.silence_s)
+        sock = LinkSocket(self._owner, address=address, certificate=der)
         tls = TlsServer(context, lambda: sock, shutdown_s=_FAREWELL_S) if context is not None else None
         try:
             await self._loop.connect_accepted_socket(lambda: Meter(self._turns, tls or sock), connection)

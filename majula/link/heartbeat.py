@@ -7,6 +7,9 @@ sides measure the round trip without replying at once.
 Each BEAT carries the settings of its side, and of each the longer time applies on both sides. So one end can be configured or
 changed alone: the other does not give it up between two beats, nor time out too early on a slow path.
 
+*Slow paths.* Behind the full queue of a modem, or between starved processes, a lost packet makes a gap of several round trips. So
+the allowed silence is at least four times the longest recent round trip, up to 10 s. By default that counts from 250 ms on.
+
 *Quiet connections.* A side that has sent no traffic for `IDLE_AFTER_S` says in its BEATs that it is idle. While the newest BEATs
 of both sides say so, the connection is quiet: beats are seldom, and the allowed silence is longer by their interval. A side that
 gets traffic sends a BEAT with it, and the peer answers at once. So the first frame on a dead connection reveals it after
@@ -34,6 +37,9 @@ _MOST_LOST = 1_000
 _MOST_MS = 86_400_000.0
 # The largest values that the configuration allows. A peer cannot make this side wait longer.
 _MOST_INTERVAL_S, _MOST_DEAD_AFTER_S = 60.0, 600.0
+MOST_SILENCE_S: Final = _MOST_DEAD_AFTER_S + _MOST_INTERVAL_S
+"""No settings allow a longer silence."""
+_SILENT_ROUND_TRIPS, _MOST_STRETCHED_S = 4, 10.0
 
 IDLE_AFTER_S: Final = 3.0
 # A quiet connection sends one beat in 15. At least one in 5 s: that keeps the mappings of NATs, and reveals a dead peer before
@@ -95,6 +101,7 @@ class Heartbeat:
         "_recent_ms",
         "_rtt",
         "_spared_at",
+        "_stretched_s",
         "_theirs",
         "_used_at",
         "is_idle",
@@ -116,6 +123,7 @@ class Heartbeat:
         self._recent_ms: deque[float] = deque(maxlen=_RECENT_BEATS)
         self._loss = self._clock_offset_ms = 0.0
         self._spared_at = -inf
+        self._stretched_s = 0.0
 
     def apply_settings(self, *, interval_s: float, dead_after_s: float, now: float) -> None:
         """Apply new times of this side. The peer is told at once, and has the whole new time to answer."""
@@ -134,6 +142,10 @@ class Heartbeat:
     def is_quiet(self) -> bool:
         """Whether both sides are idle."""
         return self.is_idle and self._is_peer_idle
+
+    def stretch(self, rtt_s: float) -> None:
+        """Allow the silence that a path with this round trip needs. That of the handshake counts until a beat is measured."""
+        self._stretched_s = min(_SILENT_ROUND_TRIPS * rtt_s, _MOST_STRETCHED_S)
 
     def wake(self, now: float) -> None:
         """This side sends traffic, or must know for another reason whether the peer is alive. The deadline may be earlier now."""
@@ -245,6 +257,7 @@ class Heartbeat:
             if 0.0 <= rtt_ms <= _MOST_MS:
                 self._recent_ms.append(rtt_ms)
                 self._smooth(rtt_ms / 1e3)
+                self.stretch(max(self._recent_ms) / 1e3)
         offset_ms = beat.clock_ms + self._rtt.smoothed_s * 1e3 / 2 - clock_ms
         self._clock_offset_ms = max(-_MOST_MS, min(_MOST_MS, offset_ms))
 
@@ -276,7 +289,7 @@ class Heartbeat:
         return max(self._interval_s, min(_QUIET_FACTOR * self._interval_s, _MOST_QUIET_INTERVAL_S))
 
     def _silence_s(self) -> float:
-        return self._dead_after_s + (self._pause_s() if self.is_quiet else 0.0)
+        return max(self._dead_after_s, self._stretched_s) + (self._pause_s() if self.is_quiet else 0.0)
 
     def _dead_at(self) -> float:
         return max(max(self._heard_at, self._expected_at) + self._silence_s(), self._spared_at + self._interval_s)

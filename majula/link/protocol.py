@@ -291,6 +291,7 @@ class LinkProtocol:
             self.send_queue.may_cut = PIECES in handshake.capabilities
             self.heartbeat.may_idle = IDLE in handshake.capabilities
             self.heartbeat.heard(now)
+            self.heartbeat.stretch(handshake.rtt_s)
             self.events.append(Opened())
         elif handshake.state == State.HELD and not self._was_held:
             self._was_held = True

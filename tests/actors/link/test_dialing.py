@@ -40,5 +40,5 @@ async def test_peer_that_closes_the_connection_before_tls_is_a_reason() -> None:
 
         closing = SimpleNamespace(getaddrinfo=loop.getaddrinfo, sock_connect=connect, create_connection=loop.create_connection)
         owner = cast(SocketOwner, SimpleNamespace(loop=closing))
-        sock = LinkSocket(owner, address="", silence_s=1.0)
+        sock = LinkSocket(owner, address="")
         assert await dial(owner, sock, f"127.0.0.1:{listener.getsockname()[1]}", context=context)

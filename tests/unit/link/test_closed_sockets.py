@@ -38,7 +38,6 @@ class Owner:
         async with asyncio.timeout(30):
             while self.open:
                 for sock in self.open:
-                    sock.set_silence(1.0)
                     sock.room_bytes(4_096)
                     sock.write(bytes(4_096))
                 await asyncio.sleep(0)

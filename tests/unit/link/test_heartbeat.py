@@ -211,3 +211,24 @@ def test_beat_that_is_due_soon_goes_along_with_traffic() -> None:
     assert not heartbeat.beat_early(0.2) and heartbeat.beat(0.2, 0) is None
     assert heartbeat.beat_early(0.3) and heartbeat.beat(0.3, 0) is not None
     assert heartbeat.next_deadline() == pytest.approx(0.63)
+
+
+def measure(heartbeat: Heartbeat, rtt_s: float, now: float) -> None:
+    """The peer echoes a beat that was sent `rtt_s` ago."""
+    heartbeat.heard(now)
+    heartbeat.receive(Beat(1, 1, round(1e6 * (now - rtt_s)), 0, 0, 0, 330, 1_000), now, 0)
+
+
+@pytest.mark.parametrize(("rtt_s", "silence_s"), [(0.2, DEAD_S), (1.5, 6.0), (60.0, 10.0)])
+def test_a_slow_path_may_be_silent_for_four_round_trips(rtt_s: float, silence_s: float) -> None:
+    heartbeat = new_heartbeat(100.0)
+    measure(heartbeat, rtt_s, 100.0)
+    measure(heartbeat, 0.01, 100.0)
+    assert died_at(heartbeat, [], until=200.0) == pytest.approx(100.0 + silence_s)
+
+
+def test_a_path_that_is_quick_again_has_the_short_time_after_eight_beats() -> None:
+    heartbeat = new_heartbeat(100.0)
+    for rtt_s in (1.5, *[0.01] * 8):
+        measure(heartbeat, rtt_s, 100.0)
+    assert died_at(heartbeat, [], until=200.0) == 100.0 + DEAD_S
