@@ -9,8 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from majula.actors.io.dialing import DIAL_S, describe
+from majula.actors.io.dialing import DIAL_S, connect_to_first, describe
 from majula.actors.io.proxy_file import read_variables
+from majula.actors.io.resolving import look_up
 from majula.config.moving import link_address, signaling_keys
 from majula.config.values import split_address
 from majula.identity.addresses import Notice
@@ -46,9 +47,11 @@ async def _why_link_is_lost(link: str, left_link: str) -> str:
 
 
 async def _why_closed(address: str) -> str:
+    host, port = split_address(address)
     try:
+        addresses = await look_up(host)
         async with asyncio.timeout(DIAL_S):
-            _, writer = await asyncio.open_connection(*split_address(address))
+            _, writer = await connect_to_first(addresses, port, asyncio.open_connection)
     except TimeoutError:
         return "no answer"
     except OSError as error:

@@ -11,6 +11,7 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -19,6 +20,7 @@ import msgspec
 
 from majula.actors.identity.requests import NodeRequests
 from majula.actors.io.proxy_file import read_variables
+from majula.actors.io.resolving import Resolve, look_up_or_recall
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import MajulaError, Unauthorized, Unavailable, from_code
 from majula.identity.certificate import CertificateError, issuer_node_of, key_of
@@ -105,7 +107,8 @@ class AuthorityClient:
         with suppress(ValueError):  # `link:signaling` reports it
             variables = await asyncio.to_thread(read_variables, self._data_dir)
         try:
-            return await _post(self._signaling_url, variables, self._password, request)
+            resolve = partial(look_up_or_recall, self._data_dir)
+            return await _post(self._signaling_url, variables, self._password, resolve, request)
         except Unauthorized:
             raise
         except MajulaError as error:
@@ -117,7 +120,9 @@ class _Refusal(msgspec.Struct, frozen=True):
     error: str
 
 
-async def _post(signaling_url: str, variables: ProxyVariables, password: RefusedPassword, request: RenewRequest) -> RenewAnswer:
+async def _post(
+    signaling_url: str, variables: ProxyVariables, password: RefusedPassword, resolve: Resolve, request: RenewRequest
+) -> RenewAnswer:
     """The request has no secret and the answer is signed, so the server's TLS certificate adds nothing."""
     from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp: megabytes that most nodes never need in this process
 
@@ -125,9 +130,10 @@ async def _post(signaling_url: str, variables: ProxyVariables, password: Refused
     address = parts.netloc.rpartition("@")[2]
     prefix = PREFIX if parts.path.startswith(f"{PREFIX}/") else ""
     url = f"{'https' if parts.scheme == 'wss' else 'http'}://{address}{prefix}/majula/v1{RENEW.path}"
+    posted = msgspec.json.encode(request)
     try:
         answer, body, _ = await approaching.request(
-            url, variables, msgspec.json.encode(request), RenewAnswer, tries_443=True, timeout_s=_ANSWER_S, password=password
+            url, variables, posted, RenewAnswer, tries_443=True, timeout_s=_ANSWER_S, password=password, resolve=resolve
         )
     except approaching.NotReached as error:
         if error.is_other_service:

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import re
+import socket
 import ssl
 import time
 from base64 import b64encode
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 import aiohttp
 import msgspec
+from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.client_proto import ResponseHandler
 
-from majula.actors.io.dialing import DIAL_S, describe, joined
+from majula.actors.io.dialing import DIAL_S, connect_to_first, describe, joined
+from majula.actors.io.resolving import CHECK_DNS, Addresses, NotResolved, Resolve, look_up
 from majula.api.tls import verifying_context
 from majula.signaling.approaches import Approach, approaches
 from majula.signaling.forward_proxy import ForwardProxy, ProxyVariables, RefusedPassword
@@ -46,7 +50,7 @@ class NotReached(Exception):
 
     Attributes:
         is_other_service: something else has answered at the server's own port.
-        has_next_step: the obstacle is a proxy or a login page, and so not the server's own port.
+        has_next_step: the obstacle is DNS, a proxy or a login page, and so not the server's own port.
         is_reset: that port has ended the connection, as a listener with TLS does.
     """
 
@@ -102,13 +106,15 @@ async def reach(
     tries_443: bool,
     timeout_s: float,
     password: RefusedPassword | None = None,
+    resolve: Resolve = look_up,
 ) -> tuple[T, aiohttp.ClientSession, Reached]:
     """The result of the first attempt that succeeds, and its session, which the caller closes.
 
     Args:
         attempt: makes a request. It may run for several approaches at once.
-        timeout_s: of each attempt.
+        timeout_s: of each attempt. It begins when the name is resolved.
         password: a caller that repeats this keeps one for all its calls.
+        resolve: for the name of the server.
     Raises:
         NotReached: all have failed.
     """
@@ -121,6 +127,7 @@ async def reach(
     async def limited(approach: Approach) -> T:
         if reason := password.why_withheld(approach.proxy, time.monotonic()):
             raise _ProxyFailed(reason)
+        sessions[approach] = _session(approach, await _connector(approach, resolve))
         try:
             async with asyncio.timeout(timeout_s):
                 result = await attempt(sessions[approach], approach)
@@ -137,7 +144,7 @@ async def reach(
             password.accepted()
         return result
 
-    sessions = {approach: _session(approach) for approach in planned}
+    sessions: dict[Approach, aiohttp.ClientSession] = {}
     failures: dict[Approach, BaseException] = {}
     try:
         if (won := await _race(planned, limited, failures)) is None:
@@ -145,7 +152,8 @@ async def reach(
             own_port = next(error for one, error in failures.items() if one.proxy is None)
             problems = (unusable, _proxy_problem(failures), _direct_problem(failures))
             text = "; without the proxy: ".join(filter(None, problems))
-            raise NotReached(text, own_port, has_next_step=any(problems[:2]) or _LOGIN in text)
+            has_next_step = any(problems[:2]) or _LOGIN in text or isinstance(own_port, NotResolved)
+            raise NotReached(text, own_port, has_next_step=has_next_step)
         approach, result = won
         passed_over = {one: failures.get(one, TimeoutError()) for one in planned if approach.proxy is None}
         return result, sessions.pop(approach), Reached(approach, unusable or _proxy_problem(passed_over))
@@ -162,6 +170,7 @@ async def request(
     tries_443: bool,
     timeout_s: float,
     password: RefusedPassword | None = None,
+    resolve: Resolve = look_up,
 ) -> tuple[T | None, bytes, Reached]:
     """POST JSON that is harmless to repeat; without a body, GET. No certificate is checked.
 
@@ -186,7 +195,7 @@ async def request(
         return None, received
 
     (answer, received), session, reached = await reach(
-        url, variables, attempt, tries_443=tries_443, timeout_s=timeout_s, password=password
+        url, variables, attempt, tries_443=tries_443, timeout_s=timeout_s, password=password, resolve=resolve
     )
     await session.close()
     return answer, received, reached
@@ -219,7 +228,31 @@ async def _race(
         await asyncio.gather(*running, return_exceptions=True)
 
 
-def _session(approach: Approach) -> aiohttp.ClientSession:
+async def _connector(approach: Approach, resolve: Resolve) -> aiohttp.BaseConnector:
+    if approach.proxy is None:
+        return aiohttp.TCPConnector(resolver=_Resolved(approach.host, await resolve(approach.host)))
+    try:
+        return _Tunnel(approach.proxy, await look_up(approach.proxy.host))
+    except NotResolved as error:
+        raise _ProxyFailed(f"the proxy {approach.proxy.address} cannot be reached: {error}: check HTTPS_PROXY") from None
+
+
+class _Resolved(AbstractResolver):
+    """Gives aiohttp the addresses of the server. Only a redirect leads to another host."""
+
+    def __init__(self, host: str, addresses: Addresses) -> None:
+        self._host, self._addresses = host.encode("idna").decode(), addresses
+
+    async def resolve(self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET) -> list[ResolveResult]:
+        addresses = self._addresses if host == self._host else await look_up(host)
+        families = {ip: socket.AF_INET6 if ":" in ip else socket.AF_INET for ip in addresses}
+        return [ResolveResult(hostname=host, host=ip, port=port, family=families[ip], proto=0, flags=0) for ip in addresses]
+
+    async def close(self) -> None:
+        """It holds nothing."""
+
+
+def _session(approach: Approach, connector: aiohttp.BaseConnector) -> aiohttp.ClientSession:
     async def refuse_redirect(_: object, __: object, redirect: aiohttp.TraceRequestRedirectParams) -> None:
         redirect.response.close()
         raise _OtherAnswer(redirect.response.status)
@@ -228,7 +261,7 @@ def _session(approach: Approach) -> aiohttp.ClientSession:
     if approach.is_envelope or not approach.url.lower().startswith("wss:"):  # such a redirect is that of a captive portal
         trace.on_request_redirect.append(refuse_redirect)
     return aiohttp.ClientSession(
-        connector=None if approach.proxy is None else _Tunnel(approach.proxy),
+        connector=connector,
         timeout=aiohttp.ClientTimeout(sock_connect=DIAL_S),
         auto_decompress=False,
         trace_configs=[trace],
@@ -241,9 +274,9 @@ def _session(approach: Approach) -> aiohttp.ClientSession:
 class _Tunnel(aiohttp.BaseConnector):
     """Connects by CONNECT. aiohttp does that only for TLS, and without a check of the server it would not check the proxy."""
 
-    def __init__(self, proxy: ForwardProxy) -> None:
+    def __init__(self, proxy: ForwardProxy, addresses: Addresses) -> None:
         super().__init__()
-        self._proxy = proxy
+        self._proxy, self._addresses = proxy, addresses
 
     async def _create_connection(
         self,
@@ -270,11 +303,12 @@ class _Tunnel(aiohttp.BaseConnector):
         return handler
 
     async def _dial(self) -> tuple[asyncio.Transport, _Head]:
-        proxy = self._proxy
+        proxy, loop = self._proxy, asyncio.get_running_loop()
         try:
             context = await asyncio.to_thread(verifying_context) if proxy.has_tls else None
+            connect = partial(loop.create_connection, _Head, ssl=context, server_hostname=proxy.host if context else None)
             async with asyncio.timeout(DIAL_S):
-                return await asyncio.get_running_loop().create_connection(_Head, proxy.host, proxy.port, ssl=context)
+                return await connect_to_first(self._addresses, proxy.port, connect)
         except ssl.SSLCertVerificationError as error:
             cause = f"has a certificate that is not trusted ({error.verify_message}): add its authority to those of the system"
         except OSError as error:
@@ -354,6 +388,9 @@ def _direct_problem(failures: dict[Approach, BaseException]) -> str:
     if len(failures) == 1:
         return _problem(*next(iter(failures.items())))
     has_proxy = any(approach.proxy is not None for approach in failures)
+    direct = [error for approach, error in failures.items() if approach.proxy is None]
+    if all(isinstance(error, NotResolved) for error in direct):  # the ports have no part in it
+        return str(direct[0]) if has_proxy else f"{direct[0]}: {CHECK_DNS}; {_PROXY}"
     parts = []
     for approach, error in failures.items():
         if approach.proxy is None:  # beside a proxy, the next step is that of the proxy
@@ -367,9 +404,9 @@ def _problem(approach: Approach, error: BaseException) -> str:
     status = error.status if isinstance(error, _OtherAnswer | aiohttp.WSServerHandshakeError) else 0
     if _is_page(status):
         return f"{cause}: {_LOGIN}" + (f"; else {_OFFER}" if approach.is_envelope else "")
+    if isinstance(error, NotResolved):
+        return f"{cause}: {CHECK_DNS}"
     if approach.is_envelope:
-        if isinstance(error, aiohttp.ClientConnectorDNSError):
-            return f"{cause}; {_PROXY}"
         may_need_proxy = approach.proxy is None and isinstance(error, TimeoutError)
         return f"{cause}; {_STEPS_AT_443.get(status, _OFFER)}" + (f", and {_PROXY}" if may_need_proxy else "")
     if (invalid := _certificate_error(error)) is not None:
@@ -387,7 +424,7 @@ def _cause(error: BaseException) -> str:
     if isinstance(error, ssl.SSLError):
         return "the TLS handshake has failed"
     if isinstance(error, aiohttp.ClientConnectorDNSError):
-        return "its name cannot be resolved"
+        return str(error.os_error)
     if isinstance(error, aiohttp.ClientResponseError):
         return "its answer is not HTTP"
     return describe(cast(Exception, error))

@@ -5,12 +5,26 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from typing import Any, TypeGuard
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, TypeGuard, TypeVar
 
 from majula.system.sockets import error_text
 
 DIAL_S = 5.0
 """Timeout for connecting, TLS included. A SYN that is lost twice is sent again after 3 s."""
+
+T = TypeVar("T")
+
+
+async def connect_to_first(addresses: Sequence[str], port: int, connect: Callable[[str, int], Awaitable[T]]) -> T:
+    """Try one IP address after the other. Raises the OSError of the last one, or that of TLS."""
+    for address in addresses[:-1]:
+        try:
+            return await connect(address, port)
+        except OSError as error:
+            if isinstance(error, ssl.SSLError):
+                raise
+    return await connect(addresses[-1], port)
 
 
 def is_closed_silently(transport: asyncio.BaseTransport | None) -> bool:

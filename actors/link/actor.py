@@ -14,20 +14,23 @@ import socket
 import ssl
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from math import inf
+from pathlib import Path
 from random import Random
 from typing import assert_never
 
 from msgspec.structs import replace
 
 from majula import roles
+from majula.actors.io.resolving import ServerName, look_up
 from majula.actors.link.kcp import KcpEndpoint, KcpListener, connect_kcp
-from majula.actors.link.sockets import LinkSocket, Listener, bind, connect_tcp, dial
+from majula.actors.link.sockets import LinkSocket, Listener, bind, connect_tcp, dial, split
 from majula.actors.link.tls import Certificate, client_context
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.sockets import late_sockets, take_sockets
+from majula.findings import Finding
 from majula.identity.certificate import self_signed, to_pem
 from majula.identity.files import load_identity
 from majula.identity.seal import Sealer, SealError
@@ -108,6 +111,7 @@ class LinkActor(MajulaActor):
         self._closed_sockets: dict[str, str] = {}  # why, by name
         self._waiting_for_sockets: asyncio.Task[None] | None = None
         self._reported: link.Channel | None = None
+        self._server_name: ServerName | None = None  # of a client channel
         self._certificate: Certificate | None = None
         self._context: ssl.SSLContext | None = client_context() if config.tls == "on" else None
         await self._open_channel(config, now)
@@ -118,6 +122,8 @@ class LinkActor(MajulaActor):
         if config.type == "server":
             await self._listen(config, await self._prepare_accepting(config, now))
         elif config.type == "client":
+            host, _ = split(config.address)
+            self._server_name = await ServerName.load(self, Path(config.identity.data_dir), config.name, host)
             self._targets.dial(config.peer_id, (config.address,))
 
     async def _prepare_accepting(self, config: LinkSettings, now: float) -> ConnectionAdmission:
@@ -311,6 +317,10 @@ class LinkActor(MajulaActor):
             found |= {f"turned_away_{reason}_total": count for reason, count in admission.refused.items()}
         return found | self._exchange.statistics()
 
+    def findings(self) -> Iterator[Finding]:
+        if self._server_name is not None and self._connections.open:
+            yield from self._server_name.findings()
+
     # --- SocketOwner
 
     def socket_opened(self, sock: LinkSocket) -> None:
@@ -359,6 +369,9 @@ class LinkActor(MajulaActor):
             if protocol.events:
                 connections.handle_events(connection, now, wall_s)
                 self._arm_connections()
+                if sock.unproven_ip and connection.is_proven and self._server_name is not None:
+                    self._server_name.proved(sock.unproven_ip)
+                    sock.unproven_ip = ""
             if spans and connection.source is not None:
                 others = self._forwarder.forward(connection.source, chunk, spans)
                 if others:
@@ -420,7 +433,10 @@ class LinkActor(MajulaActor):
     async def _connect(self, sock: LinkSocket) -> str:
         """Returns why it has failed; empty: it is connected."""
         connect = partial(connect_kcp, self, self._counts) if self.settings.protocol == "kcp" else connect_tcp
-        return await dial(self, sock, sock.address, context=self._context, kind=self._kind, connect=connect)
+        name = self._server_name
+        resolve = look_up if name is None else name.resolve
+        reason = await dial(self, sock, sock.address, context=self._context, kind=self._kind, connect=connect, resolve=resolve)
+        return name.explain(reason) if reason and name is not None else reason
 
     def _undial(self, peer: str, now: float) -> None:
         dialer = self._targets.undial(peer)

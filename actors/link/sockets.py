@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol, cast
 
 from majula.actors.io.dialing import DIAL_S, describe, is_closed_silently, joined
+from majula.actors.io.resolving import CHECK_DNS, MOST_ADDRESSES, NotResolved, Resolve, look_up
 from majula.actors.link.portions import PACKET_BYTES, Portions
 from majula.actors.link.tls import Certificate
 from majula.inbound.meter import Meter, Turns
@@ -28,8 +29,6 @@ _log = logging.getLogger(__name__)
 
 _FAREWELL_S = 1.0
 _BACKLOG = 512
-# Addresses of one host name that are tried, one after the other.
-_MOST_ADDRESSES = 4
 # Connections that are accepted in one turn of the loop.
 _ACCEPT_TURN = 64
 # Pause in accepting after the process has run out of file descriptors.
@@ -94,6 +93,8 @@ class LinkSocket(asyncio.Protocol):
         self.dialer = dialer
         self.slot = slot
         self.expects = expects
+        self.unproven_ip = ""
+        """That `dial` has connected to. A client channel takes it when the peer has proved itself."""
         self.is_encrypted = False
         self.is_paused = False
         self.connection: Connection | None = None
@@ -344,28 +345,29 @@ async def dial(
     context: ssl.SSLContext | None,
     kind: socket.SocketKind = socket.SOCK_STREAM,
     connect: Connect = connect_tcp,
+    resolve: Resolve = look_up,
 ) -> str:
     """Resolve the address and connect to the first result that answers. Returns why it failed; empty: it is connected."""
     reason = "no address"
     try:
         host, port = split(address)
-        async with asyncio.timeout(DIAL_S):
-            found = await owner.loop.getaddrinfo(host, port, type=kind)
-    except TimeoutError:
-        return f"{host} cannot be resolved within {DIAL_S:g} s"
-    except (OSError, ValueError) as error:
+        found = await resolve(host)
+    except NotResolved as error:
+        return f"{error}: {CHECK_DNS}"
+    except ValueError as error:
         return describe(error)
-    for family, _, protocol, _, where in found[:_MOST_ADDRESSES]:
+    for ip in found[:MOST_ADDRESSES]:
         try:
-            connection = socket.socket(family, kind, protocol)
+            connection = socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET, kind)
         except OSError as error:  # a machine without IPv6, or no descriptor is left
             reason = describe(error)
             continue
         connection.setblocking(False)
         allow_late_options(connection)
+        sock.unproven_ip = ip
         try:
             async with asyncio.timeout(DIAL_S):
-                await owner.loop.sock_connect(connection, where)
+                await owner.loop.sock_connect(connection, (ip, port))
                 await connect(sock, connection, context)
         except TimeoutError:
             connection.close()

@@ -8,13 +8,12 @@ import secrets
 import socket
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import chain, count
 from math import inf
 from pathlib import Path
 from random import Random
 from typing import Any
-from urllib.parse import urlsplit
 from zlib import crc32
 
 import aiohttp
@@ -22,10 +21,11 @@ import psutil
 from aiohttp.client_proto import ResponseHandler
 from aiohttp.tracing import Trace
 
-from majula import __version__, roles
+from majula import __version__, findings, roles
 from majula.actors.io.approaching import NotReached, reach
 from majula.actors.io.dialing import DIAL_S, describe, joined
 from majula.actors.io.proxy_file import read_variables
+from majula.actors.io.resolving import NotResolved, ServerName
 from majula.actors.io.udp import BatchSocket
 from majula.actors.signaling.websocket import HandshakeRefused, SignalingSocket
 from majula.actorsystem.actor import MajulaActor
@@ -61,6 +61,7 @@ class SignalingClient:
     """Stays registered at the server, and checks the node's own addresses.
 
     Args:
+        name: the host in the server's URL.
         on_message: called with what the server sends.
         on_datagrams: called with what comes by UDP, except from the server.
         on_change: called when `problem` or `reachability` has changed.
@@ -71,12 +72,13 @@ class SignalingClient:
         actor: MajulaActor,
         settings: SignalingClientSettings,
         trust: Trust,
+        name: ServerName,
         *,
         on_message: Callable[[Welcome | Packets | Nodes], None],
         on_datagrams: Callable[[list[bytes], Endpoint, Ancillary], None],
         on_change: Callable[[], None],
     ) -> None:
-        self._actor, self._settings, self._trust = actor, settings, trust
+        self._actor, self._settings, self._trust, self._name = actor, settings, trust, name
         self._on_message, self._on_datagrams, self._on_change = on_message, on_datagrams, on_change
         self.problem = "connecting"
         """Why the node is not registered; empty: it is."""
@@ -90,7 +92,6 @@ class SignalingClient:
         self._variables = ProxyVariables()  # with which it has connected
         self._password = RefusedPassword()
         self._proxied: Welcome | None = None  # of a server that was reached through a proxy, which hides its address
-        self._resolving: asyncio.Task[tuple[str, ...]] | None = None
         self._must_leave = asyncio.Event()
         self._has_woken = asyncio.Event()
         self._backoff = Backoff(Random(), most_s=min(settings.reconnect_s, _RECONNECT_S))  # noqa: S311 - jitter, no secret
@@ -136,6 +137,12 @@ class SignalingClient:
         if self._settings.is_own:
             return f"{peer} does not reach the channel of this node"
         return f"the channel does not reach {peer}, and keeps trying" if peer == self._server_id else ""
+
+    def findings(self) -> Iterator[findings.Finding]:
+        if self.has_tried.is_set() and self.problem:
+            yield findings.SIGNALING_UNREACHABLE(f"not registered at the signaling server: {self.problem}")
+        elif not self.problem and self._proxied is None:  # a proxy resolves the name itself
+            yield from self._name.findings()
 
     def leave(self) -> None:
         """Give the registration up for a while, if there is one: another machine with this key needs it."""
@@ -243,7 +250,7 @@ class SignalingClient:
             try:
                 problem = await self._connect()
             except NotReached as error:
-                problem = str(error)
+                problem = self._name.explain(str(error))
             except HandshakeRefused as error:
                 problem = describe(error)
                 is_refused = True
@@ -313,6 +320,7 @@ class SignalingClient:
                 tries_443=tries_443,
                 timeout_s=DIAL_S + HANDSHAKE_S,
                 password=self._password,
+                resolve=self._name.resolve,
             )
         except NotReached as error:
             raise NotReached(f"{unreadable}; without the proxy: {error}" if unreadable else str(error)) from None
@@ -338,6 +346,7 @@ class SignalingClient:
         self.address = str(approach)
         self._proxied = None if approach.proxy is None else welcome
         if approach.proxy is None:
+            self._name.proved(server)
             ipv4_hosts = await self._ipv4_hosts(welcome) if is_ipv6(server) else ()
             self._ask_at(ServerAddresses(server, (settings.udp_port, welcome.second_port), ipv4_hosts, welcome.has_ipv6))
         self._sock = sock
@@ -366,7 +375,7 @@ class SignalingClient:
 
     async def _find_proxied_server(self, welcome: Welcome) -> None:
         """At each check, as names are resolved and UDP passes once the network opens."""
-        name = urlsplit(self._settings.url).hostname or ""
+        name = self._name.host
         hosts = (*([name] if is_ipv6(name) else []), *await self._ipv4_hosts(welcome))
         ports = (self._settings.udp_port, welcome.second_port)
         self._ask_at(ServerAddresses(hosts[0], ports, hosts[1:], welcome.has_ipv6) if hosts else ServerAddresses())
@@ -375,15 +384,11 @@ class SignalingClient:
         """Of a server that was reached by IPv6 or a proxy. Its name counts first: behind a NAT, its own address is private."""
         if self._settings.is_loopback:
             return ("127.0.0.1",)
-        name = urlsplit(self._settings.url).hostname or ""
         hosts = welcome.ipv4_hosts
-        if not is_ipv6(name):
-            if self._resolving is None or self._resolving.done():  # a silent resolver holds a thread for each request
-                self._resolving = self._actor.spawn(_resolve_ipv4(name), name="link.resolve")
-            resolving = self._resolving
-            await asyncio.wait([resolving], timeout=_RESOLVE_S)
-            if resolving.done():
-                hosts = resolving.result() or hosts
+        with contextlib.suppress(TimeoutError, NotResolved):
+            async with asyncio.timeout(_RESOLVE_S):
+                found = await self._name.resolve(self._name.host)
+            hosts = tuple(sorted(one for one in found if not is_ipv6(one))) or hosts
         checked = filter(None, (usable((host, welcome.second_port)) for host in hosts))
         return tuple(host for host, _ in checked if not is_ipv6(host))[:IPV4_HOSTS]
 
@@ -453,14 +458,6 @@ class _LocalConnector(aiohttp.BaseConnector):
         handler = ResponseHandler(self._loop)
         await open_local(self._loop, handler, self._path)
         return handler
-
-
-async def _resolve_ipv4(name: str) -> tuple[str, ...]:
-    try:
-        found = await asyncio.get_running_loop().getaddrinfo(name, None, family=socket.AF_INET, type=socket.SOCK_DGRAM)
-    except (OSError, UnicodeError):  # it has no such address
-        return ()
-    return tuple(sorted(str(one[4][0]) for one in found))
 
 
 def _trusting(ca_file: str) -> ssl.SSLContext:

@@ -17,9 +17,11 @@ from functools import partial
 from itertools import groupby
 from math import inf
 from pathlib import Path
+from urllib.parse import urlsplit
 
-from majula import findings, roles
+from majula import roles
 from majula.actors.io.dialing import DIAL_S, describe, joined
+from majula.actors.io.resolving import ServerName
 from majula.actors.link.actor import LinkActor
 from majula.actors.link.kcp import KcpEndpoint
 from majula.actors.link.sockets import LinkSocket
@@ -75,11 +77,14 @@ class SignalingLinkActor(LinkActor):
         admission = await self._prepare_accepting(config, now)
         assert self._certificate is not None
         self._endpoint.accept(admission, self._certificate)
-        self._addresses = await asyncio.to_thread(AddressFile, Path(config.identity.data_dir))
+        data_dir = Path(config.identity.data_dir)
+        self._addresses = await asyncio.to_thread(AddressFile, data_dir)
+        server_name = await ServerName.load(self, data_dir, SIGNALING, urlsplit(config.signaling.url).hostname or "")
         self._client = SignalingClient(
             self,
             config.signaling,
             self._trust,
+            server_name,
             on_message=self._from_server,
             on_datagrams=self._from_peer,
             on_change=self._client_changed,
@@ -136,9 +141,7 @@ class SignalingLinkActor(LinkActor):
         return super().statistics() | {"relayed_peers": len(relayed), "relayed_peer_names": " ".join(relayed[:16])}
 
     def findings(self) -> Iterator[Finding]:
-        yield from super().findings()
-        if self._client.has_tried.is_set() and self._client.problem:
-            yield findings.SIGNALING_UNREACHABLE(f"not registered at the signaling server: {self._client.problem}")
+        return self._client.findings()
 
     @serves(NETCHECK, bound=Bound(4, "checks are under way already"))
     async def netcheck(self, request: NetcheckRequest, caller: Caller) -> NetcheckAnswer:

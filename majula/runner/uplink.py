@@ -7,6 +7,7 @@ import os
 import sys
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -26,7 +27,7 @@ from majula.system.files import quoted
 _PROBE_S = 10.0
 _POLL_S = 0.5
 _RELAY_S = 12.0
-"""How long a command waits at least while the relay may still come about. An attempt to register takes 10 s at most."""
+"""How long a command waits at least while the relay may still come about. A lookup takes 11 s at most, a registration 10 s."""
 
 
 class _Health(msgspec.Struct):
@@ -85,12 +86,14 @@ def keep_proxy(config: NodeConfig) -> None:
 
 def _why_unreached(config: NodeConfig, variables: ProxyVariables) -> str:
     """Empty: the server answers."""
-    from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp takes long to load
+    from majula.actors.io import approaching, resolving  # noqa: PLC0415 - aiohttp takes long to load
 
     parts = urlsplit(config.signaling_server.url)
     url = f"{parts.scheme.replace('ws', 'http')}://{parts.netloc}{parts.path.removesuffix('/ws')}/api/health"
+    resolve = partial(resolving.look_up_or_recall, Path(config.data_dir))
+    asking = approaching.request(url, variables, None, _Health, tries_443=True, timeout_s=_PROBE_S, resolve=resolve)
     try:
-        *_, reached = asyncio.run(approaching.request(url, variables, None, _Health, tries_443=True, timeout_s=_PROBE_S))
+        *_, reached = asyncio.run(asking)
     except approaching.NotReached as error:
         # The operator's own web server may pass only the WebSocket.
         return "" if error.is_other_service and parts.scheme == "wss" else str(error)

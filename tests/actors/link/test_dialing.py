@@ -38,7 +38,7 @@ async def test_peer_that_closes_the_connection_before_tls_is_a_reason() -> None:
             accepted, _ = listener.accept()
             accepted.close()
 
-        closing = SimpleNamespace(getaddrinfo=loop.getaddrinfo, sock_connect=connect, create_connection=loop.create_connection)
+        closing = SimpleNamespace(sock_connect=connect, create_connection=loop.create_connection)
         owner = cast(SocketOwner, SimpleNamespace(loop=closing))
         sock = LinkSocket(owner, address="")
         assert await dial(owner, sock, f"127.0.0.1:{listener.getsockname()[1]}", context=context)

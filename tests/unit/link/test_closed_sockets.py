@@ -1,7 +1,6 @@
 """The loop closes a socket before it tells the protocol, or without telling it. A link may use its connection in every turn."""
 
 import asyncio
-import socket
 import weakref
 
 import pytest
@@ -105,9 +104,6 @@ def test_dial_that_is_cancelled_in_any_turn_leaves_no_connection():
     async def cancel_after(turns):
         owner = Owner()
         async with await serve(False, ENDS["abort"]) as server:
-            resolved = owner.loop.create_future()
-            resolved.set_result(socket.getaddrinfo(*server.sockets[0].getsockname(), type=socket.SOCK_STREAM))
-            owner.loop.getaddrinfo = lambda *_, **__: resolved  # a thread would take any number of turns
             dialing = asyncio.create_task(connect(owner, server, False))
             for _ in range(turns):
                 await asyncio.sleep(0)

@@ -1,0 +1,221 @@
+"""Resolves the names that a node dials, and does without DNS for a server that has proved itself before."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import Future
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+from threading import Thread
+from typing import Final
+
+import msgspec
+
+from majula import findings
+from majula.actors.io.dialing import describe
+from majula.actors.io.late_write import LateWrite
+from majula.actorsystem.actor import MajulaActor
+from majula.datadir import FORMAT, decode_stored, load_file, store_file
+from majula.errors import ConfigError
+from majula.link.settings import SIGNALING
+from majula.signaling.forward_proxy import is_this_machine
+from majula.storage import not_stored
+
+_log = logging.getLogger(__name__)
+
+LOOKUP_S = 11.0
+"""Timeout of a lookup. glibc waits up to 5 s for each name server that is dead, and knows three."""
+PATIENCE_S = 1.0
+"""A dial waits so long for DNS if it has another address to try."""
+RECHECK_S = 10.0
+"""Between the lookups of a name that DNS does not resolve. They end the finding."""
+MOST_ADDRESSES: Final = 4
+"""Of one name, that are tried or remembered."""
+MOST_LOOKUPS: Final = 32
+"""At a time, in one process. Other nodes choose the names that they advertise."""
+
+CHECK_DNS: Final = "check the name, and the name servers of this machine"
+
+Addresses = tuple[str, ...]
+Resolve = Callable[[str], Awaitable[Addresses]]
+"""Returns the IP addresses of a host, at least one, or raises `NotResolved`."""
+
+_lookups: dict[str, Future[Addresses]] = {}
+
+
+class NotResolved(OSError):
+    """A name has no address. The text names DNS and the cause."""
+
+    def __init__(self, name: str, cause: str) -> None:
+        super().__init__(f"DNS does not resolve {name} ({cause})")
+
+
+async def look_up(host: str) -> Addresses:
+    """A `Resolve` that asks the system's resolver."""
+    if _is_address(host):
+        return (host,)
+    try:
+        async with asyncio.timeout(LOOKUP_S):
+            return await asyncio.wrap_future(_lookup_of(host))
+    except TimeoutError:
+        raise NotResolved(host, f"no answer within {LOOKUP_S:g} s") from None
+
+
+def _lookup_of(name: str) -> Future[Addresses]:
+    """Nothing interrupts `getaddrinfo`. So callers share the lookup that is under way, and its thread is not of a pool: it would
+    keep other work waiting there, and the process from ending."""
+    for ended in [one for one, lookup in _lookups.items() if lookup.done()]:
+        del _lookups[ended]
+    if name not in _lookups:
+        if len(_lookups) >= MOST_LOOKUPS:
+            raise NotResolved(name, f"{MOST_LOOKUPS} other lookups wait for an answer")
+        lookup: Future[Addresses] = Future()
+        lookup.set_running_or_notify_cancel()  # a caller that gives up cannot cancel it
+        Thread(target=_ask_resolver, args=(name, lookup), name="resolve", daemon=True).start()
+        _lookups[name] = lookup
+    return _lookups[name]
+
+
+def _ask_resolver(name: str, lookup: Future[Addresses]) -> None:
+    flags = 0 if is_this_machine(name) else socket.AI_ADDRCONFIG  # which does not count loopback
+    try:
+        found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM, flags=flags)
+    except OSError as error:
+        lookup.set_exception(NotResolved(name, (error.strerror or describe(error)).lower()))
+    except ValueError:  # IDNA refuses it
+        lookup.set_exception(NotResolved(name, "it is no valid host name"))
+    else:
+        scoped = (f"{where[0]}%{where[3]}" if len(where) == 4 and where[3] else str(where[0]) for *_, where in found)
+        lookup.set_result(tuple(dict.fromkeys(scoped)))
+
+
+def _is_address(host: str) -> bool:
+    with suppress(ValueError):
+        return ip_address(host) is not None
+    return False
+
+
+# --- the server of a channel
+
+
+class _Content(msgspec.Struct, frozen=True):
+    version: int
+    name: str
+    addresses: Addresses
+
+
+class ServerName:
+    """The host that a channel dials, with the addresses at which its server has proved itself. Make it by `load`.
+
+    An answer of DNS wins over these addresses. One that comes too late for its dial serves the next one.
+    """
+
+    def __init__(self, actor: MajulaActor, file: Path, host: str, proven: Addresses) -> None:
+        self._file, self.host = file, host
+        self._proven = proven  # the last one first
+        self._answer: Addresses = ()  # of the last lookup that has ended
+        self._failure: NotResolved | None = None
+        self._failures = 0  # in a row
+        self._is_wanted, self._has_ended = asyncio.Event(), asyncio.Event()
+        self._disk = LateWrite(actor, self._store, name="link.server_address")
+        actor.spawn(self._keep_looking_up(), name="link.resolve")
+
+    @classmethod
+    async def load(cls, actor: MajulaActor, data_dir: Path, channel: str, host: str) -> ServerName:
+        file = _file_of(data_dir, channel)
+        return cls(actor, file, host, await asyncio.to_thread(_read, file, host) if _needs_dns(host) else ())
+
+    async def resolve(self, host: str) -> Addresses:
+        """A `Resolve`."""
+        if host != self.host or not _needs_dns(host):
+            return await look_up(host)
+        self._is_wanted.set()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PATIENCE_S if self._answer or self._proven else None):
+                await self._has_ended.wait()
+        if addresses := self._answer or self._proven:
+            return addresses
+        assert self._failure is not None
+        raise self._failure.with_traceback(None)
+
+    def proved(self, address: str) -> None:
+        """The server has proved itself at this IP address. Former addresses stay while DNS has them, or says nothing."""
+        if not _needs_dns(self.host) or not _is_address(address):
+            return
+        former = self._proven
+        others = [one for one in former if one != address and (one in self._answer or not self._answer)]
+        self._proven = (address, *others)[:MOST_ADDRESSES]
+        if set(self._proven) != set(former):
+            self._disk.begin()
+
+    def explain(self, reason: str) -> str:
+        """Why a dial has failed, with the part that DNS has in it."""
+        if self._answer or not self._proven:
+            return reason
+        failure = self._failure or NotResolved(self.host, "no answer yet")
+        return f"{failure}: {CHECK_DNS}; at its last address, {self._proven[0]}: {reason}"
+
+    def findings(self) -> Iterator[findings.Finding]:
+        """Of a channel that reaches its server."""
+        if self._failures > 1 and self._proven:
+            text = f"{self._failure}, so the node uses its last address, {self._proven[0]}, and would not follow a move"
+            yield findings.NAME_NOT_RESOLVED(f"{text}: {CHECK_DNS}", subject=self.host)
+
+    async def _keep_looking_up(self) -> None:
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RECHECK_S if self._failures and self._proven else None):
+                    await self._is_wanted.wait()
+            try:
+                self._answer = await look_up(self.host)
+            except NotResolved as error:
+                self._answer, self._failure = (), error
+                self._failures += 1
+            else:
+                self._failure, self._failures = None, 0
+            self._is_wanted.clear()
+            self._has_ended.set()
+            self._has_ended.clear()
+
+    async def _store(self) -> None:
+        try:
+            await asyncio.to_thread(store_file, self._file, msgspec.json.encode(_Content(FORMAT, self.host, self._proven)))
+        except OSError as error:
+            if not self._disk.has_failed:
+                _log.warning("link.address_not_kept", extra={"reason": str(error)})
+            raise not_stored(error) from error
+
+
+async def look_up_or_recall(data_dir: Path, host: str) -> Addresses:
+    """A `Resolve` for single requests to the signaling server: if DNS fails, the addresses that `link:signaling` remembers."""
+    try:
+        return await look_up(host)
+    except NotResolved:
+        if proven := await asyncio.to_thread(_read, _file_of(data_dir, SIGNALING), host):
+            return proven
+        raise
+
+
+def _needs_dns(host: str) -> bool:
+    return not _is_address(host) and not is_this_machine(host)
+
+
+def _file_of(data_dir: Path, channel: str) -> Path:
+    """One for each channel, as links may run in different processes."""
+    return data_dir / f"server_address.{channel}.json"
+
+
+def _read(file: Path, name: str) -> Addresses:
+    """Blocks. A file that cannot be read is only logged, and replaced at the next proof."""
+    try:
+        content = load_file(file, lambda data: decode_stored(data, _Content))
+    except (ConfigError, OSError) as error:
+        _log.warning("link.address_not_kept", extra={"reason": str(error)})
+        return ()
+    if content is None or content.name != name:
+        return ()
+    return tuple(filter(_is_address, content.addresses))[:MOST_ADDRESSES]

@@ -1,0 +1,297 @@
+"""Lookups and remembered addresses, with a resolver that the test controls. Only loopback is dialed."""
+
+import asyncio
+import errno
+import secrets
+import socket
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import pytest
+from aiohttp import web
+
+from majula.actors.identity.renewal import AuthorityClient
+from majula.actors.io import approaching, resolving
+from majula.actors.io.resolving import NotResolved, ServerName, look_up, look_up_or_recall
+from majula.actors.link import sockets
+from majula.errors import Unauthorized, Unavailable
+from majula.identity.certificate import self_signed
+from majula.identity.files import load_keys
+from majula.signaling import approaches
+from majula.signaling.forward_proxy import ProxyVariables
+from tests.patience import PATIENCE_S
+
+NAME = "vps.test"
+OLD, NEW = "127.0.0.2", "127.0.0.3"
+FAILURE = "DNS does not resolve vps.test (temporary failure in name resolution)"
+
+
+class Resolver:
+    """Each name has `addresses`; without any, it fails. It answers only while `is_answering` is set."""
+
+    def __init__(self):
+        self.addresses, self.asked, self.is_answering = [OLD], [], threading.Event()
+        self.is_answering.set()
+
+    def getaddrinfo(self, name, *_, **__):
+        self.asked.append(name)
+        self.is_answering.wait()
+        if not self.addresses:
+            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, 0)) for address in self.addresses]
+
+    def release(self):
+        """Let the lookups that hang end."""
+        self.is_answering.set()
+        for thread in threading.enumerate():
+            if thread.name == "resolve":
+                thread.join()
+
+
+@pytest.fixture(autouse=True)
+def dns(monkeypatch):
+    resolver = Resolver()
+    monkeypatch.setattr(socket, "getaddrinfo", resolver.getaddrinfo)
+    monkeypatch.setattr(resolving, "PATIENCE_S", PATIENCE_S)
+    monkeypatch.setattr(resolving, "LOOKUP_S", PATIENCE_S)
+    monkeypatch.setattr(approaches, "is_this_machine", lambda _: True)  # port 443 is not the test's
+    yield resolver
+    resolver.release()
+
+
+class Machine:
+    """Starts the `ServerName` of a channel, and counts its writes."""
+
+    def __init__(self, folder, monkeypatch):
+        self.folder, self.tasks, self.writes = folder, [], 0
+        store = resolving.store_file
+
+        def count(*arguments):
+            store(*arguments)
+            self.writes += 1
+
+        monkeypatch.setattr(resolving, "store_file", count)
+
+    async def start(self, host=NAME):
+        actor = SimpleNamespace(loop=asyncio.get_running_loop(), spawn=self._spawn)
+        return await ServerName.load(actor, self.folder, "signaling", host)
+
+    async def restarted(self, address=OLD):
+        """After its server has proved itself at this address."""
+        (await self.start()).proved(address)
+        await until(lambda: self.writes)
+        return await self.start()
+
+    def _spawn(self, coroutine, *, name):
+        self.tasks.append(asyncio.create_task(coroutine, name=name))
+
+
+@pytest.fixture
+async def machine(tmp_path, monkeypatch):
+    made = Machine(tmp_path, monkeypatch)
+    yield made
+    for task in made.tasks:
+        task.cancel()
+    ends = await asyncio.gather(*made.tasks, return_exceptions=True)
+    assert all(isinstance(end, asyncio.CancelledError) for end in ends), ends
+
+
+async def until(holds):
+    async with asyncio.timeout(PATIENCE_S):
+        while not holds():
+            await asyncio.sleep(0.005)
+
+
+# --- lookups
+
+
+async def test_lookups_that_hang_share_one_thread_and_leave_the_pool_free(dns, monkeypatch):
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    monkeypatch.setattr(resolving, "LOOKUP_S", 0.001)
+    dns.is_answering.clear()
+    for _ in range(3):
+        with pytest.raises(NotResolved, match="no answer within"):
+            await look_up(NAME)
+    assert await asyncio.wait_for(asyncio.to_thread(int), PATIENCE_S) == 0
+    dns.release()
+    assert dns.asked == [NAME]
+
+
+async def test_lookups_of_different_names_are_bounded(dns, monkeypatch):
+    monkeypatch.setattr(resolving, "MOST_LOOKUPS", 1)
+    dns.is_answering.clear()
+    first = asyncio.create_task(look_up("a.test"))
+    await until(lambda: dns.asked)
+    with pytest.raises(NotResolved, match="other lookups wait"):
+        await look_up(NAME)
+    dns.release()
+    assert await first == await look_up(NAME) == (OLD,)
+
+
+def test_lookup_that_hangs_does_not_keep_the_process_from_ending():
+    program = """
+import asyncio, contextlib, socket, threading
+from majula.actors.io import resolving
+socket.getaddrinfo, resolving.LOOKUP_S = lambda *_, **__: threading.Event().wait(), 0.001
+with contextlib.suppress(resolving.NotResolved):
+    asyncio.run(resolving.look_up("vps.test"))
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=PATIENCE_S)
+
+
+# --- the remembered address
+
+
+async def test_remembered_address_is_used_when_dns_fails(dns, machine):
+    name = await machine.restarted()
+    dns.addresses = []
+    assert await name.resolve(NAME) == (OLD,)
+    assert name.explain("refused").startswith(FAILURE) and name.explain("refused").endswith(f"last address, {OLD}: refused")
+
+
+async def test_fresh_answer_wins_over_the_remembered_address(dns, machine):
+    name = await machine.restarted()
+    dns.addresses = [NEW]
+    assert await name.resolve(NAME) == (NEW,)
+    assert name.explain("refused") == "refused"
+
+
+async def test_remembered_address_is_used_beside_a_slow_lookup_whose_answer_serves_the_next_dial(dns, machine, monkeypatch):
+    name = await machine.restarted()
+    monkeypatch.setattr(resolving, "PATIENCE_S", 0.001)
+    dns.addresses = [NEW]
+    dns.is_answering.clear()
+    assert await name.resolve(NAME) == (OLD,)
+    assert "DNS does not resolve vps.test (no answer yet)" in name.explain("refused")
+    dns.release()
+    await until(lambda: name.explain("refused") == "refused")
+    dns.is_answering.clear()
+    assert await name.resolve(NAME) == (NEW,)
+
+
+async def test_answer_without_a_proof_is_not_remembered(dns, machine):
+    name = await machine.start()
+    assert await name.resolve(NAME) == (OLD,)
+    dns.addresses = []
+    with pytest.raises(NotResolved, match="temporary failure"):
+        await name.resolve(NAME)
+
+
+async def test_address_counts_only_for_its_name(dns, machine):
+    await machine.restarted()
+    dns.addresses = []
+    with pytest.raises(NotResolved):
+        await (await machine.start("other.test")).resolve("other.test")
+
+
+async def test_file_is_written_only_when_the_addresses_change(dns, machine):
+    name, dns.addresses = await machine.restarted(), [OLD, NEW]
+    await name.resolve(NAME)
+    name.proved(NEW)
+    await until(lambda: machine.writes == 2)
+    for address in (OLD, NEW, NEW, OLD):  # DNS takes turns
+        await name.resolve(NAME)
+        name.proved(address)
+    dns.addresses = [NEW]
+    await name.resolve(NAME)
+    name.proved(NEW)
+    dns.addresses = []
+    await until(lambda: machine.writes > 2)
+    assert (await look_up_or_recall(machine.folder, NAME), machine.writes) == ((NEW,), 3)
+
+
+@pytest.mark.parametrize("content", [b"", b"{", b'{"version":2}', b'{"version":1,"name":"vps.test","addresses":["x.test"]}'])
+async def test_damaged_file_is_replaced(dns, machine, content):
+    (machine.folder / "server_address.signaling.json").write_bytes(content)
+    dns.addresses = []
+    with pytest.raises(NotResolved):
+        await (await machine.start()).resolve(NAME)
+    assert await (await machine.restarted()).resolve(NAME) == (OLD,)
+
+
+async def test_address_outlasts_a_full_disk_in_memory(dns, machine, monkeypatch, caplog):
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(resolving, "store_file", refuse)
+    name, dns.addresses = await machine.start(), []
+    name.proved(OLD)
+    await until(lambda: "link.address_not_kept" in caplog.messages)
+    assert await name.resolve(NAME) == (OLD,)
+
+
+async def test_finding_needs_two_failures_and_ends_without_a_dial(dns, machine, monkeypatch):
+    name, dns.addresses = await machine.restarted(), []
+    await name.resolve(NAME)
+    assert list(name.findings()) == []
+    monkeypatch.setattr(resolving, "RECHECK_S", 0.001)
+    await name.resolve(NAME)
+    (finding,) = name.findings()
+    assert finding.code == "name_not_resolved" and FAILURE in finding.text and OLD in finding.text
+    dns.addresses = [OLD]
+    await until(lambda: not list(name.findings()))
+
+
+# --- those who dial
+
+
+@pytest.fixture
+async def port():
+    """Of a web server on loopback. It answers GET with 42, and refuses a POST as a node does."""
+
+    async def answer(request):
+        refusal = {"code": Unauthorized.code, "error": f"asked as {request.url.host}"}
+        return web.json_response(42) if request.method == "GET" else web.json_response(refusal, status=401)
+
+    runner = web.ServerRunner(web.Server(answer))
+    await runner.setup()
+    await web.SockSite(runner, socket.create_server(("127.0.0.1", 0))).start()
+    yield runner.addresses[0][1]
+    await runner.cleanup()
+
+
+async def test_wait_for_dns_does_not_count_as_time_of_a_dial(dns, port, monkeypatch):
+    async def connect(_, connection, __):
+        connection.close()
+
+    timeout, begun = asyncio.timeout, []
+    monkeypatch.setattr(asyncio, "timeout", lambda delay: begun.append(delay) or timeout(delay))
+    lookup_s, dial_s = PATIENCE_S + 1, PATIENCE_S + 2
+    monkeypatch.setattr(resolving, "LOOKUP_S", lookup_s)
+    monkeypatch.setattr(sockets, "DIAL_S", dial_s)
+    dns.addresses = ["127.0.0.1"]
+    dns.is_answering.clear()
+    owner = SimpleNamespace(loop=asyncio.get_running_loop())
+    dialing = sockets.dial(owner, SimpleNamespace(), f"{NAME}:{port}", context=None, connect=connect)
+    asking = approaching.request(f"http://{NAME}:{port}/", ProxyVariables(), None, int, tries_443=False, timeout_s=dial_s)
+    both = asyncio.gather(dialing, asking)
+    await until(lambda: begun.count(lookup_s) == 2)
+    assert dial_s not in begun
+    dns.release()
+    reason, (answer, *_) = await both
+    assert (reason, answer) == ("", 42)
+
+
+async def test_failure_of_dns_is_named_once_for_all_ports(dns, monkeypatch):
+    monkeypatch.setattr(approaches, "is_this_machine", lambda _: False)
+    dns.addresses = []
+    with pytest.raises(approaching.NotReached) as raised:
+        await approaching.request(f"http://{NAME}:1/", ProxyVariables(), None, int, tries_443=True, timeout_s=PATIENCE_S)
+    assert str(raised.value).count(FAILURE) == 1 and raised.value.has_next_step
+    assert await sockets.dial(None, None, f"{NAME}:1", context=None) == f"{FAILURE}: {resolving.CHECK_DNS}"
+
+
+async def test_renewal_reaches_the_joining_port_without_dns(dns, machine, port):
+    async def ask(*_):
+        raise Unavailable("no link")
+
+    await machine.restarted("127.0.0.1")
+    dns.addresses = []
+    keys = await asyncio.to_thread(load_keys, machine.folder, secrets.token_bytes)
+    certificate = self_signed(keys)
+    client = AuthorityClient("home", keys, SimpleNamespace(ask=ask), f"ws://{NAME}:{port}/ws", str(machine.folder))
+    with pytest.raises(Unauthorized, match=f"asked as {NAME}"):
+        await client.renew(certificate, certificate)
