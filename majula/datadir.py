@@ -48,7 +48,13 @@ FILES: Final = {
 }
 """The stored files of a data directory, as patterns, and what follows if one is removed."""
 
-CACHES: Final = ("last_seen.json", "peer_addresses.json", "identity/address.json", "stores/*.stream.json")
+CACHES: Final = (
+    "last_seen.json",
+    "peer_addresses.json",
+    "server_address.*.json",
+    "identity/address.json",
+    "stores/*.stream.json",
+)
 """Stored in the same way, but the node replaces a damaged one by itself."""
 
 COPY: Final = ".bak"

@@ -232,13 +232,19 @@ NO_LINK: Final = _declare(
     "no_link",
     "problem",
     "The node dials others by a client channel or by `mesh.peers`, and has had no link at all for 5 s.",
-    "Start the other node and open its port; `majula links` says why each attempt fails.",
+    "Start the other node and open its port, or repair DNS; `majula links` says why each attempt fails.",
 )
 SIGNALING_UNREACHABLE: Final = _declare(
     "signaling_unreachable",
     "problem",
     "The node is not registered at its signaling server, so it finds peers behind NATs only at their last direct addresses.",
-    "Check that the server runs and its port is open; `majula netcheck` tests the way.",
+    "Check that the server runs, its port is open and DNS resolves its name; `majula netcheck` tests the way.",
+)
+NAME_NOT_RESOLVED: Final = _declare(
+    "name_not_resolved",
+    "warning",
+    "DNS does not resolve the name of a server, so the node reaches it at its last address, and would lose it if it moved.",
+    "Repair the name servers of this machine, or the DNS record of the name.",
 )
 MEMBER_DUPLICATED: Final = _declare(
     "member_duplicated",

@@ -170,6 +170,9 @@ EVENTS: Final[Mapping[str, EventType]] = {
             "dropped": "which messages are dropped",
         },
     ),
+    "link.address_not_kept": EventType(
+        "warning", "`server_address.CHANNEL.json` cannot be read or written.", {"reason": "the reason"}
+    ),
     "link.certificate_refused": EventType(
         "error",
         "A changed certificate of a channel is invalid; the old one stays in use.",

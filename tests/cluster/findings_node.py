@@ -27,6 +27,7 @@ from majula.supervision import PingSettings, SupervisorSettings
 from majula.topics.retained_order import HERE
 from majula.transfer import writing
 from tests.cluster.bad_disk_node import FileOnBadDisk
+from tests.cluster.dns_node import use_records
 
 
 def replace(owner, **values):
@@ -58,6 +59,8 @@ if __name__ == "__main__":
         replace(proxy.ProxyManagerActor, findings=without_root(proxy.ProxyManagerActor.findings))
     if "CANNOT_OPEN" in os.environ:  # as a node before 0.3.0 announces itself
         replace(RetainedReaders, _tell_here=lambda readers: readers._told.update({HERE: b""}))
+    if "DNS_RECORDS" in os.environ:
+        use_records()
     replace(member, _SAVE_ENTRIES=1)
     replace(store, _LOOK_S=0.25)
     for module in (functions, tables, jetstream):

@@ -35,6 +35,23 @@ async def older_node_may_read_a_value_that_others_may_not(stage):
     await b.stop()
 
 
+@scene(Expected(findings.NAME_NOT_RESOLVED, "link:up", "DNS does not resolve b.test"))
+async def name_server_fails_and_the_peer_restarts(stage):
+    records, token, (port,) = stage.folder / "records", secrets.token_hex(32), free_ports(1)
+    records.write_text("127.0.0.1")
+    channel = {"name": "up", "type": "client", "remote_addr": f"b.test:{port}"}
+    a = stage.node("a", token=token, channels=[channel], environment={"DNS_RECORDS": str(records)})
+    b = stage.node("b", token=token, channels=[{"type": "server", "listen_addr": f"127.0.0.1:{port}"}])
+    await stage.start(a, b)
+    await a.until_said("node.joined")
+    yield
+    records.write_text("")
+    await b.stop()
+    await start_again(b)
+    yield
+    records.write_text("127.0.0.1")
+
+
 # --- identity
 
 
