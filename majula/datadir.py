@@ -48,6 +48,9 @@ FILES: Final = {
 }
 """The stored files of a data directory, as patterns, and what follows if one is removed."""
 
+_DISPENSABLE: Final = ("boot_epoch", "auth/audit*.jsonl", "config/*.revision", "flight/*.json")
+"""Those of `FILES` whose damage keeps no node from starting, even without a good copy: no key or right depends on them."""
+
 CACHES: Final = (
     "last_seen.json",
     "peer_addresses.json",
@@ -190,8 +193,7 @@ def load_file(
 
     Args:
         decode: raises ValueError if it cannot use the content.
-        or_copy: of a damaged file, take the copy. A node does not start with damaged files (`find_damage`), so the damage has
-            come while it runs, and must not end it.
+        or_copy: of a damaged file, take the copy. The file stays as it is until the next write, so `find_damage` reports it.
         on_copy: gets the reason if the copy is taken. For files that `find_damage` does not report.
     Raises:
         ConfigError: the file is damaged or of a newer version. The message names it and says what to do.
@@ -206,7 +208,7 @@ def load_file(
         content, has_checksum = _checked(path, data, copied)
         value = decode(content)
     except ValueError as error:
-        good = _good(path, copied, decode)
+        good = _substitute(path, data, copied, decode)
         if not or_copy or good is None or isinstance(error, NewerFormat):
             raise _unusable(path, error, has_copy=good is not None) from error
         if on_copy is not None:
@@ -219,11 +221,14 @@ def load_file(
     return value
 
 
-def find_damage(data_dir: Path, check: Callable[[Path, bytes], object] = lambda path, content: None) -> tuple[str, ...]:
+def find_damage(
+    data_dir: Path, check: Callable[[Path, bytes], object] = lambda path, content: None, *, only_fatal: bool = False
+) -> tuple[str, ...]:
     """A sentence for each stored file that is damaged or of a newer version: its name, the cause, what to do. Changes nothing.
 
     Args:
         check: raises ValueError if the content of a file is invalid.
+        only_fatal: only the files with which a node cannot start.
     """
     found: list[str] = []
     for path in (path for pattern in FILES for path in sorted(data_dir.glob(pattern))):
@@ -233,8 +238,10 @@ def find_damage(data_dir: Path, check: Callable[[Path, bytes], object] = lambda 
             try:
                 check(path, _checked(path, data, copied)[0])
             except ValueError as error:
-                good = _good(path, copied, partial(check, path))
-                found.append(_unusable(path, error, has_copy=good is not None).message)
+                has_copy = _substitute(path, data, copied, partial(check, path)) is not None
+                is_fatal = isinstance(error, NewerFormat) or not (has_copy or any(map(path.match, _DISPENSABLE)))
+                if is_fatal or not only_fatal:
+                    found.append(_unusable(path, error, has_copy=has_copy).message)
     return tuple(found)
 
 
@@ -361,6 +368,16 @@ def _good(path: Path, copied: bytes, decode: Callable[[bytes], object] = bytes) 
     except ValueError:
         return None
     return content if has_checksum else None
+
+
+def _substitute(path: Path, damaged: bytes, copied: bytes, decode: Callable[[bytes], object]) -> bytes | None:
+    """As `_good`, but None also if the damaged file shows that the copy is of another write: it may lack a revocation.
+
+    A node never leaves an older copy (`_replace`), but somebody may have put one there.
+    """
+    own, of_copy = (_IN_JSON.match(data) for data in (damaged, copied))
+    is_of_another_write = own and of_copy and own[1] != of_copy[1] and damaged[own.end() :] != copied[of_copy.end() :]
+    return None if is_of_another_write else _good(path, copied, decode)
 
 
 def _replace(path: Path, data: bytes) -> None:

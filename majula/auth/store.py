@@ -11,26 +11,29 @@ node is stopped.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
 
 from majula.auth import audit
-from majula.auth.operations import AuditAnswer, AuditEntry, AuditRequest
+from majula.auth.operations import REVOKE, AuditAnswer, AuditEntry, AuditRequest
 from majula.auth.registry import (
     AuditNote,
     Change,
     ChangeResult,
     MarkUsed,
     RandomBytes,
+    Revoke,
     TokenRegistry,
     decode_registry,
     encode_registry,
 )
 from majula.auth.withdrawal import started_elsewhere, stored_by
 from majula.datadir import append_log, copy_of, cut_log, load_file, open_log, replace_stored_file
-from majula.errors import ConfigError, InvalidRequest, MajulaError, Unavailable
+from majula.errors import ConfigError, InvalidRequest, MajulaError, NotFound, Unavailable
 from majula.storage import not_stored, read_file, sync_directory, write_file
 from majula.system.files import make_private_folder
 from majula.system.files import replace as replace_file
@@ -147,9 +150,12 @@ class TokenStore:
         self._path = self.directory / "tokens.json"
         self._random = random
         self._has_new_uses, self._saved_at = False, 0.0
+        damage: list[str] = []
         try:
-            self.registry = load_file(self._path, decode_registry) or TokenRegistry()
+            self.registry = load_file(self._path, decode_registry, on_copy=damage.append) or TokenRegistry()
             self._audit = AuditFiles(self.directory)
+            if damage:
+                self._repeat_revocations()
         except OSError as error:
             raise ConfigError(f"{error.filename or self.directory} cannot be read: {error.strerror}") from error
 
@@ -226,6 +232,14 @@ class TokenStore:
             except _NotStored:
                 return
             self._has_new_uses = False
+
+    def _repeat_revocations(self) -> None:
+        """The tokens are those of the file's copy. Somebody may have put an old one there, and the audit shows what it lacks."""
+        for entry in self._audit.read(limit=sys.maxsize):
+            if entry.what == REVOKE.name:
+                with suppress(NotFound):  # it is forgotten
+                    revocation = Revoke(entry.detail["token"], entry.who)
+                    self.registry.apply(revocation, datetime.fromisoformat(entry.at).timestamp(), self._random)
 
     def _refused(self, change: Change, wall: float, error: MajulaError) -> ChangeResult | MajulaError:
         """The result of a change that could not be stored: its own error if it is invalid, else `error`."""

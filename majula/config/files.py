@@ -191,7 +191,7 @@ def stored_name(path: Path, *, makes: bool) -> str:
         DiskFull: a new name cannot be stored now. That is no fault of the configuration.
     """
     try:
-        name = load_file(path, _decode_name, or_copy=False)
+        name = load_file(path, _decode_name)
         if name is None:
             name = generated_name()
             if makes and not store_new_file(path, f"{name}\n".encode()):

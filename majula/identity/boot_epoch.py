@@ -10,6 +10,7 @@ If both are behind, the epoch is lower than the last one. The router then contin
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from majula.datadir import load_file, store_file
@@ -31,14 +32,15 @@ def count_boot(data_dir: Path, *, wall_s: float, random_bits: Callable[[int], in
         wall_s: seconds since 1970.
 
     Raises:
-        ConfigError: the file is damaged, or this user may not read or write it.
+        ConfigError: this user may not read or write the file.
     """
     path = data_dir / BOOT_EPOCH
     clock_ms = int(1_000 * wall_s)
     step = 1 + random_bits(_STEP_BITS)
     epoch = (clock_ms if 0 < clock_ms < _LATEST_MS else 0) + step
     try:
-        epoch = max(epoch, (load_file(path, _decode) or 0) + step)
+        with suppress(ConfigError):  # damaged like its copy: as after a restore
+            epoch = max(epoch, (load_file(path, _decode) or 0) + step)
         store_file(path, b"%d\n" % epoch)
     except OSError as error:
         if error.errno not in DISK_FAULTS:

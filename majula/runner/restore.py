@@ -159,9 +159,10 @@ def _check_data(data: Path, manifest: Manifest) -> None:
         if path.exists():
             raise BadArchive(f"it has the entry 'data/{path.name}', which no backup writes")
     if damaged := damaged_files(data, manifest.node_id):
-        if manifest.missing:  # the backup has said so, and the start names the repair
+        if not manifest.missing:
+            raise BadArchive(f"Majula {manifest.majula} wrote it, and this version cannot use it ({damaged[0]})")
+        if damaged_files(data, manifest.node_id, only_fatal=True):  # the backup has said so, and the start names the repair
             return
-        raise BadArchive(f"Majula {manifest.majula} wrote it, and this version cannot use it ({damaged[0]})")
     if (authority := load_authority(data)) is not None:
         store_register(data, authority.register.restored())  # also one without a stamp, which shows no restore by itself
 

@@ -16,9 +16,9 @@ from majula.storage import DISK_FAULTS, write_beside
 from majula.system import files
 
 
-def damaged_files(data_dir: Path, node_id: str) -> tuple[str, ...]:
+def damaged_files(data_dir: Path, node_id: str, *, only_fatal: bool = False) -> tuple[str, ...]:
     """As `find_damage`, and also the files whose content their role would refuse."""
-    return find_damage(data_dir, partial(_check, node_id))
+    return find_damage(data_dir, partial(_check, node_id), only_fatal=only_fatal)
 
 
 def _check(node_id: str, path: Path, content: bytes) -> None:

@@ -1,10 +1,9 @@
-"""A damaged file of a real node: named by the status while the node runs, and at its next start, which is refused."""
+"""A damaged file of a real node: the status names it, and the node runs and starts with its copy."""
 
 from __future__ import annotations
 
 import asyncio
 import signal
-import subprocess
 from pathlib import Path
 
 from majula.datadir import FILES, copy_of
@@ -13,7 +12,7 @@ from majula.testing import Node
 from tests.patience import PATIENCE_S
 
 
-async def test_damaged_file_does_not_stop_traffic_but_the_next_start(tmp_path: Path) -> None:
+async def test_damaged_file_stops_no_traffic_and_only_without_a_copy_the_next_start(tmp_path: Path) -> None:
     async with Node(tmp_path, entry="auth: token") as node:
         client = await node.connect()
         token = (await client.create_token(["publish:a"])).token.id
@@ -36,10 +35,16 @@ async def test_damaged_file_does_not_stop_traffic_but_the_next_start(tmp_path: P
 
         node.process.send_signal(signal.SIGTERM)
         await node.ended()
-        tokens.write_bytes(b"")
+        for path in (tokens, *node.data_dir.glob("config/*"), *node.data_dir.glob("boot_epoch*"), *node.data_dir.glob("auth/a*")):
+            path.write_bytes(b"")
+        await node.start()
+        await node.wait_ready()
+        assert (await (await node.connect()).token(token)).state == "revoked"
+
+        node.process.send_signal(signal.SIGTERM)
+        await node.ended()
+        for path in (tokens, copy_of(tokens)):
+            path.write_bytes(b"")
         await node.start()
         assert await node.ended() == BAD_CONFIG
         assert f"{tokens} is damaged" in node.errors[-1]
-        subprocess.run(["sh", "-c", node.errors[-1].split("`")[1]], check=True)
-        await node.start()
-        await node.wait_ready()

@@ -131,6 +131,30 @@ def test_without_a_good_copy_the_message_says_what_is_lost(file: Path, tmp_path:
     assert "restore it from a backup, or remove it: then" in find_damage(tmp_path)[0]
 
 
+def test_file_with_a_good_copy_keeps_no_node_from_starting(file: Path, tmp_path: Path) -> None:
+    file.write_bytes(file.read_bytes()[:40] + b"\0\n")
+    assert find_damage(tmp_path) and not find_damage(tmp_path, only_fatal=True)
+
+
+def test_without_a_good_copy_only_keys_names_and_rights_keep_a_node_from_starting(file: Path, tmp_path: Path) -> None:
+    file.write_bytes(b"")
+    copy_of(file).write_bytes(b"")
+    is_dispensable = file.name.startswith(("boot_epoch", "audit")) or file.parent.name in ("config", "flight")
+    assert bool(find_damage(tmp_path, only_fatal=True)) != is_dispensable
+
+
+def test_copy_of_an_earlier_write_does_not_stand_in(tmp_path: Path) -> None:
+    file = tmp_path / "identity/removed.json"
+    store_file(file, b'{"removed":[]}')
+    earlier = file.read_bytes()
+    store_file(file, b'{"removed":["ann"]}')
+    file.write_bytes(file.read_bytes()[:-3])
+    copy_of(file).write_bytes(earlier)
+    assert "restore it from a backup" in find_damage(tmp_path, only_fatal=True)[0]
+    with pytest.raises(ConfigError):
+        load_file(file, bytes)
+
+
 def test_files_of_format_1_are_good_and_get_their_checksums_when_they_are_loaded(tmp_path: Path) -> None:
     data_dir = Path(shutil.copytree(FORMAT_1, tmp_path / "data"))
     assert find_damage(data_dir) == ()

@@ -294,6 +294,16 @@ def test_damaged_tokens_stop_the_start_and_the_file_is_named(tmp_path: Path, dat
         token_store(tmp_path)
 
 
+def test_old_copy_of_damaged_tokens_undoes_no_revocation(tmp_path: Path) -> None:
+    found, path = token_store(tmp_path), tmp_path / "auth" / "tokens.json"
+    revoked, kept = (answer(one).token.id for one in found.commit([creation(), creation()], NOW))
+    old = path.read_bytes()
+    found.commit([Revoke(revoked, "uid:1")], NOW)
+    datadir.copy_of(path).write_bytes(old)
+    path.write_bytes(b"")
+    assert {one.id: one.state(NOW) for one in token_store(tmp_path).registry} == {revoked: "revoked", kept: "active"}
+
+
 def test_tokens_of_a_newer_version_stop_the_start(tmp_path: Path) -> None:
     (tmp_path / "auth").mkdir()
     (tmp_path / "auth" / "tokens.json").write_text('{"version":2,"accounts":[]}')

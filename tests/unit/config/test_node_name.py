@@ -62,6 +62,12 @@ def test_kept_name_that_is_none_is_refused(files: Files) -> None:
         files.load(NAMELESS)
 
 
+def test_damaged_name_is_taken_from_its_copy(files: Files) -> None:
+    name = files.load(NAMELESS).config.node_id
+    (files.directory / "majula-data" / "node_id").write_bytes(b"")
+    assert files.load(NAMELESS).config.node_id == name
+
+
 def test_file_with_problems_makes_no_name(files: Files) -> None:
     assert files.problems("majula_servers: [{port: 0}]")
     assert not (files.directory / "majula-data").exists()
