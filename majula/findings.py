@@ -142,9 +142,10 @@ KEY_READABLE: Final = _declare(
 FILE_DAMAGED: Final = _declare(
     "file_damaged",
     "problem",
-    "A file of the data directory is damaged, or a key or certificate was deleted, so the next start fails or changes the node.",
+    "A file of the data directory is damaged, or a key or certificate was deleted. Without a good copy, the next start may fail "
+    "or change the node.",
     "Restore it as the text says, before the node restarts.",
-    announced="a stored file is damaged, so the next start fails: see `majula status` there",
+    announced="a stored file is damaged: see `majula status` there",
 )
 AUDIT_NOT_STORED: Final = _declare(
     "audit_not_stored",
@@ -166,6 +167,13 @@ GATEWAY_OVERLOADED: Final = _declare(
     "A gateway refuses new clients and requests, because its process is above `limits.memory_bytes` or `limits.loop_lag_ms`.",
     "Lower the load, or raise that limit. `majula clients` lists the clients with their rates and queues.",
 )
+NEXT_START_FAILS: Final = _declare(
+    "next_start_fails",
+    "problem",
+    "The node's Python or its packages were replaced or removed. The node runs on, but cannot start again.",
+    "Before the next reboot, uninstall Majula with its tool and install it again; leave the node running. If the installation "
+    "has another path now, run `majula up --service`, or `majula restart` for a node without a service.",
+)
 VERSION_OUTDATED: Final = _declare(
     "version_outdated",
     "warning",
@@ -178,7 +186,8 @@ VERSION_OUTDATED: Final = _declare(
 CONFIG_REFUSED: Final = _declare(
     "config_refused",
     "problem",
-    "The configuration file has an error. The node keeps its last revision, and its next start fails.",
+    "The configuration file has an error, so its edits, denials included, are not in force. The node keeps its last revision. "
+    "A node of `majula up` or `join` also boots with that; the next start of another node fails.",
     "Correct the file; `majula config check FILE` tests it.",
     announced="its configuration file was refused: see `majula status` there",
 )

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
-from contextlib import suppress
 
 from majula import roles
-from majula.api import folders
 from majula.api.listener import server_context
 from majula.config import LoadedConfig, NodeConfig
 from majula.config.derive import gateway_role
@@ -16,8 +13,7 @@ from majula.errors import ConfigError
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
 from majula.runner.listeners import Listener, Listeners
-
-_HEADING_OF_UP = b"# The node of `majula up`."
+from majula.runner.plan import is_of_up
 
 
 def open_at_start(listeners: Listeners, wanted: Sequence[Listener], loaded: LoadedConfig) -> None:
@@ -39,18 +35,6 @@ def open_at_start(listeners: Listeners, wanted: Sequence[Listener], loaded: Load
         lacking += [one for one in wanted if one.role == roles.SIGNALING and not one.is_udp and one.name in closed]
     if lacking:
         raise NodeExit(CANNOT_BIND, "\n".join(closed[one.name].text for one in lacking))
-
-
-def is_of_up(loaded: LoadedConfig) -> bool:
-    """Whether this is the file of `majula up` or `join`. A unit may lack the XDG_CONFIG_HOME or HOME with which it was written,
-    so its name and first line count too."""
-    if loaded.path is None:
-        return False
-    own = folders.node_file()
-    with suppress(OSError):  # this user has no such file
-        if os.path.samefile(loaded.path, own):
-            return True
-    return loaded.path.resolve().parts[-2:] == own.parts[-2:] and loaded.text.startswith(_HEADING_OF_UP)
 
 
 def _unusable_certificates(config: NodeConfig) -> dict[Role, str]:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,12 +18,14 @@ from majula.config import NodeConfig
 from majula.config.watched import watched_paths
 from majula.findings import Finding
 from majula.runner import machine_checks as checks
+from majula.runner.next_start import StartCheck, installed_paths, try_imports
 
 _TICK_S: Final = 3.0
 # The pause after a look grows with its cost, so that a long audit takes a thousandth of a core.
 _PAUSE_FACTOR: Final = 1_000
 _LONGEST_PAUSE_S: Final = 600.0
 _FILES_PAUSE_S: Final = 30.0
+_INSTALLATION_PAUSE_S: Final = 5.0
 _ANSWER_S: Final = 1.5  # that a status waits for the disk
 _STALLED_S: Final = 10.0
 
@@ -31,13 +35,15 @@ class MachineWatch:
 
     Args:
         report: gets the findings every few seconds, and at each change.
+        modules: that a start of the node imports.
     """
 
-    def __init__(self, config: NodeConfig, report: Callable[[tuple[Finding, ...]], None]) -> None:
+    def __init__(self, config: NodeConfig, report: Callable[[tuple[Finding, ...]], None], modules: Sequence[str] = ()) -> None:
         self.paths = watched_paths(config)
         """By the configuration in force."""
         self._data_dir, self._run_dir = Path(config.data_dir), Path(config.run_dir)
         self._running = checks.installation()._replace(version=majula.__version__)
+        self._next_start = StartCheck(partial(try_imports, sys.executable, modules), installed_paths())
         self._send = report
         self._seen_files: dict[Path, str] = {}
         self._mounted: set[str] = set()
@@ -47,6 +53,7 @@ class MachineWatch:
             _Look("its own files", self._own_files, self._report),
             _Look("a shared folder", self._shares, self._report),
             _Look("its own files", lambda: checks.stored_files(self._data_dir, config.node_id), self._report, _FILES_PAUSE_S),
+            _Look("", self._next_start.findings, self._report, _INSTALLATION_PAUSE_S),
         )
 
     def start(self) -> None:
@@ -66,7 +73,8 @@ class MachineWatch:
         yield from checks.disks(self.paths.disks)
         yield from checks.keys(self._data_dir, self.paths)
         yield from checks.lost_files(self._data_dir, self._seen_files)
-        yield from checks.version(self._running, checks.installation())
+        if not self._next_start.problem:  # else the advice to restart would keep the node down
+            yield from checks.version(self._running, checks.installation())
 
     def _shares(self) -> Iterator[Finding]:
         paths = self.paths
@@ -93,7 +101,11 @@ class MachineWatch:
 
 class _Look:
     """One blocking check, of which at most one run is under way. Its thread is a daemon, so a disk that hangs keeps neither other
-    checks nor the end of the process waiting."""
+    checks nor the end of the process waiting.
+
+    Args:
+        place: on the disk that a slow run waits for; empty: the check may be slow for other reasons.
+    """
 
     def __init__(
         self, place: str, check: Callable[[], Iterable[Finding]], on_done: Callable[[], object], pause_s: float = 0.0
@@ -106,7 +118,7 @@ class _Look:
 
     def findings(self) -> Iterator[Finding]:
         yield from self._found
-        if self._running_s() > _STALLED_S:
+        if self._place and self._running_s() > _STALLED_S:
             text = f"the node has waited for the disk of {self._place} for more than {_STALLED_S:g} s"
             yield findings.DISK_STALLED(text, subject=self._place)
 

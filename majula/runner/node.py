@@ -30,7 +30,7 @@ from majula.runner.exits import CRASHED, OK, NodeExit
 from majula.runner.listeners import ConnectionRefuser, Listener, Listeners, closed_findings
 from majula.runner.machine_watch import MachineWatch
 from majula.runner.node_log import NodeLog
-from majula.runner.plan import Plan, listener_of
+from majula.runner.plan import Plan, imported_at_start, listener_of
 from majula.runner.process import without_authorities
 from majula.runner.readiness import Readiness
 from majula.runner.reloading import ConfigReloader
@@ -83,7 +83,7 @@ class Node(ABC):
         self._reloader = ConfigReloader(drain_s=self._config.drain_s, send=self._send)
         self._had_terminal = has_terminal()
         self._reports = TelemetryReports(self._config, began_at=self._started_at, send=self._send)
-        self._machine = MachineWatch(self._config, self._reports.set_findings)
+        self._machine = MachineWatch(self._config, self._reports.set_findings, imported_at_start(self._config, plan))
         self._board = StatusBoard(self._config, plan.listeners, self._machine, began_at=self._started_at)
 
     def run(self) -> int:

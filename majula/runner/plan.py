@@ -16,11 +16,14 @@ the node runs, with the configured channels and tunnels: see `Plan.changed`.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 
 import msgspec
 
 from majula import __version__, roles
+from majula.api import folders
 from majula.config import Gateway, LoadedConfig, NodeConfig
 from majula.config.actor import ConfigActorSettings, config_settings
 from majula.config.children import (
@@ -41,6 +44,7 @@ from majula.supervision import PingSettings, SupervisorSettings, shutdown_s, wit
 from majula.supervision.drain import DrainStage
 
 SUPERVISOR = "majula.actors.supervisor.SupervisorActor"
+_HEADING_OF_UP = b"# The node of `majula up`."
 
 # The transports of gateways. They are named here, because actors must not import them.
 TRANSPORTS = ("majula.api.native:NativeTransport", "majula.api.http:HttpTransport")
@@ -140,7 +144,9 @@ def make_plan(
     if loaded is None:
         keeper = ConfigActorSettings(data_dir=config.data_dir)
     else:
-        keeper = config_settings(loaded, transports=transports, version=__version__, boot_epoch=boot_epoch)
+        keeper = config_settings(
+            loaded, transports=transports, version=__version__, boot_epoch=boot_epoch, is_of_up=is_of_up(loaded)
+        )
     versions = varying[roles.CONTROL_SUPERVISOR].versions
 
     def child(role: Role, actor: str, supervisor: Role) -> ChildSpec:
@@ -192,6 +198,24 @@ def _modules(fixed_actors: list[str], varying: Mapping[Role, Children], transpor
     of_actors = [actor.rpartition(".")[0] for actor in (*fixed_actors, *varying_actors)]
     of_transports = [transport.partition(":")[0] for transport in transports]
     return (*of_actors, *of_transports)
+
+
+def is_of_up(loaded: LoadedConfig) -> bool:
+    """Whether this is the file of `majula up` or `join`. A unit may lack the XDG_CONFIG_HOME or HOME with which it was written,
+    so its name and first line count too."""
+    if loaded.path is None:
+        return False
+    own = folders.node_file()
+    with suppress(OSError):  # this user has no such file
+        if os.path.samefile(loaded.path, own):
+            return True
+    path = loaded.path.resolve()  # the file may be gone
+    return path == own.resolve() or (path.parts[-2:] == own.parts[-2:] and loaded.text.startswith(_HEADING_OF_UP))
+
+
+def imported_at_start(config: NodeConfig, plan: Plan) -> tuple[str, ...]:
+    """The modules without which this node does not start."""
+    return "majula.runner.single_node" if config.processes == "single" else "majula.runner.forked_node", *plan.modules
 
 
 def listener_of(found: Listening) -> Listener:

@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 
+import majula
 from majula.system import systemd
 from majula.system.process import wipe_variables
 
@@ -24,6 +27,15 @@ def forget_variables(names: Iterable[str]) -> None:
     """Remove environment variables that contained secrets, so that neither children nor /proc/PID/environ show them."""
     if found := [name for name in names if os.environ.pop(name, None) is not None]:
         wipe_variables(found)
+
+
+def environment_for_python() -> dict[str, str]:
+    """That in which `python -P` finds this Majula."""
+    home = Path(majula.__file__).parents[1]
+    if home != Path(sys.path[0]).resolve():
+        return dict(os.environ)
+    # `run_node.py` of a clone, beside which another version may be installed
+    return os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, [str(home), os.environ.get("PYTHONPATH")]))}
 
 
 @contextmanager

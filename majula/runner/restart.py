@@ -34,7 +34,7 @@ from majula.runner import background, machine_file
 from majula.runner.detached import run_detached
 from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
 from majula.runner.login_service import AnyService
-from majula.runner.plan import make_plan
+from majula.runner.plan import imported_at_start, make_plan
 from majula.runner.process import without_authorities
 from majula.runner.stored_files import damaged_files
 from majula.system import files, programs
@@ -94,11 +94,10 @@ def check_restart(pid: int, file: Path, status: dict[str, Any], former: Way, con
             raise NodeExit(CANNOT_WRITE, f"{name} keeps running, as {one.text}. Make room first")
     if _is_stalled(data_dir, file.parent, folders.log_file().parent, Path(status.get("run_dir", config.run_dir))):
         raise NodeExit(CANNOT_WRITE, f"{name} keeps running, as it would not start again: a disk with its files does not answer")
-    problems = [*damaged_files(data_dir, name), *_unusable_paths(former)]
+    problems = [*damaged_files(data_dir, name, only_fatal=True), *_unusable_paths(former)]
     try:
         with paused_collector(), without_authorities():
-            runner = "majula.runner.single_node" if config.processes == "single" else "majula.runner.forked_node"
-            for module in (runner, *make_plan(config).modules):
+            for module in imported_at_start(config, make_plan(config)):
                 importlib.import_module(module)
     except ImportError as error:
         problems.append(f"the installation is incomplete: {error}")

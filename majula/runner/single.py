@@ -19,7 +19,7 @@ from majula.config.children import busy_s
 from majula.messages.base import Role
 from majula.runner.directories import locked
 from majula.runner.plan import Plan
-from majula.runner.process import LOG_FILE
+from majula.runner.process import LOG_FILE, environment_for_python
 from majula.runner.watchdog import TICK_S, Watchdog
 from majula.supervision import RestartBudget
 from majula.supervision.budget import BudgetLimits
@@ -126,8 +126,7 @@ def run_watched(loaded: LoadedConfig, plan: Plan) -> int:
         "log_file": os.environ.get(LOG_FILE, ""),
     }
     home = Path(majula.__file__).parents[1]
-    if home == Path(sys.path[0]).resolve():  # `run_node.py` of a clone, beside which another version may be installed
-        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(home), os.environ.get("PYTHONPATH")]))
+    os.environ.update(environment_for_python())
     with locked(config) as locks:
         command = [sys.executable, "-I", "-S", "-c", _WATCHDOG, str(home), config.node_id]  # the last one is for `ps`
         process.become(command, json.dumps(order).encode(), [number for lock in locks for number in lock.descriptors])

@@ -20,7 +20,7 @@ from majula.auth.retained_readers import RetainedReaders
 from majula.link import dialing
 from majula.rates import FailureStreak
 from majula.routing import duplicates
-from majula.runner import machine_watch, plan
+from majula.runner import machine_watch, next_start, plan
 from majula.runner.__main__ import main
 from majula.store import health, tables
 from majula.supervision import PingSettings, SupervisorSettings
@@ -46,7 +46,8 @@ if __name__ == "__main__":
     replace(plan, PingSettings=patient, _COMPACT_PINGS=patient())
     force_setattr(SupervisorSettings(children=()).budget, "retry_s", 2.0)  # all supervisors share this default
     replace(telemetry, TICK_S=0.25)
-    replace(machine_watch, _TICK_S=0.25, _PAUSE_FACTOR=10, _FILES_PAUSE_S=0.0, _STALLED_S=2.0)
+    replace(machine_watch, _TICK_S=0.25, _PAUSE_FACTOR=10, _FILES_PAUSE_S=0.0, _INSTALLATION_PAUSE_S=0.0, _STALLED_S=2.0)
+    replace(next_start, _SETTLED_S=0.5)
     replace(renewal, _CLOCK_S=0.5)
     replace(dialing, MOST_S=0.5)
     replace(duplicates, REMEMBERED_S=3.0)

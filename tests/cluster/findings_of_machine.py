@@ -48,6 +48,9 @@ class Installation:
     def install(self, version):
         self._file.write_text(self._text.replace(f'"{majula.__version__}"', f'"{version}"'))
 
+    def lose_package(self):
+        self._file.write_text(f"{self._text}\nimport a_removed_package\n")
+
 
 class HungMounts:
     """File systems whose server never answers. Only a node with the prefix `unshare --mount` sees them."""
@@ -270,6 +273,16 @@ async def problems_and_warnings_pile_up(stage):
         subprocess.run(command, shell=True, check=True)
     node.config.write_text(configuration)
     await client.reload_config()
+    installation.install(majula.__version__)
+
+
+@scene(Expected(findings.NEXT_START_FAILS, "runner", "No module named 'a_removed_package'"))
+async def package_is_removed_and_majula_is_installed_again(stage):
+    installation = Installation(stage.folder)
+    await stage.start(stage.node(**installation.options))
+    yield
+    installation.lose_package()
+    yield
     installation.install(majula.__version__)
 
 
