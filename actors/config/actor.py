@@ -188,7 +188,10 @@ class ConfigActor(MajulaActor):
     def findings(self) -> Iterator[Finding]:
         condition = self._live.condition()
         for error in condition.refused:
-            yield findings.CONFIG_REFUSED(f"configuration refused, revision {condition.revision} stays: {error}")
+            effect = "the file's edits, denials included, are not in force"
+            yield findings.CONFIG_REFUSED(f"configuration refused, revision {condition.revision} stays: {error}; {effect}")
+        if self._live.not_noted:
+            yield findings.CONFIG_REFUSED(f"correct the file, as the next start cannot do without it: {self._live.not_noted}")
         if condition.restart:
             yield findings.RESTART_NEEDED(f"waits for a restart: {', '.join(condition.restart)}")
         if problem := "; ".join(filter(None, (self._disk.problem(), self._tokens.problem()))):
@@ -395,6 +398,7 @@ class ConfigActor(MajulaActor):
             if error.problems and not is_dry:
                 self.event("config.refused", reason="; ".join(error.problems), source=source)
                 self._send_settings({})
+                self._disk.refused()
             raise
 
     async def _change(

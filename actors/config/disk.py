@@ -45,6 +45,7 @@ class ConfigDisk:
         self._probe = LateWrite(actor, lambda: asyncio.to_thread(_try_writing, self._folders), name="config.probe")
         self._revision = LateWrite(actor, self._store_revision, name="config.revision")
         self._temporary = LateWrite(actor, lambda: asyncio.to_thread(live.store_temporary), name="config.temporary")
+        self._note = LateWrite(actor, self._note_refusal, name="config.note")
         self._stored_temporary = live.temporary.stored()
         if live.unstored is not None:
             self._revision.begin()
@@ -61,6 +62,11 @@ class ConfigDisk:
             self._stored_temporary = stored
             await self._temporary.wait()
 
+    def refused(self) -> None:
+        """Keep trying to note a refused file for the next start. Call it after each refusal."""
+        if self._live.not_noted:
+            self._note.begin()
+
     def problem(self) -> str:
         """Why a restart would undo the active configuration; empty: it would not."""
         unstored = self._live.unstored
@@ -74,6 +80,12 @@ class ConfigDisk:
         async with self._changing:
             await asyncio.to_thread(self._live.store_unstored)
         self._on_stored()
+
+    async def _note_refusal(self) -> None:
+        stall = await self.stall()
+        async with self._changing:
+            self._live.stall = stall
+            await asyncio.to_thread(self._live.note_refusal)
 
 
 def _try_writing(folders: Iterable[Path]) -> None:

@@ -25,6 +25,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from majula import roles, storage
+from majula.config import fallback
 from majula.config.access import access_change
 from majula.config.actor import ConfigActorSettings, surroundings_at_start
 from majula.config.channels import ChannelChange, change_of, channels_of
@@ -36,9 +37,9 @@ from majula.config.derive import gateway_role, settings_of
 from majula.config.document import Problems, by_key
 from majula.config.editing import edited
 from majula.config.engines import Count, refused_engines
-from majula.config.files import file_signature, has_members, replace_file, shown, unusable
+from majula.config.files import file_signature, has_members, replace_file
 from majula.config.learners import learner_change
-from majula.config.load import LoadedConfig, client_files, read_file, read_node_config
+from majula.config.load import LoadedConfig, read_node_config, read_regular_file
 from majula.config.moving import strands_members
 from majula.config.narrowing import only_withdraws
 from majula.config.operations import (
@@ -111,6 +112,7 @@ class LiveConfiguration:
         certificate: see `check.Certificate`.
         prepare: see `Prepare`. Called before a change, and again with the old sockets if the change fails.
         count: see `engines.Count`.
+        is_of_up: the file is that of `majula up`, so the next start needs a note if it is refused: see `fallback`.
     """
 
     def __init__(
@@ -124,6 +126,7 @@ class LiveConfiguration:
         certificate: Certificate = lambda cert_file, key_file: "",
         prepare: Prepare = lambda listening: "",
         count: Count = _count_nothing,
+        is_of_up: bool = False,
     ) -> None:
         self._file, self._read, self._store, self._derive = file, read, store, derive
         self._certificate, self._prepare, self._count = certificate, prepare, count
@@ -133,7 +136,11 @@ class LiveConfiguration:
         self._settings: dict[Role, bytes] = {}
         self.temporary = TemporaryTunnels()
         self._initial = self._encoded(started.config)
+        self._is_of_up = is_of_up
         self._refused: tuple[str, ...] = ()
+        self._refused_digest = ""
+        self.not_noted = ""
+        """Why the next start of a node of `majula up` cannot take the active revision for a refused file; empty: it can."""
         self.unstored: UnstoredRevision | None = None
         self.stall: MajulaError | None = None
         """Set it before a change if the disk does not answer. Then the change writes nothing."""
@@ -203,6 +210,10 @@ class LiveConfiguration:
         self._settings = self._encoded(self.config)
         if not self._is_file_newest():
             self._signature = self._latest_signature = None  # changed in the meantime: the next checks find it
+            if self._file is not None and (note := fallback.note_of(self._file)) is not None:
+                self._refused, self._refused_digest = note.problems, note.file_digest
+        elif self._file is not None and self._is_of_up:
+            fallback.remove_note(self._file)
         if is_kept:
             return None
         self._entry = Entry(revision=self._last_number() + 1, at=at, who="", source="file")
@@ -356,21 +367,49 @@ class LiveConfiguration:
         """
         if self._file is None:
             raise Conflict("this node was started without a configuration file, so it cannot read it again")
+        digest = fallback.digest_of(None)
         try:
-            text = self._read_file(self._file)
+            text = read_regular_file(self._file)
+            digest = fallback.digest_of(text)
             if self.unstored is not None and text == self.unstored.file_text:
                 text = self.unstored.text  # the file is behind, and must not undo a withdrawal
             outcome = self._apply(text, source="file", who=who, at=at, is_dry=is_dry)
         except ConfigError as error:
             if not is_dry:
-                self._refused = error.problems
+                self._refused, self._refused_digest = error.problems, digest
+                with suppress(MajulaError):  # `not_noted` has it
+                    self.note_refusal()
             raise
         if is_dry:
             return outcome
-        self._refused = ()
+        self._end_refusal(self._file)
         certified = {gateway_role(entry) for entry in self.config.majula_servers if entry.tls is not None}
         affected = certified | outcome.settings.keys()
         return replace(outcome, settings={role: found for role, found in self._settings.items() if role in affected})
+
+    def note_refusal(self) -> None:
+        """Let the next start of a node of `majula up` take the active revision, if its file is refused.
+
+        Raises:
+            MajulaError: it cannot; `not_noted` has the reason too.
+        """
+        if self._file is None or not self._is_of_up or not self._refused:
+            return
+        text = self._newest.text
+        note = fallback.Note(self._refused_digest, self._refused, self.config.data_dir, self.revision, fallback.digest_of(text))
+        try:
+            if self.stall is not None:
+                raise self.stall.with_traceback(None)
+            if fallback.noted_text(note) is None:
+                raise Conflict(f"revision {self.revision} is not on disk")
+            if refusals := self._read(text).refusals:  # it raises if a secret is gone
+                raise ConfigError(problems=refusals)
+            if fallback.note_of(self._file) != note:
+                fallback.write_note(self._file, note)
+        except MajulaError as error:
+            self.not_noted = error.message.removesuffix(storage.UNCHANGED)
+            raise
+        self.not_noted = ""
 
     def has_file_changed(self) -> bool:
         """Whether the file has changed, and then stayed the same for two calls: so no editor is writing it now. Call it once a
@@ -465,9 +504,11 @@ class LiveConfiguration:
         certificates = unusable_certificates(loaded, self._certificate, self._awaited_certificates(loaded.config))
         if loaded.refusals:
             return loaded.refusals
+        if self._is_of_up and (incomplete := fallback.lost_data_dir(self._newest, loaded)):
+            return incomplete
         if certificates:
             return certificates
-        return self._new_missing_files(loaded) or self._unsafe_until_restart(loaded)
+        return fallback.new_missing_files(self._newest, loaded) or self._unsafe_until_restart(loaded)
 
     def _refused_steps(self, wanted: NodeConfig, active: NodeConfig) -> list[str]:
         """Why the present configuration cannot become `wanted`. active: what would run of it."""
@@ -479,12 +520,6 @@ class LiveConfiguration:
         if stranding and has_members(self.config.data_dir):
             reasons.append(stranding)
         return reasons
-
-    def _new_missing_files(self, loaded: LoadedConfig) -> tuple[str, ...]:
-        """A start does without such a file, but a change that names one is refused."""
-        new = set(client_files(loaded.config).values()) - set(client_files(self._newest.config).values())
-        reasons = (unusable(Path(path), is_secret=False) for path, _ in sorted(new))
-        return tuple(f"{loaded.source}:1:1: {reason}" for reason in reasons if reason)
 
     def _awaited_certificates(self, new: NodeConfig) -> set[Tls]:
         """The certificates of closed listeners, unless the change gives them to more listeners. They refuse no change."""
@@ -535,7 +570,12 @@ class LiveConfiguration:
         if self._file is not None:
             replace_file(self._file, text)
             self._signature = self._latest_signature = file_signature(self._file)
-            self._refused = ()
+            self._end_refusal(self._file)
+
+    def _end_refusal(self, file: Path) -> None:
+        self._refused, self.not_noted = (), ""
+        if self._is_of_up:  # the new revision may be in memory only, and the file may get the refused text again
+            fallback.remove_note(file)
 
     def _file_text(self) -> bytes:
         """What the operator's file has unless somebody has edited it."""
@@ -549,18 +589,12 @@ class LiveConfiguration:
         if not self._is_file_newest():
             raise Conflict(f"{self._file} has changes that are not active: reload or revert them, and try again")
 
-    def _read_file(self, path: Path) -> bytes:
-        # Reading a pipe would block until somebody writes to it.
-        if path.exists() and not path.is_file():
-            raise ConfigError(problems=(f"{shown(path)}:1:1: this is not a regular file",))
-        return read_file(path)
-
     def _is_file_newest(self) -> bool:
         """Whether the file is equal to the newest revision."""
         if self._file is None:
             return True
         try:
-            return self._read_file(self._file) == self._file_text()
+            return read_regular_file(self._file) == self._file_text()
         except ConfigError:
             return False
 
@@ -622,6 +656,7 @@ def open_live(
         certificate=certificate,
         prepare=prepare,
         count=count,
+        is_of_up=settings.is_of_up,
     )
 
 

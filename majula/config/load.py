@@ -109,6 +109,7 @@ class Surroundings:
 def load_node_config(
     path: Path | None = None,
     *,
+    text: bytes | None = None,
     environment: Mapping[str, str] | None = None,
     uid: int | None = None,
     directory: Path | None = None,
@@ -119,6 +120,7 @@ def load_node_config(
 
     Args:
         path: the file; None: the built-in configuration, `DEFAULT_NODE_FILE`.
+        text: in place of the file's content.
         environment, uid, directory: see `Surroundings`; None: those of this process.
         keeps_name: if the file has no `node_id`, store the generated one for the next start.
         is_server: see `Surroundings`.
@@ -127,10 +129,10 @@ def load_node_config(
     """
     around = dataclasses.replace(Surroundings.own(environment, uid, directory), is_server=is_server)
     if path is None:
-        text = DEFAULT_SERVER_FILE if is_server else DEFAULT_NODE_FILE
-        return read_node_config(text.encode(), DEFAULT_NAME, around, keeps_name=keeps_name)
+        built_in = DEFAULT_SERVER_FILE if is_server else DEFAULT_NODE_FILE
+        return read_node_config(built_in.encode(), DEFAULT_NAME, around, keeps_name=keeps_name)
     name = files.shown(path)
-    loaded = read_node_config(read_file(path), name, around, keeps_name=keeps_name)
+    loaded = read_node_config(read_file(path) if text is None else text, name, around, keeps_name=keeps_name)
     loaded = dataclasses.replace(
         loaded, path=around.directory / path, own_paths=(*loaded.own_paths, str(around.directory / path))
     )
@@ -223,6 +225,13 @@ def read_file(path: Path) -> bytes:
     except (OSError, ValueError) as error:  # ValueError: a NUL in the path
         reason = error.strerror if isinstance(error, OSError) else str(error)
         raise ConfigError(problems=(f"{files.shown(path)}:1:1: cannot read the file: {reason}",)) from error
+
+
+def read_regular_file(path: Path) -> bytes:
+    """As `read_file`, but it refuses a pipe: reading one would block until somebody writes to it."""
+    if os.path.exists(path) and not os.path.isfile(path):
+        raise ConfigError(problems=(f"{files.shown(path)}:1:1: this is not a regular file",))
+    return read_file(path)
 
 
 def is_reference(value: object) -> bool:

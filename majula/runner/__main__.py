@@ -27,6 +27,7 @@ if not RUNS_NODES:  # before the imports below, which fail on other systems
 with paused_collector():
     from majula.config import LoadedConfig, NodeConfig, load_node_config
     from majula.config.channels import has_links
+    from majula.config.fallback import fallback_of
     from majula.config.signaling_server import ServerNode
     from majula.errors import ConfigError, DiskFull, MajulaError
     from majula.identity.boot_epoch import count_boot
@@ -84,12 +85,13 @@ def main(arguments: list[str] | None = None) -> None:
         if file is not None and (directory := prepare_example(file)):
             file = file.resolve()
             os.chdir(directory)
-        loaded = load_node_config(file, is_server=is_server or None)
+        fallback = None if file is None or is_server else fallback_of(file)
+        loaded = load_node_config(file, is_server=is_server or None) if fallback is None else fallback.loaded
         if loaded.refusals:
             raise ConfigError(problems=loaded.refusals)
         run = _runner_of(loaded.config)
         forget_variables(loaded.secret_variables)
-        if damaged := damaged_files(Path(loaded.config.data_dir), loaded.config.node_id):
+        if damaged := damaged_files(Path(loaded.config.data_dir), loaded.config.node_id, only_fatal=True):
             raise NodeExit(BAD_CONFIG, "\n".join(damaged))
         plan = make_plan(loaded.config, loaded=loaded, boot_epoch=_count_start(loaded.config))
         with _log_output(loaded.config):

@@ -19,6 +19,7 @@ from majula.api.console_address import console_url
 from majula.config import NodeConfig
 from majula.config.channels import has_links
 from majula.config.compare import active_config
+from majula.config.fallback import fallback_of
 from majula.config.files import host_name, replace_file, shown
 from majula.config.load import Surroundings, read_node_config
 from majula.config.revisions import RevisionStore
@@ -64,8 +65,11 @@ class OwnNode:
             self._service.check()
         elif not options.foreground:
             self._service.check_installed()
-        self.stored = read_file(self.file)
-        """The text of its file; empty: there is none yet, and `config` is that of a new node."""
+        fallback = fallback_of(self.file, directory=self.file.parent, may_move=options.public is not None)
+        self._problems = () if fallback is None else fallback.problems
+        self.stored = read_file(self.file) if fallback is None else fallback.loaded.text
+        """The text of its file, or of the revision that stands in for a refused one. Empty: there is none yet, and `config` is
+        that of a new node."""
         revisions = folders.data_dir() / "config"
         if not self.stored and self.file.exists() and RevisionStore(revisions).numbers():
             advice = f"the newest file in {files.quoted(revisions)} has its last text, after a first line"
@@ -118,6 +122,8 @@ class OwnNode:
 
     def check(self, text: bytes) -> NodeConfig:
         """The configuration of this text. Raises if it is invalid, or if a port is in use that it asks for anew."""
+        if text != self.stored:
+            self._need_valid_file()
         config = self._read(text)
         former = {listener.port for listener in make_plan(self.config).listeners} if self.stored else set()
         for listener in make_plan(config).listeners:
@@ -144,9 +150,11 @@ class OwnNode:
         store = None
         if store_keys is not None or text != self.stored:
             store = partial(_store, self.file, text, self.data_dir, store_keys, is_new=not self.stored)
+        pid = background.pid_of(self.data_dir)
+        if store is not None or restarts or (pid is not None and self._options.service):
+            self._need_valid_file()
         if store is not None and read_file(self.file) != self.stored:
             raise NodeExit(USAGE, f"{self.file} was changed meanwhile: run the command again")
-        pid = background.pid_of(self.data_dir)
         if pid is None and (in_use := background.data_dir_in_use(self.file)) is not None:
             advice = "take that edit back, or at the machine itself: `majula down`, move the directory, `majula up`"
             raise NodeExit(
@@ -169,6 +177,11 @@ class OwnNode:
             words = "is up" if self._change(pid, text, store, restarts=restarts) else "is up already"
         self.stored, self.config = text, self._read(text)
         self._say(words, background.until_groups_settle(self.config, background.until_ready(self.config)))
+
+    def _need_valid_file(self) -> None:
+        """The last revision only brings a stopped node back. A change would overwrite the edits, and a restart ignore them."""
+        if self._problems:
+            raise ConfigError(problems=self._problems)
 
     def _change(self, pid: int, text: bytes, store: Callable[[], None] | None, *, restarts: bool) -> bool:
         """Restart the running node if that is needed. Returns whether it was."""

@@ -124,10 +124,8 @@ def test_other_ways_to_change_the_address_name_the_command_which_carries_an_edit
     with pytest.raises(ConfigError, match="majula up --public"):
         ask(vps, "change_config", change)
     vps.file.write_bytes(edited(vps.file.read_bytes(), change))
-    for name in ("up", "restart"):
-        with pytest.raises(NodeExit, match="majula up --public") as refused:
-            command(vps, name)
-        assert refused.value.code == BAD_CONFIG
+    vps.await_status("majula up --public")
+    assert "majula up --public" in vps.run("majula restart", code=BAD_CONFIG)
     assert "have the address: home\n" in mesh.move(new, capsys)
 
 

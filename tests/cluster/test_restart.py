@@ -15,13 +15,16 @@ from pathlib import Path
 
 import pytest
 
+from majula.config import load_node_config
 from majula.config.editing import edited
-from majula.runner import machine, own_node, restart
+from majula.datadir import copy_of
+from majula.runner import background, machine, own_node, restart
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
 from tests import small_disk
 from tests.cluster.homes import JOIN, Home, public_address
+from tests.patience import PATIENCE_S
 
 
 @pytest.fixture(scope="module")
@@ -92,22 +95,44 @@ def test_edit_after_which_the_node_does_not_link_is_put_aside(home: Home, monkey
 
 def test_node_that_would_not_start_again_is_not_stopped(home: Home) -> None:
     pid = home.pid
-    for file in (home.file, home.data_dir / "boot_epoch"):
-        good = file.read_bytes()
-        file.write_bytes(b"{ 1" + good)
-        assert file.name in home.run("majula restart", code=BAD_CONFIG)
-        file.write_bytes(good)
     key = home.data_dir / "identity.key"
+    for damaged in ((home.file,), (key, copy_of(key))):
+        good = damaged[0].read_bytes()
+        for file in damaged:
+            file.write_bytes(b"{ 1" + good)
+        assert damaged[0].name in home.run("majula restart", code=BAD_CONFIG)
+        for file in damaged:
+            file.write_bytes(good)
     key.chmod(0o644)
     assert "chmod 600" in home.run("majula restart", code=BAD_CONFIG)
     key.chmod(0o600)
     assert "run_dir" in home.run(f"MAJULA_RUN_ROOT={key} majula restart", code=BAD_CONFIG)
     good = home.file.read_bytes()
     home.file.write_bytes(b"")
-    assert "is empty" in failure(home, "up").reason
+    assert home.file.name in home.run("majula restart", code=BAD_CONFIG)
     home.file.write_bytes(good)
     assert "runs already" in home.run("majula up --foreground --port $PORT", code=ALREADY_RUNNING)
     assert home.pid == pid
+
+
+def test_node_that_has_refused_its_file_comes_back_with_its_last_revision(home: Home) -> None:
+    good = home.file.read_bytes()
+    home.file.write_bytes(wrong := b"{ 1" + good)
+    home.await_status("denials included, are not in force")
+    for command in ("restart", f"up --port {free_ports(1)[0]}"):
+        assert "invalid YAML" in home.run(f"majula {command}", code=BAD_CONFIG)
+    home.run("majula down")
+    for name in ("identity.key", "identity/node.crt"):
+        (home.data_dir / name).write_bytes(b"")
+    said = home.run("majula up")  # it starts the node by the command of its service
+    assert "denials included, are not in force" in said and "identity.key is damaged" in said
+    assert background.link_of(load_node_config(home.file, text=good).config, "", PATIENCE_S).state == "up"
+    assert home.file.read_bytes() == wrong
+    home.file.write_bytes(good)
+    for name in ("identity.key", "identity/node.crt"):
+        shutil.copy(copy_of(home.data_dir / name), home.data_dir / name)
+    home.run("majula config reload")
+    assert "problem" not in home.run("majula up")
 
 
 def test_restart_cures_a_deleted_run_directory_and_a_node_that_hangs(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:

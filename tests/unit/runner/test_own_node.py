@@ -52,6 +52,13 @@ def test_node_with_a_revocation_in_memory_is_not_stopped(first_text, monkeypatch
         OwnNode(Options()).apply(first_text, restarts=True)
 
 
+def test_emptied_file_that_no_node_has_refused_names_its_last_text(first_text):
+    RevisionStore(folders.data_dir() / "config").put(Entry(revision=1, at=1.0, who="", source="file"), first_text)
+    folders.node_file().write_bytes(b"")
+    with pytest.raises(NodeExit, match="is empty; the newest file in"):
+        OwnNode(Options())
+
+
 def test_node_is_not_stopped_while_its_disk_stalls(first_text, monkeypatch):
     monkeypatch.setattr(restart, "_TRY_WRITING", "import signal; signal.pause()")
     monkeypatch.setattr(restart, "_STALLED_S", 0)

@@ -1,0 +1,132 @@
+"""Start a node of `majula up` with its last revision, if the running node has refused the file. All functions block.
+
+The running node leaves a note beside the file, `NAME.refused`: a broken file no longer says where the data directory is. The
+note names one text of the file and one revision. It holds only while the file has that text and that revision is the newest, so
+it never brings back a right that a later revision has withdrawn.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from majula.config.check import certificates_of
+from majula.config.files import has_members, replace_file, unusable
+from majula.config.load import LoadedConfig, client_files, load_node_config, read_regular_file
+from majula.config.moving import strands_members
+from majula.config.revisions import RevisionStore
+from majula.errors import ConfigError
+from majula.storage import sync_directory
+from majula.system import files
+
+
+class Note(msgspec.Struct, frozen=True):
+    """What a running node has refused, and what it has run instead."""
+
+    file_digest: str
+    """Of the refused text, by `digest_of`."""
+    problems: tuple[str, ...]
+    data_dir: str
+    revision: int
+    revision_digest: str
+
+
+class Fallback(NamedTuple):
+    """What a start takes in place of the file."""
+
+    loaded: LoadedConfig
+    problems: tuple[str, ...]
+    """Of the file."""
+
+
+def digest_of(text: bytes | None) -> str:
+    """text: None for a file that is gone or cannot be read."""
+    return "" if text is None else hashlib.sha256(text).hexdigest()
+
+
+def write_note(file: Path, note: Note) -> None:
+    """Only the user can read it, as a problem may quote a secret. Raises DiskFull or Conflict."""
+    replace_file(_note_path(file), msgspec.json.encode(note) + b"\n", mode=0o600)
+
+
+def remove_note(file: Path) -> None:
+    """This needs no room on the disk."""
+    with suppress(OSError):  # there is none; or it stays, and ends with the next stored revision
+        _note_path(file).unlink()
+        sync_directory(file.parent)
+
+
+def note_of(file: Path) -> Note | None:
+    """The note about the file as it is now; None: there is none."""
+    try:
+        note = msgspec.json.decode(files.read_bytes(_note_path(file)), type=Note)
+    except (OSError, ValueError):
+        return None
+    text = None
+    with suppress(ConfigError):
+        text = read_regular_file(file)
+    return note if note.file_digest == digest_of(text) else None
+
+
+def noted_text(note: Note) -> bytes | None:
+    """The text of the note's revision; None: it is lost, or not the newest."""
+    store = RevisionStore(Path(note.data_dir, "config"))
+    for entry, text in store.newest_first():
+        is_newest = entry.revision == note.revision == store.numbers()[-1]
+        return text if is_newest and digest_of(text) == note.revision_digest else None
+    return None
+
+
+def fallback_of(file: Path, *, directory: Path | None = None, may_move: bool = False) -> Fallback | None:
+    """What the node of this file starts with in its place; None: the file itself counts.
+
+    The file is checked again: it may have been refused only for something that a start changes, such as a port in use.
+
+    Args:
+        directory: base of relative paths; None: the working directory.
+        may_move: the caller carries out an edit of `public.address`.
+    """
+    note = note_of(file)
+    text = None if note is None else noted_text(note)
+    if text is None:
+        return None
+    try:
+        last = load_node_config(file, text=text, directory=directory, keeps_name=False)
+    except ConfigError:  # it names a secret that is gone
+        return None
+    try:
+        wanted = load_node_config(file, text=read_regular_file(file), directory=directory, keeps_name=False)
+    except ConfigError as error:
+        return Fallback(last, error.problems)
+    problems = wanted.refusals or lost_data_dir(last, wanted) or new_missing_files(last, wanted)
+    problems = problems or _new_unreadable_tls(last, wanted)
+    if not may_move and (reason := strands_members(last.config, wanted.config)) and has_members(last.config.data_dir):
+        problems += (f"{wanted.source}:1:1: {reason}",)
+    return Fallback(last, problems) if problems else None
+
+
+def lost_data_dir(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ...]:
+    """A file that was cut off may be valid, but it describes another node."""
+    if wanted.given.get("data_dir") or not last.given.get("data_dir"):
+        return ()
+    return (f"{wanted.source}:1:1: the file is incomplete: it lacks `data_dir: {last.config.data_dir}`",)
+
+
+def new_missing_files(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ...]:
+    """A start does without such a file, but a change that names one is refused."""
+    new = set(client_files(wanted.config).values()) - set(client_files(last.config).values())
+    reasons = (unusable(Path(path), is_secret=False) for path, _ in sorted(new))
+    return tuple(f"{wanted.source}:1:1: {reason}" for reason in reasons if reason)
+
+
+def _new_unreadable_tls(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ...]:
+    known = certificates_of(last.config).values()
+    return tuple(line for tls, lines in wanted.unreadable_tls.items() if tls not in known for line in lines)
+
+
+def _note_path(file: Path) -> Path:
+    return Path(f"{file}.refused")
