@@ -132,6 +132,7 @@ class LiveConfiguration:
         self._certificate, self._prepare, self._count = certificate, prepare, count
         self._started = self._newest = started
         self._running = started.config  # active, without temporary tunnels
+        self._waiting: tuple[Difference, ...] = ()  # for a restart. Kept, because the supervisor asks each second
         self._entry = Entry(revision=0, at=0.0, who="", source="file")
         self._settings: dict[Role, bytes] = {}
         self.temporary = TemporaryTunnels()
@@ -174,8 +175,7 @@ class LiveConfiguration:
 
     def condition(self) -> Condition:
         """For `status`."""
-        waiting = tuple(found.path for found in self._waiting_for_restart(self._newest.config))
-        return Condition(self.revision, waiting, self._refused, self._newest.warnings)
+        return Condition(self.revision, tuple(found.path for found in self._waiting), self._refused, self._newest.warnings)
 
     # --- begin
 
@@ -201,6 +201,7 @@ class LiveConfiguration:
             if not is_first:
                 try:
                     self._newest = self._read(text)
+                    self._waiting = self._waiting_for_restart(self._newest.config)
                 except ConfigError as error:
                     self._refused = error.problems  # for example a missing secret; the configuration of the start stays
         if is_first:
@@ -491,7 +492,7 @@ class LiveConfiguration:
             if is_new:
                 self._store_revision(loaded, Entry(revision=self._last_number() + 1, at=at, who=who, source=source))
                 self._running = active_config(self.config, loaded.config)
-                self._newest = loaded
+                self._newest, self._waiting = loaded, waiting
                 self.temporary = self.temporary.beside(self.tunnel)
         finally:
             if wanted != held and self._newest is not loaded:  # a dry run, nothing new, or the revision was not stored
