@@ -439,7 +439,7 @@ class TunnelActor(MajulaActor):
             sock.begin_with(proxy_header(sock.program, sock.listener))
         try:
             self._check_rights(sock)  # the port closes a moment after the withdrawal
-            if len(self._sockets) + self._dials_here > self.settings.connections:
+            if len(self._sockets) + self._dials_here > self.settings.connections and not self._try_free_place(rule.node):
                 raise LimitReached(f"there are {self.settings.connections} connections already", limit="connections")
             if isinstance(sock, VisitorSocket):
                 self._visitors.route(sock)
@@ -448,6 +448,11 @@ class TunnelActor(MajulaActor):
         except MajulaError as error:
             self._refused(tunnel, error.message)
             sock.reset(Failure.of(error))
+
+    def _try_free_place(self, node: str) -> bool:
+        """A connection that waits for its node gives way to a new one that can be served."""
+        core = self._streams.core
+        return (node == self.node_id or core.is_answering(node)) and core.try_displace(self._streams.wake())
 
     def _refused(self, tunnel: ActiveTunnel, reason: str) -> None:
         self._failed(TunnelRequest(tunnel.rule.target, tunnel.rule.name), tunnel.rule.node, reason, tunnel)

@@ -27,6 +27,7 @@ class StreamSide:
 
     def __init__(self, streams: LinkedStreams, stream: Stream, request: TunnelRequest, tunnel: ActiveTunnel | None) -> None:
         self._streams, self.stream, self.request, self.tunnel = streams, stream, request, tunnel
+        stream.is_patient = not request.is_for_visitors  # a visitor would rather get an error, and ask again
         self.socket: TunnelSocket | None = None
         self.task: asyncio.Task[None] | None = None
         self._unread = 0
@@ -69,7 +70,7 @@ class StreamSide:
         self._linger = Linger(
             self._unacknowledged_bytes,
             lambda has_arrived: self.reset(failure if has_arrived else _NOT_READ),
-            is_excused=lambda: not self._streams.has_path(self.stream.node),
+            is_excused=lambda: self.stream.peer.is_away,
         )
 
     def cancel(self) -> None:

@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from msgspec import Struct
 
 from majula.config.values import GIB, KIB, MIB, meta
+from majula.tunnel.settings import NO_PATH_S
 
 
 class TunnelRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -83,8 +84,15 @@ class Tunnel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         ),
     ] = (TunnelListen(address="127.0.0.0/8"), TunnelListen(address="::1"))
     no_path_s: Annotated[
-        float, meta("Time that a connection waits while there is no path to the other node.", "duration", ge=1, le=86_400)
-    ] = 30.0
+        float,
+        meta(
+            "Time that a connection waits while there is no path to the other node. With the default, one that is not open yet"
+            " and a running request of a proxy wait only 30 s.",
+            "duration",
+            ge=1,
+            le=86_400,
+        ),
+    ] = NO_PATH_S
     window_bytes: Annotated[
         int,
         meta(

@@ -22,7 +22,8 @@ class StreamLimits(msgspec.Struct, frozen=True):
     total_bytes: of all streams, likewise. Beyond it a stream still has 64 KiB, so that none stands still because of others.
     hop_bytes: on the way to one next hop, beyond what the paths hold. This waits in links, whose mark is 4 MiB.
     without_path_s: a stream whose node is unreachable for so long is reset.
-    silent_s: likewise if the node is reachable and the other role says nothing. A quiet link is found dead well before.
+    silent_s: likewise if the node is reachable and the other role says nothing.
+    patient_s: an open stream that `is_patient` outlasts both for so long, unless the node is reachable and the role does not run.
     is_bulk: all bytes take the bulk lane; else a stream begins in the interactive one.
     """
 
@@ -32,6 +33,7 @@ class StreamLimits(msgspec.Struct, frozen=True):
     hop_bytes: int = 4 << 20
     without_path_s: float = 30.0
     silent_s: float = 20.0
+    patient_s: float = 0.0
     is_bulk: bool = False
 
     def window(self, path_bytes: int) -> int:

@@ -18,14 +18,20 @@ if TYPE_CHECKING:
 
 FINISHED = 4_096
 FINISHED_S = 60.0
-"""Longer than any frame is under way, and than the other end waits without a path."""
+"""Longer than any frame is under way. An end that has waited longer for its path gets a RESET for an unknown stream."""
+GREETING_S = 4
+"""Between two greetings. Earlier versions reset their streams after 10 s without a frame."""
 
 
 class Path(Struct, frozen=True):
-    """How a node is reached. hop: the next node on the way. losses: grows with each loss of frames on the way."""
+    """How a node is reached.
+
+    hop: the next node on the way. losses: grows with each loss of frames on the way. has_role: the node says that the role runs.
+    """
 
     hop: str
     losses: int
+    has_role: bool
 
 
 class Finished(Struct):
@@ -103,6 +109,15 @@ class Peer:
         self.ack_at = inf
         self.asking: dict[Stream, None] = {}
         """The streams that ask what has arrived, after a timeout."""
+
+    @property
+    def is_away(self) -> bool:
+        """Whether its streams wait: there is no path, or its greeting is overdue."""
+        return self.hop is None or self.unheard > GREETING_S + 1
+
+    def away_s(self, now: float) -> float:
+        """For how long there has been no path, or else no frame."""
+        return now - self.lost_at if self.hop is None else self.unheard
 
     def know_epoch(self, epoch: int) -> None:
         """This is the start of the role that frames are meant for from now on."""

@@ -31,6 +31,8 @@ class Stream:
         "_streams",
         "began_at",
         "inbound",
+        "is_in_doubt",
+        "is_patient",
         "is_waiting",
         "kept_bytes",
         "number",
@@ -52,6 +54,10 @@ class Stream:
         self.outbound, self.inbound = Outbound(streams.limits), Inbound(window)
         self.is_waiting = False
         """Whether the program waits for `Writable`."""
+        self.is_patient = False
+        """Set by the program: once it is open, it waits `patient_s` for the other end."""
+        self.is_in_doubt = False
+        """Whether no ACK has come since the path changed. The other end may have given the stream up meanwhile."""
         self.kept_bytes = self.way_bytes = 0
         """What this stream adds to the sums of all streams, and of those to its node."""
 

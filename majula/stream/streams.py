@@ -10,7 +10,7 @@ from majula.stream.events import Closed, Event, Opened, PeerEnded, Received, Req
 from majula.stream.flight import SHORT_BYTES, Flight, Hop
 from majula.stream.limits import REQUEST_BYTES, TURN_BYTES, StreamLimits
 from majula.stream.packing import Outgoing, Packing
-from majula.stream.peers import Finished, Path, Peer
+from majula.stream.peers import GREETING_S, Finished, Path, Peer
 from majula.stream.stream import State, Stream
 from majula.wire import streams as wire
 from majula.wire.frames import PREFIX_BYTES, encode_frame, find_frames
@@ -24,8 +24,6 @@ other share one."""
 _AHEAD_BYTES = 256 << 10
 """What a program may write beyond the window, so that there is always something to send when an ACK comes."""
 _ANSWERS = 1_024
-# Seconds between two greetings. Earlier versions reset their streams after 10 s without a frame.
-_GREETING_S = 4
 _REASON_CHARACTERS = 500
 
 
@@ -66,13 +64,31 @@ class Streams:
         """
         if len(request) > REQUEST_BYTES:
             raise TooLarge(f"the request of a stream has at most {REQUEST_BYTES} bytes", limit_bytes=REQUEST_BYTES)
-        if self.count >= self.limits.streams:
+        if self.count >= self.limits.streams and not (self.is_answering(node) and self.try_displace(now)):
             raise LimitReached(f"there are {self.count} streams already, the most that are allowed", limit="streams")
         self._last_number += 2
         peer = self._peer(node, now)
         stream = self._add(peer, self._last_number, State.OPENING, request, now=now)
         self._send_open(stream)
         return stream
+
+    def is_answering(self, node: str) -> bool:
+        """Whether a new stream to a node would not have to wait, as far as this end knows."""
+        peer = self._peers.get(node)
+        return node in self._paths if peer is None else not peer.is_away
+
+    def try_displace(self, now: float) -> bool:
+        """Reset a waiting stream, so that a new one gets its place. False: none waits.
+
+        It is the newest of the node for which most wait. So those that are not open yet go before an old login.
+        """
+        away = [peer for peer in self._peers.values() if peer.streams and peer.is_away]
+        if not away:
+            return False
+        peer = max(away, key=lambda one: len(one.streams))
+        newest = next(reversed(peer.streams.values()))
+        self.reset(newest, f"it waited for {peer.node}, and a new connection needed its place", now)
+        return True
 
     def apply_limits(self, limits: StreamLimits, now: float) -> None:
         """Apply new limits, also to open streams. None is ended for their number, and credit that was given stays."""
@@ -143,7 +159,7 @@ class Streams:
             hop: the next node on the way; None: there is no path.
             losses: grows with each loss. epoch: which start of the role there; 0: unknown.
         """
-        path = None if hop is None else Path(hop, losses)
+        path = None if hop is None else Path(hop, losses, has_role=epoch != 0)
         if path is None:
             self._paths.pop(node, None)
         else:
@@ -260,14 +276,13 @@ class Streams:
             self._second_at = now + 1.0
             used = {peer.path.hop for peer in self._peers.values() if peer.path is not None}
             self._hops = {name: hop for name, hop in self._hops.items() if hop.is_congested or name in used}
+            if self.kept_bytes >= self.limits.total_bytes:
+                self._free_bytes(now)
         for peer in list(self._peers.values()):
             if peer.hop is None and now < self._hopeless_until:
                 self.reset_node(peer.node, self._hopeless_reason, now)
             elif peer.hop is None:
-                patience_s = self.limits.without_path_s
-                for stream in list(peer.streams.values()):
-                    if now >= max(peer.lost_at, stream.began_at) + patience_s:
-                        self.reset(stream, f"there was no path to {peer.node} for {patience_s:g} s", now)
+                self._give_up(peer, now)
             else:
                 for stream in list(peer.streams.values()):
                     if stream.outbound.retry_at <= now:
@@ -346,9 +361,36 @@ class Streams:
         for turns in stream.peer.turns.values():
             turns.pop(stream, None)
 
-    def _reset_all(self, peer: Peer, reason: str, now: float) -> None:
+    # --- inside: streams that wait for the other end
+
+    def _give_up(self, peer: Peer, now: float) -> None:
+        """Reset the streams that have waited long enough for a path, or for a frame on it."""
+        limits, path, away_s = self.limits, peer.path, peer.away_s(now)
+        usual_s = limits.without_path_s if path is None else limits.silent_s
+        if away_s < usual_s:
+            return
+        patient_s = max(usual_s, limits.patient_s) if path is None or path.has_role else usual_s
         for stream in list(peer.streams.values()):
-            self.reset(stream, reason, now)
+            wait_s = patient_s if stream.is_patient and stream.state is State.OPEN else usual_s
+            if min(away_s, now - stream.began_at) < wait_s:
+                continue
+            if path is None:
+                self.reset(stream, f"there was no path to {peer.node} for {wait_s:g} s", now)
+            else:
+                self.reset(stream, f"{peer.node} is reachable, but nothing there answers", now)
+
+    def _free_bytes(self, now: float) -> None:
+        """If a working stream lacks room, those that have waited for long keep half of `total_bytes`. The fullest give way."""
+        peers = self._peers.values()
+        if not any(stream.is_waiting for peer in peers if not peer.is_away for stream in peer.streams.values()):
+            return
+        overdue = [stream for peer in peers if peer.away_s(now) > self.limits.silent_s for stream in peer.streams.values()]
+        excess_bytes = sum(stream.kept_bytes for stream in overdue) - self.limits.total_bytes // 2
+        for stream in sorted(overdue, key=lambda one: one.kept_bytes, reverse=True):
+            if excess_bytes <= 0:
+                return
+            excess_bytes -= stream.kept_bytes
+            self.reset(stream, f"it waited for {stream.node}, and other connections needed its buffer", now)
 
     # --- inside: sending
 
@@ -435,6 +477,7 @@ class Streams:
                 if received > stream.outbound.sent:
                     raise ProtocolError("bytes were acknowledged that were never sent")
                 if stream.state is State.OPEN:
+                    stream.is_in_doubt = False
                     stream.outbound.acknowledge(received, limit, stream.peer.flight, now, has_gap=has_gap)
                     self._update(stream, now)
                     self._tell_writable(stream)
@@ -494,7 +537,7 @@ class Streams:
             if finished.is_reset or not isinstance(header, wire.Ack):
                 self._answer(peer, number, finished.answer)
         elif isinstance(header, wire.Open) and number % 2:
-            if self.count >= self.limits.streams:
+            if self.count >= self.limits.streams and not self.try_displace(now):
                 self._answer(peer, number, encode_frame(wire.Reset(number, "the other end has too many streams", True)))
                 return
             stream = self._add(peer, number, State.REQUESTED, body, now=now, offered=header.limit)
@@ -566,6 +609,7 @@ class Streams:
             stream.outbound.forget_timeouts()
             self._update(stream, now)
             if stream.state is State.OPEN:
+                stream.is_in_doubt = True
                 self._owe(stream, now)
         if path is not None:
             self._repeat_frames(peer)
@@ -579,9 +623,9 @@ class Streams:
 
     def _on_second(self, peer: Peer, now: float) -> None:
         peer.unheard = peer.unheard + 1 if peer.streams else 0
-        if peer.unheard > self.limits.silent_s:
-            self._reset_all(peer, f"{peer.node} is reachable, but nothing there answers", now)
+        self._give_up(peer, now)
         if peer.streams and now >= peer.greet_at:
             peer.is_greeting = True
-            peer.greet_at = now + _GREETING_S - TICK_S
+            peer.greet_at = now + GREETING_S - TICK_S
+        peer.asking.update((stream, None) for stream in peer.streams.values() if stream.is_in_doubt)
         self._repeat_frames(peer)

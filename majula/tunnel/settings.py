@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
 
 from majula.auth.remote_policy import RemoteRule
 from majula.stream import StreamLimits
+
+NO_PATH_S: Final = 900.0
+"""The default of `no_path_s`. TCP on Linux gives up after about as long, so a login outlives what it would without a tunnel."""
+_BRIEF_S: Final = 30.0  # instead of that default, where somebody waits who could try again
 
 Protocol = Literal["tcp", "udp"]
 """What a tunnel carries."""
@@ -69,7 +73,8 @@ class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
     expose: what other nodes may reach; empty: nothing.
     own_ports: ports of this node, which no tunnel may reach.
     remote_policy: the rules of `mesh.remote_policy`. A node that they shut out reaches nothing.
-    no_path_s: how long a stream waits for a path to the other node before it is reset.
+    no_path_s: how long a stream waits for a path to the other node before it is reset. The default applies only to
+    open connections of tunnels; those that are not open yet, and those of visitors, then wait 30 s.
     window_bytes: most unacknowledged bytes of a stream. total_bytes: likewise, of all streams.
     connections: most connections at the same time, accepted and dialled; likewise, most clients of UDP services.
     connect_s: longest time until a target accepts.
@@ -81,7 +86,7 @@ class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
     expose: tuple[Exposed, ...] = ()
     own_ports: tuple[OwnPort, ...] = ()
     remote_policy: tuple[RemoteRule, ...] = ()
-    no_path_s: float = 30.0
+    no_path_s: float = NO_PATH_S
     window_bytes: int = 16 << 20
     total_bytes: int = 256 << 20
     connections: int = 10_000
@@ -90,5 +95,9 @@ class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def stream_limits(self) -> StreamLimits:
         return StreamLimits(
-            streams=self.connections, window_bytes=self.window_bytes, total_bytes=self.total_bytes, without_path_s=self.no_path_s
+            streams=self.connections,
+            window_bytes=self.window_bytes,
+            total_bytes=self.total_bytes,
+            without_path_s=_BRIEF_S if self.no_path_s == NO_PATH_S else self.no_path_s,
+            patient_s=self.no_path_s,
         )

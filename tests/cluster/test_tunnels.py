@@ -21,7 +21,7 @@ from majula.actors.tunnel.linger import LINGER_S
 from majula.testing.processes import free_ports, send
 from tests.cluster.mesh_rig import APART, PAIR, PATIENT, MeshRig
 from tests.cluster.node_rig import record_recovery
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -205,6 +205,34 @@ async def test_connections_beyond_the_limit_are_reset_and_the_others_go_on(world
         one.cancel()
     await world.until_connected(1)
     writer.close()
+
+
+async def test_connections_that_wait_for_their_path_give_way_to_a_new_one(world: World) -> None:
+    await world.until_connected(0)
+    relay = world.mesh.relays[PAIR[0]]
+    with contextlib.ExitStack() as stack:
+
+        async def is_echoed(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+            writer.write(b"x")
+            return await reader.read(1) == b"x"
+
+        async def connect(rule: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+            reader, writer = await world.connect(rule)
+            stack.callback(writer.close)
+            assert await is_echoed(reader, writer)
+            return reader, writer
+
+        async with asyncio.timeout(PATIENCE_S):
+            oldest, *_, (newest, _) = [await connect("echo") for _ in range(LIMIT)]
+            relay.cut()
+            client = await world.mesh.client("a")
+            while not any("no path leads" in tunnel.error for tunnel in await client.tunnels()):
+                await asyncio.sleep(POLL_S)
+            await connect("own")
+            with pytest.raises(ConnectionResetError):
+                await newest.read()
+            relay.mend()
+            assert await is_echoed(*oldest)
 
 
 async def test_refused_connection_is_reset_and_both_nodes_say_why(world: World) -> None:

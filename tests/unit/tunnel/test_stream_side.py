@@ -10,6 +10,7 @@ import pytest
 from majula.actors.tunnel import linger
 from majula.actors.tunnel.stream_side import StreamSide
 from majula.actors.tunnel.tcp import TunnelSocket
+from majula.stream import StreamLimits
 from majula.tunnel.failures import BROKEN_OFF, Failure, failure_of_reset
 from majula.tunnel.request import TunnelRequest
 from tests.unit.stream.pair import Pair
@@ -24,9 +25,6 @@ class Streams:
     def wake(self) -> float:
         self.is_awake = True
         return self.now
-
-    def has_path(self, node: str) -> bool:
-        return True
 
 
 @pytest.mark.parametrize(
@@ -65,3 +63,13 @@ async def test_reset_waits_for_more_than_a_window_unless_nobody_reads(monkeypatc
     assert (pair.b.received[theirs] == data) is is_reading
     assert failure_of_reset(pair.b.closed[theirs], pair.b.codes[theirs]).follows_data is is_reading
     assert not pair.b.ended
+
+
+@pytest.mark.parametrize("is_for_visitors", [False, True])
+def test_request_of_a_visitor_does_not_wait_as_long_as_a_login(is_for_visitors: bool) -> None:
+    pair = Pair(StreamLimits(without_path_s=1.0, patient_s=900.0))
+    mine, _ = pair.open()
+    StreamSide(Streams(), mine, TunnelRequest("127.0.0.1:80", is_for_visitors=is_for_visitors), None)  # type: ignore[arg-type]
+    pair.join(None)
+    pair.run(2.0)
+    assert (mine in pair.a.closed) is is_for_visitors
