@@ -36,7 +36,7 @@ from majula.errors import InvalidRequest, NotFound, PermissionDenied, Unavailabl
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, SessionEnded
-from majula.messages.proxy import DialFailed, NodeReturned, Outcome, ProxyStops
+from majula.messages.proxy import DialFailed, NodeChanged, Outcome, ProxyStops
 from majula.operations import rfc3339
 from majula.proxy import operations
 from majula.proxy.certificates import covering
@@ -132,8 +132,8 @@ class ProxyManagerActor(MajulaActor):
             self._targets.receive(message)
         elif isinstance(message, DialFailed):
             self._targets.suspect(message)
-        elif isinstance(message, NodeReturned):
-            self._targets.node_returned(message.node)
+        elif isinstance(message, NodeChanged):
+            self._targets.node_changed(message.node)
         elif isinstance(message, SessionEnded):
             self._mapped.session_ended(message.session)
         else:
@@ -211,6 +211,8 @@ class ProxyManagerActor(MajulaActor):
                 raise InvalidRequest(f"nothing was changed: {problem}")
             if not request.dry_run:
                 await self._store.save(entries)
+                for target in proxy.targets:
+                    self._targets.check_now(target_socket(proxy, target))
                 detail = {"name": proxy.name, "hosts": proxy.hosts, "by": caller.client_id}
                 self.audit(caller.who, (operations.SERVE if claim else operations.SET).name, detail)
         if not request.dry_run:
@@ -304,10 +306,12 @@ class ProxyManagerActor(MajulaActor):
         self._require_addresses()
         proxy = own_site(self._store.entries, request.host, caller.who)
         target = proxy.targets[0]
-        health = self._targets.health[target_socket(proxy, target)]
+        name = target_socket(proxy, target)
+        health = self._targets.health[name]
         tried = await self._targets.connect(proxy.name, target.node, target.url)
         error = tried.problem
-        if not error and not health.is_up:
+        self._targets.check_now(name)  # so that the status agrees with this answer
+        if not error and not health.is_up and health.speaks_in_checks:
             error = health.line().error
         certificate = next((line for line in self._certificates.lines() if request.host in line.hosts), None)
         certificate_state = certificate.state if certificate else ""

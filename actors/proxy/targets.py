@@ -66,7 +66,7 @@ class Targets:
         self._mapped: dict[str, Mapping] = {}
         self._retired: dict[str, tuple[Health, asyncio.Task[None]]] = {}
         self._checking: dict[str, asyncio.Task[None]] = {}
-        self._suspected: dict[str, asyncio.Event] = {}  # set: a request has not reached the target
+        self._suspected: dict[str, asyncio.Event] = {}  # set: the target is to be checked at once
         self._numbers = count(1)
         self._asked: dict[int, asyncio.Future[Outcome]] = {}
         self._tunnel_is_here = asyncio.Event()
@@ -77,10 +77,17 @@ class Targets:
         return replace(machine, routes=routes, permit=permit)
 
     def count(self, lines: bytes, proxies: dict[str, ProxyTraffic]) -> None:
-        """Add lines of the access log. Only they tell of the requests that have not reached a target which nginx dials itself."""
+        """Add lines of the access log. Only they tell of the requests that have not reached a target which nginx dials itself.
+
+        A target that is down and has served a request is checked at once.
+        """
         names = {(self.health[name].proxy.name, route.address): name for name, route in self._routing[0].items()}
+        served_before = {name: one.served for name, one in self.health.items() if not one.is_up}
         for unreached in count_requests(lines, proxies, {key: self.health[name].traffic for key, name in names.items()}):
             self.suspect(DialFailed(names[unreached]))
+        for name, served in served_before.items():
+            if self.health[name].served > served:
+                self.check_now(name)
 
     def endpoint(self, name: str) -> Endpoint:
         """The address of a socket."""
@@ -120,11 +127,16 @@ class Targets:
         if (one := self.health.get(failed.socket)) is not None and one.is_up:
             self._suspected[failed.socket].set()
 
-    def node_returned(self, node: str) -> None:
-        """Check the targets there at once, if they have failed."""
+    def check_now(self, name: str) -> None:
+        """Do not wait for the next regular check of this target, if it still is one."""
+        if name in self._suspected:
+            self._suspected[name].set()
+
+    def node_changed(self, node: str) -> None:
+        """Check the targets there at once."""
         for name, one in self.health.items():
-            if one.target.node == node and one.failures:
-                self._suspected[name].set()
+            if one.target.node == node:
+                self.check_now(name)
 
     def use(self, *versions: Entries) -> None:
         """Keep the targets of all these versions, with the settings of the last. `open` tells the tunnel actor."""
@@ -143,8 +155,6 @@ class Targets:
                 _, closing = self._retired.pop(name)
                 closing.cancel()
             health = self.health.setdefault(name, Health(proxy, target))
-            if name in self._checking and health.proxy.check_interval_s != proxy.check_interval_s:
-                self._suspected[name].set()  # else the former interval would run out first
             health.apply(proxy, target)
             if name not in self._checking:
                 self._suspected[name] = asyncio.Event()
@@ -222,12 +232,14 @@ class Targets:
                     await asyncio.sleep(one.pause_s)
                     await is_suspect.wait()
             is_suspect.clear()
-            due = loop.time() + one.proxy.check_interval_s
+            began_at = loop.time()
             try:
                 problem, code = await self._check(name, one)
-            except Unavailable:
-                continue  # that says nothing about the target
+            except Unavailable:  # that says nothing about the target
+                due = began_at + one.proxy.check_interval_s
+                continue
             has_changed = one.record_check(problem, is_late=code == DeadlineExceeded.code, is_away=code == NODE_AWAY)
+            due = one.next_check_at(began_at, own_node=self._actor.node_id)
             if has_changed or one.is_up != one.is_listed_up:
                 await self._take_effect(one)
 

@@ -566,6 +566,8 @@ class TunnelActor(MajulaActor):
         failure = failure_of_reset(event.reason, event.code) if isinstance(event, Closed) and event.reason else None
         if answer is not None and isinstance(event, Opened | Closed) and not answer.done():
             answer.set_result(failure)
+        if isinstance(event, Opened):
+            self._visitors.node_answers(stream.node)
         match event:
             case Requested(request=request):
                 self._requested(stream, request)

@@ -1,7 +1,7 @@
 """The connections of proxies and mapped paths, which outlast a restart of their service's node. Part of the tunnel actor.
 
 A connection keeps its bytes until the service is connected. While the node is away, it goes to another target or waits. No byte
-is sent twice.
+is sent twice. A link can outlast a stall of its line, so a node that does not answer is avoided too, if another target is up.
 
 A node that drains says so, and each connection leaves its stream after the running request. The connection itself stays open:
 nginx may be writing a POST to it, which it could not repeat. Its next request is routed like a new connection.
@@ -24,7 +24,8 @@ from majula.actors.tunnel.tcp import ActiveTunnel, OtherSide, TunnelSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.auth.withdrawal import Withdrawals
 from majula.errors import LimitReached
-from majula.messages.proxy import DialFailed, NodeReturned
+from majula.messages.proxy import DialFailed, NodeChanged
+from majula.stream.stream import State
 from majula.tunnel.expose import why_unreachable
 from majula.tunnel.failures import BROKEN_OFF, Failure
 from majula.tunnel.http_progress import HttpProgress, Phase
@@ -32,6 +33,7 @@ from majula.tunnel.settings import Rule, TunnelSettings
 from majula.wire.draining import Draining
 
 _WAIT_S = 15.0
+_ANSWER_S = 1.0  # until a connection tries another node; a link that has an alternative ends after as long
 _MOST_WAITING = 2_048  # each takes two of the 8,192 connections of an nginx worker
 # Connections of a group that dial at once after their wait. All of them would stall a small node, and flood the service's queue.
 _MOST_DIALS = 100
@@ -185,6 +187,7 @@ class Visitors:
         self._groups: dict[str, list[ActiveTunnel]] = {}  # those with an open port
         self._epochs: dict[str, int] = {}  # of the tunnel actors that can be reached
         self._drains: dict[str, _Drain] = {}
+        self._late_nodes: set[str] = set()  # a stream there has not opened in time, and none has since
         self._sockets: dict[VisitorSocket, None] = {}  # the oldest first
         self._waits: dict[VisitorSocket, _Wait] = {}
         self._released: set[VisitorSocket] = set()  # they have waited, and may still dial
@@ -230,13 +233,18 @@ class Visitors:
             return
         self._drains.pop(node, None)
         self._epochs.pop(node, None)
+        self._late_nodes.discard(node)
         for sock in self._sockets_to(node):
             self.review(sock)
         if epoch:
             self._epochs[node] = epoch
-            if any(tunnel.rule.node == node for group in self._groups.values() for tunnel in group):
-                self._route_waiting()
-                self._actor.send_role(roles.PROXY_MANAGER, NodeReturned(node))
+        if any(tunnel.rule.node == node for group in self._groups.values() for tunnel in group):
+            self._route_waiting()
+            self._actor.send_role(roles.PROXY_MANAGER, NodeChanged(node))
+
+    def node_answers(self, node: str) -> None:
+        """A stream to this node has opened."""
+        self._late_nodes.discard(node)
 
     def node_drains(self, node: str, notice: Draining) -> None:
         """Another node waits for the end of its streams."""
@@ -264,6 +272,7 @@ class Visitors:
         if sock.is_over:
             return
         self._sockets[sock] = None
+        is_first_try = sock.routed_at == inf
         sock.routed_at = min(sock.routed_at, self.time())
         own = sock.tunnel
         chosen = self._choose(own)
@@ -278,6 +287,10 @@ class Visitors:
             sock.side = self._connect(chosen, sock)
         except LimitReached as error:
             self._refuse(sock, error.message)
+            return
+        # Only once: on a slow line each target is late, and the connection would never arrive.
+        if is_first_try and sock.side is not None and len(self._groups.get(own.group, ())) > 1:
+            self._actor.loop.call_later(_ANSWER_S, self._pass_on, sock, sock.side)
 
     def review(self, sock: VisitorSocket) -> None:
         """Free a node that stops or has gone from this connection, unless a request is running on it."""
@@ -312,10 +325,22 @@ class Visitors:
         if not own.group:
             return None if self.why_away(own.rule) else own
         group = self._groups.get(own.group, ())
-        if own in group and not self.why_away(own.rule):
+        is_here = own in group and not self.why_away(own.rule)
+        if is_here and own.rule.node not in self._late_nodes:
             return own
         others = [other for other in group if other.is_up and not self.why_away(other.rule)]
-        return others[next(self._turns) % len(others)] if others else None
+        prompt = [other for other in others if other.rule.node not in self._late_nodes]
+        choices = prompt or ([own] if is_here else others)
+        return choices[next(self._turns) % len(choices)] if choices else None
+
+    def _pass_on(self, sock: VisitorSocket, side: StreamSide) -> None:
+        """If this stream has not opened yet, give the connection to a target at another node."""
+        if sock.side is not side or side.stream.state is not State.OPENING:
+            return
+        self._late_nodes.add(side.stream.node)
+        chosen = self._choose(sock.tunnel)
+        if chosen is not None and chosen.rule.node not in self._late_nodes:
+            sock.leave()
 
     def _route_waiting(self) -> None:
         if self._pacing is not None:

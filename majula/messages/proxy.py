@@ -1,7 +1,7 @@
 """Messages between the proxy manager and the tunnel actor.
 
 proxy_manager -> tunnel     OpenSockets, CheckService, ProxyStops
-tunnel -> proxy_manager     Outcome, for each of them; DialFailed, NodeReturned
+tunnel -> proxy_manager     Outcome, for each of them; DialFailed, NodeChanged
 """
 
 from __future__ import annotations
@@ -57,8 +57,8 @@ class DialFailed(Message, frozen=True, array_like=True, tag="proxy.DialFailed"):
     socket: str
 
 
-class NodeReturned(Message, frozen=True, array_like=True, tag="proxy.NodeReturned"):
-    """The node of a target can be reached again."""
+class NodeChanged(Message, frozen=True, array_like=True, tag="proxy.NodeChanged"):
+    """The node of a target has gone, restarted or returned."""
 
     node: str
 

@@ -1,6 +1,6 @@
 """The health of targets. Some failed checks in a row take a target out, and one passed check brings it back.
 
-A target that is out gets no new requests. Those under way go on.
+A target that is out gets no new requests. Those under way go on. The only target of a proxy is never taken out.
 """
 
 from __future__ import annotations
@@ -9,16 +9,19 @@ import re
 from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, Final
+from zlib import crc32
 
 from msgspec import Struct, field
 
 from majula import findings
 from majula.findings import Finding
 from majula.proxy.entries import service_of
-from majula.proxy.operations import Proxy, ProxyTarget, ProxyTargetLine, ProxyTraffic
+from majula.proxy.operations import CHECK_INTERVAL_S, Proxy, ProxyTarget, ProxyTargetLine, ProxyTraffic
 
 _SUSPECT_S: Final = 0.1  # between the checks of a target that passes them while requests do not reach it
 _FIRST_CHECK_S: Final = 2.0
+_RARE_S: Final = 60.0  # between checks that decide no route. Each wakes an idle link for some seconds.
+_WATCHED_CHECKS: Final = 30  # after a target went down, these are not rare: its service may only be restarting
 _WILDCARD: Final = re.compile(r"(\*[a-z0-9-]*|[a-z0-9-]+\*)\.([^.*]+(?:\.[^.*]+)+)")  # as OpenSSL's X509_check_host
 
 
@@ -51,6 +54,16 @@ class Health(Struct):
         return 0.0 if self.failures else _SUSPECT_S
 
     @property
+    def is_alone(self) -> bool:
+        """Whether its proxy has no other target."""
+        return self.proxy.targets == (self.target,)
+
+    @property
+    def served(self) -> int:
+        """How many requests it has answered without a server error."""
+        return sum(count for status, count in self.traffic.requests.items() if status != "5xx")
+
+    @property
     def speaks_in_checks(self) -> bool:
         """Whether a check needs HTTP or TLS. Otherwise connecting suffices."""
         return bool(self.proxy.check) or self.target.url.startswith("https")
@@ -81,6 +94,18 @@ class Health(Struct):
         self.has_passed = self.has_passed or not problem
         return self._standing() != before
 
+    def next_check_at(self, last_at: float, *, own_node: str) -> float:
+        """When the next regular check is due. last_at: when the last one began.
+
+        The checks of a lone target only feed the status. So they are rare if they cross a link, unless the proxy has an interval
+        of its own. All those of one node fall on the same instant, so they wake its link once.
+        """
+        soon = last_at + self.proxy.check_interval_s
+        is_changing = 0 < self.failures < self.proxy.check_failures + _WATCHED_CHECKS
+        if not self.is_alone or self.target.node == own_node or self.proxy.check_interval_s != CHECK_INTERVAL_S or is_changing:
+            return soon
+        return soon + (crc32(self.target.node.encode()) - soon) % _RARE_S
+
     def _standing(self) -> tuple[bool, bool, bool]:
         return self.is_up, self.is_up or self.is_late, self.is_up or self.is_away
 
@@ -95,14 +120,14 @@ def tried_targets(targets: Mapping[str, Health]) -> set[str]:
     """The names of the targets that get new requests.
 
     If no target of a proxy is up, the late ones are tried: they may only be busy. So are those whose node is away: visitors
-    wait for it. Without a path to check all are tried, because a request then finds out as much as a check. So the restart of a
-    lone service reloads nothing.
+    wait for it. Without a path to check all are tried, because a request then finds out as much as a check. A lone target is
+    always tried: its last check may be a minute old, and its visitors have nowhere else to go.
     """
     served = {one.proxy.name for one in targets.values() if one.is_up and one.target in one.proxy.targets}
     return {
         name
         for name, one in targets.items()
-        if one.is_up or (one.proxy.name not in served and (one.is_late or one.is_away or not one.proxy.check))
+        if one.is_up or (one.proxy.name not in served and (one.is_alone or one.is_late or one.is_away or not one.proxy.check))
     }
 
 

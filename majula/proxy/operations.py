@@ -16,6 +16,7 @@ SITE_HOST: Final = r"[a-z0-9_][a-z0-9_-]{0,62}(?:\.[a-z0-9_][a-z0-9_-]{0,62})*"
 """One spelling, so that none gets past a scope that denies the host."""
 HOST_CHARACTERS: Final = 253
 DEFAULT_USER: Final = "guest"
+CHECK_INTERVAL_S: Final = 2.0
 
 ProxyName = Annotated[str, msgspec.Meta(pattern=f"^{NAME}{END}")]
 _Text = Annotated[str, msgspec.Meta(max_length=512)]
@@ -33,7 +34,7 @@ class ProxyTarget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class _ProxyKeywords(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of `Proxy` that have no position, so that `dry_run` of `ProxySetRequest` keeps its own."""
 
-    check_interval_s: Annotated[float, msgspec.Meta(ge=0.1, le=3_600)] = 2.0
+    check_interval_s: Annotated[float, msgspec.Meta(ge=0.1, le=3_600)] = CHECK_INTERVAL_S
     check_timeout_s: Annotated[float, msgspec.Meta(ge=0.1, le=300)] = 2.0
     check_failures: Annotated[int, msgspec.Meta(ge=1, le=100)] = 2
     user: _Text = ""
@@ -45,7 +46,8 @@ class Proxy(_ProxyKeywords, frozen=True):
     below it. strip: the service gets the path without this prefix. strategy: `client` keeps one address at one target. check: a
     path that must answer with a status below 400; empty: connecting suffices. timeout_s: silence after which a request or
     WebSocket is cut. networks: that may use it; empty: all. verify: the certificate of `https` targets. tls_name: the name in
-    that certificate; empty: their host. check_interval_s: between the checks of a target. check_timeout_s: of one check.
+    that certificate; empty: their host. check_interval_s: between the checks of a target; with the default, a lone one at
+    another node is checked once a minute. check_timeout_s: of one check.
     check_failures: so many failed checks in a row take a target out. user: the name that visitors give with the password;
     empty: they need none. grpc: the targets speak gRPC."""
 

@@ -62,7 +62,7 @@ class ProxyRig:
     """The proxy NAME has the host NAME.test. Certificates are `one`, `two` and that of lego; their files are missing at first."""
 
     @contextlib.asynccontextmanager
-    async def running(self, folder):
+    async def running(self, folder, relays=()):
         self.folder, (self.http, self.https), self.authority = folder, free_ports(2), trustme.CA()
         self.authority.cert_pem.write_to_path(folder / "ca.pem")
         self.trust = ssl.create_default_context(cafile=folder / "ca.pem")
@@ -76,7 +76,10 @@ class ProxyRig:
         }
         more = {"*": PATIENT + "\ntunnel: {expose: [{address: 127.0.0.1, ports: [1024-65535]}]}", "a": f"proxy: {proxy}"}
         connector = aiohttp.TCPConnector(force_close=True)
-        async with MeshRig(folder, more=more) as mesh, aiohttp.ClientSession(connector=connector) as self.session:
+        async with (
+            MeshRig(folder, relays=relays, more=more) as mesh,
+            aiohttp.ClientSession(connector=connector) as self.session,
+        ):
             self.node, self.client = mesh.nodes["a"], await mesh.client("a")
             self.mesh = mesh
             self.nginx = self.node.run_dir / "nginx"

@@ -1,5 +1,7 @@
 """When a target is up, and which sockets are open for it."""
 
+from itertools import pairwise
+
 import pytest
 from msgspec.structs import replace
 
@@ -17,6 +19,7 @@ from majula.proxy.operations import Proxy, ProxyTarget
 
 TARGET = ProxyTarget("http://127.0.0.1:81", "b")
 SHOP = Proxy("shop", ("*.shop.test",), (TARGET,), check="/health")
+PAIR = replace(SHOP, targets=(TARGET, replace(TARGET, node="c")))
 
 
 @pytest.mark.parametrize("failures", [1, 2, 5])
@@ -42,13 +45,50 @@ def test_target_that_is_down_changes_the_routes_when_it_becomes_late():
     ],
 )
 def test_without_a_healthy_target_those_that_may_work_are_tried(check, states, tried):
-    proxy = replace(SHOP, check=check)
+    proxy = replace(PAIR, check=check)
     targets = {one: Health(proxy, TARGET, failures=2 * (one != "up"), is_late=one == "late") for one in states.split()}
     assert tried_targets(targets | {"other": Health(replace(SHOP, name="other"), TARGET)}) == {"other", *tried.split()}
 
 
+def test_lone_target_is_tried_whatever_its_checks_say():
+    assert tried_targets({"t1": Health(SHOP, TARGET, "refused", failures=2)}) == {"t1"}
+
+
+def check_times(health, *, problem="", began_at=0.0):
+    """Of ten minutes."""
+    times = [began_at]
+    while times[-1] < began_at + 600:
+        health.record_check(problem)
+        times.append(health.next_check_at(times[-1], own_node="a"))
+    return times
+
+
+def pauses(times):
+    return [round(later - earlier) for earlier, later in pairwise(times)]
+
+
+def test_lone_targets_of_one_node_are_checked_once_a_minute_and_together():
+    shop, blog = (check_times(Health(replace(SHOP, name=name), TARGET), began_at=at) for name, at in (("shop", 0), ("blog", 7)))
+    assert set(pauses(shop[1:])) == {60}
+    assert set(shop[2:-1]) <= set(blog)
+
+
+def test_failed_check_of_a_lone_target_is_repeated_quickly_for_a_minute():
+    found = pauses(check_times(Health(SHOP, TARGET), problem="refused"))
+    assert (set(found[:31]), set(found[32:])) == ({2}, {60})
+
+
+@pytest.mark.parametrize(
+    ("proxy", "interval_s"),
+    [(PAIR, 2), (replace(SHOP, targets=(replace(TARGET, node="a"),)), 2), (replace(SHOP, check_interval_s=5), 5)],
+    ids=["several targets", "own node", "own interval"],
+)
+def test_other_targets_are_checked_at_their_interval(proxy, interval_s):
+    assert set(pauses(check_times(Health(proxy, proxy.targets[0])))) == {interval_s}
+
+
 def test_target_whose_node_is_away_keeps_its_socket_and_is_tried_if_no_other_is_up():
-    away = Health(SHOP, TARGET, failures=2)
+    away = Health(PAIR, TARGET, failures=2)
     assert away.record_check("no path", is_away=True)
     assert tried_targets({"t1": away}) == {"t1"}
     both = {"t1": away, "t2": Health(SHOP, TARGET)}
