@@ -233,6 +233,7 @@ async def test_connections_that_wait_for_their_path_give_way_to_a_new_one(world:
                 await newest.read()
             relay.mend()
             assert await is_echoed(*oldest)
+    await world.until_connected(0)
 
 
 async def test_refused_connection_is_reset_and_both_nodes_say_why(world: World) -> None:
