@@ -92,7 +92,7 @@ def _target(text: str) -> ProxyTarget:
     type=Duration(at_least_s=0.1, at_most_s=3_600),
     default="2s",
     show_default=True,
-    help="Time between two checks of a target.",
+    help="Time between two checks of a target. With the default, a lone one at another node is checked once a minute.",
 )
 @click.option(
     "--check-timeout",
