@@ -1,6 +1,6 @@
 """The health of targets. Some failed checks in a row take a target out, and one passed check brings it back.
 
-A target that is out gets no new requests. Those under way go on. The only target of a proxy is never taken out.
+A target that is out gets no new requests. Those under way go on.
 """
 
 from __future__ import annotations
@@ -97,12 +97,12 @@ class Health(Struct):
     def next_check_at(self, last_at: float, *, own_node: str) -> float:
         """When the next regular check is due. last_at: when the last one began.
 
-        The checks of a lone target only feed the status. So they are rare if they cross a link, unless the proxy has an interval
-        of its own. All those of one node fall on the same instant, so they wake its link once.
+        No visitor waits for the checks of a lone target, unless they keep it out. So they are rare if they cross a link, and
+        the proxy has no interval of its own. All those of one node fall on the same instant, so they wake its link once.
         """
         soon = last_at + self.proxy.check_interval_s
-        is_changing = 0 < self.failures < self.proxy.check_failures + _WATCHED_CHECKS
-        if not self.is_alone or self.target.node == own_node or self.proxy.check_interval_s != CHECK_INTERVAL_S or is_changing:
+        is_watched = self.failures > 0 and (self.proxy.check or self.failures < self.proxy.check_failures + _WATCHED_CHECKS)
+        if not self.is_alone or self.target.node == own_node or self.proxy.check_interval_s != CHECK_INTERVAL_S or is_watched:
             return soon
         return soon + (crc32(self.target.node.encode()) - soon) % _RARE_S
 
@@ -120,14 +120,14 @@ def tried_targets(targets: Mapping[str, Health]) -> set[str]:
     """The names of the targets that get new requests.
 
     If no target of a proxy is up, the late ones are tried: they may only be busy. So are those whose node is away: visitors
-    wait for it. Without a path to check all are tried, because a request then finds out as much as a check. A lone target is
-    always tried: its last check may be a minute old, and its visitors have nowhere else to go.
+    wait for it. Without a path to check all are tried, because a request then finds out as much as a check. So the restart of a
+    lone service reloads nothing.
     """
     served = {one.proxy.name for one in targets.values() if one.is_up and one.target in one.proxy.targets}
     return {
         name
         for name, one in targets.items()
-        if one.is_up or (one.proxy.name not in served and (one.is_alone or one.is_late or one.is_away or not one.proxy.check))
+        if one.is_up or (one.proxy.name not in served and (one.is_late or one.is_away or not one.proxy.check))
     }
 
 

@@ -48,8 +48,7 @@ class Proxy(_ProxyKeywords, frozen=True):
     WebSocket is cut. networks: that may use it; empty: all. verify: the certificate of `https` targets. tls_name: the name in
     that certificate; empty: their host. check_interval_s: between the checks of a target; with the default, a lone one at
     another node is checked once a minute. check_timeout_s: of one check. check_failures: so many failed checks in a row take a
-    target out, unless it is alone. user: the name that visitors give with the password; empty: they need none.
-    grpc: the targets speak gRPC."""
+    target out. user: the name that visitors give with the password; empty: they need none. grpc: the targets speak gRPC."""
 
     name: ProxyName
     hosts: Annotated[tuple[_Text, ...], msgspec.Meta(min_length=1, max_length=32)]

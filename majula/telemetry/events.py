@@ -408,9 +408,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
     "proxy.reloaded": EventType("info", "nginx has a new configuration.", {"revision": "a hash of it"}),
     "proxy.started": EventType("info", "nginx was started, or started again.", {"revision": "a hash of its configuration"}),
     "proxy.target_down": EventType(
-        "warning",
-        "A target has failed two checks. It gets no requests, unless it is alone.",
-        {**_TARGET, "reason": "the reason, as text"},
+        "warning", "A target has failed two checks, and gets no requests.", {**_TARGET, "reason": "the reason, as text"}
     ),
     "proxy.target_up": EventType("info", "A target gets requests again.", _TARGET),
     "raft.disk_full": EventType(

@@ -77,7 +77,7 @@ async def test_visitor_goes_to_another_target_while_the_link_outlasts_a_stall(ri
 
 async def test_lone_service_that_is_back_serves_its_next_visitor_and_is_up_again(rig):
     service = Service()
-    await rig.set("back", ProxyTarget(service.url, "b"), check="/health", **NEVER)
+    await rig.set("back", ProxyTarget(service.url, "b"), **NEVER)
     await rig.until_down("back")
     async with service:
         assert (await rig.get("back"))["path"] == "/"

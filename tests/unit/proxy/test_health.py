@@ -45,13 +45,9 @@ def test_target_that_is_down_changes_the_routes_when_it_becomes_late():
     ],
 )
 def test_without_a_healthy_target_those_that_may_work_are_tried(check, states, tried):
-    proxy = replace(PAIR, check=check)
+    proxy = replace(SHOP, check=check)
     targets = {one: Health(proxy, TARGET, failures=2 * (one != "up"), is_late=one == "late") for one in states.split()}
     assert tried_targets(targets | {"other": Health(replace(SHOP, name="other"), TARGET)}) == {"other", *tried.split()}
-
-
-def test_lone_target_is_tried_whatever_its_checks_say():
-    assert tried_targets({"t1": Health(SHOP, TARGET, "refused", failures=2)}) == {"t1"}
 
 
 def check_times(health, *, problem="", began_at=0.0):
@@ -74,8 +70,12 @@ def test_lone_targets_of_one_node_are_checked_once_a_minute_and_together():
 
 
 def test_failed_check_of_a_lone_target_is_repeated_quickly_for_a_minute():
-    found = pauses(check_times(Health(SHOP, TARGET), problem="refused"))
+    found = pauses(check_times(Health(replace(SHOP, check=""), TARGET), problem="refused"))
     assert (set(found[:31]), set(found[32:])) == ({2}, {60})
+
+
+def test_lone_target_that_its_checks_keep_out_is_checked_quickly_until_it_passes():
+    assert set(pauses(check_times(Health(SHOP, TARGET), problem="503"))) == {2}
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ def test_other_targets_are_checked_at_their_interval(proxy, interval_s):
 
 
 def test_target_whose_node_is_away_keeps_its_socket_and_is_tried_if_no_other_is_up():
-    away = Health(PAIR, TARGET, failures=2)
+    away = Health(SHOP, TARGET, failures=2)
     assert away.record_check("no path", is_away=True)
     assert tried_targets({"t1": away}) == {"t1"}
     both = {"t1": away, "t2": Health(SHOP, TARGET)}
