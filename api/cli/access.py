@@ -14,7 +14,8 @@ import msgspec
 
 from majula.api.cli.config import DRY_RUN, print_warnings, show_changes
 from majula.api.cli.help_page import Command
-from majula.api.cli.output import can_ask, print_table
+from majula.api.cli.logins import YES, confirm_change
+from majula.api.cli.output import print_table
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options, print_answer, show
 from majula.auth.operations import REMOTE_SCOPES
 from majula.config import operations as config
@@ -27,6 +28,8 @@ from majula.tunnel import operations as tunnel
 _ALL_NODES = ("*",)
 _EVERYTHING = ("*:*", "*:>")
 """The two spellings of the scope that covers all others."""
+
+_LOST_CONNECTIONS = "Their open connections end, also a login by `majula ssh`"
 
 _TO = click.option(
     "--to",
@@ -44,7 +47,7 @@ _REMOVE = click.option("--remove", is_flag=True, help="Withdraw the access of al
 @_TO
 @click.option("--add", is_flag=True, help="Add the nodes of --to to those that have access. Without it they replace them.")
 @_REMOVE
-@click.option("--yes", is_flag=True, help="Do not ask if nodes lose access.")
+@click.option("--yes", is_flag=True, help="Do not ask if --to takes access from nodes, or if this remote login may end.")
 @DRY_RUN
 @mesh_options
 def expose(
@@ -65,9 +68,11 @@ def expose(
     if service and _is_exposing_node(options, node):
         options = options._replace(node=node)
         target = service
+    takes_access = False
     if not remove and to != _ALL_NODES:
-        to = _new_list(options, target, _names(to), adds=add, asks=not (yes or dry_run))
+        to, takes_access = _new_list(options, target, _names(to), adds=add)
     request = tunnel.ExposeRequest(target, to, remove, dry_run)
+    confirm_change(options, tunnel.EXPOSE, request, yes=yes, otherwise=_LOST_CONNECTIONS if takes_access else "")
     show(options, tunnel.EXPOSE, request, partial(show_changes, about=": tunnels of nodes "))
 
 
@@ -79,15 +84,15 @@ def _is_exposing_node(options: NodeOptions, name: str) -> bool:
     return options.node in ("", name) and any(line.node == name for line in known.nodes)
 
 
-def _new_list(options: NodeOptions, target: str, given: tuple[str, ...], *, adds: bool, asks: bool) -> tuple[str, ...]:
-    """The nodes that a service is to be exposed to. Names those that lose it: one of them may be the owner's way in."""
+def _new_list(options: NodeOptions, target: str, given: tuple[str, ...], *, adds: bool) -> tuple[tuple[str, ...], bool]:
+    """The nodes that a service is to be exposed to, and whether others lose it. Names those: one may be the owner's way in."""
     known = _known_nodes(options, given)
     offers = _offers(options)
     if adds and offers.withheld:
         raise PermissionDenied("--add cannot read the whole list of this node: name all its nodes by --to")
     before = _exposed_to(offers, target)
     if adds:
-        return _ALL_NODES if "*" in before else tuple(dict.fromkeys((*before, *given)))
+        return (_ALL_NODES if "*" in before else tuple(dict.fromkeys((*before, *given)))), False
     # The patterns stay beside the nodes that they match: they also stand for nodes that are not known here.
     matched = [node for node in known if _matches(node, before)]
     losing = [node for node in dict.fromkeys((*matched, *before)) if not _matches(node, given)]
@@ -95,8 +100,7 @@ def _new_list(options: NodeOptions, target: str, given: tuple[str, ...], *, adds
         names = ", ".join("every other node" if node == "*" else node for node in losing)
         hint = "" if "*" in before else "; with --add they keep it"
         print_warnings((f"this list replaces the former one of {target}, so these lose access: {names}{hint}",))
-        _confirm_lost_logins(asks=asks)
-    return given
+    return given, bool(losing)
 
 
 def _offers(options: NodeOptions) -> config.OffersAnswer:
@@ -198,9 +202,10 @@ def share(
 @click.argument("to", metavar="[NODE]", required=False, shell_complete=complete_node)
 @click.argument("scopes", metavar="[SCOPE]...", nargs=-1)
 @click.option("--remove", is_flag=True, help="Withdraw these scopes.")
+@YES
 @DRY_RUN
 @mesh_options
-def allow(options: NodeOptions, to: str | None, scopes: tuple[str, ...], remove: bool, dry_run: bool) -> None:
+def allow(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remove: bool, yes: bool, dry_run: bool) -> None:
     """Give the clients of another node more rights here. The node's file is changed, too.
 
     NODE may be a pattern such as 'garage-*'. A SCOPE is a right, written as for tokens, such as admin:tunnels. NODE keeps its
@@ -210,10 +215,12 @@ def allow(options: NodeOptions, to: str | None, scopes: tuple[str, ...], remove:
     _refuse_scope_as_node(to)
     if to is not None and scopes:
         unenforced = _unenforced(options, to, scopes) if remove else []
-        if not _change(options, config.ALLOW, config.AllowRequest(to, scopes, remove, dry_run), unenforced):
+        request = config.AllowRequest(to, scopes, remove, dry_run)
+        confirm_change(options, config.ALLOW, request, yes=yes)
+        if not _change(options, config.ALLOW, request, unenforced):
             return
     else:
-        _refuse_change("SCOPE", remove, dry_run)
+        _refuse_change("SCOPE", remove, yes, dry_run)
     _print_rules(options, "" if scopes else to or "")
 
 
@@ -221,7 +228,7 @@ def allow(options: NodeOptions, to: str | None, scopes: tuple[str, ...], remove:
 @click.argument("to", metavar="[NODE]", required=False, shell_complete=complete_node)
 @click.argument("scopes", metavar="[SCOPE]...", nargs=-1)
 @click.option("--remove", is_flag=True, help="Lift these denials.")
-@click.option("--yes", is_flag=True, help="Do not ask if NODE loses exposed ports.")
+@click.option("--yes", is_flag=True, help="Do not ask if NODE loses exposed ports, or if this remote login may end.")
 @DRY_RUN
 @mesh_options
 def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remove: bool, yes: bool, dry_run: bool) -> None:
@@ -234,12 +241,15 @@ def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remov
     _refuse_scope_as_node(to)
     if to is not None and scopes:
         unenforced = [] if remove else _unenforced(options, to, scopes)
+        takes_ports = False
         if not remove:
             _known_nodes(options, _names([to]), unknown="the denial applies to a node that joins under this name")
             if any(scope.removeprefix("-") in _EVERYTHING for scope in scopes):
-                _confirm_shutting_out(options, _names([to]), asks=not (yes or dry_run))
+                takes_ports = _warn_of_lost_ports(options, _names([to]))
+        request = config.DenyRequest(to, scopes, remove, dry_run)
         try:
-            is_listed = _change(options, config.DENY, config.DenyRequest(to, scopes, remove, dry_run), unenforced)
+            confirm_change(options, config.DENY, request, yes=yes, otherwise=_LOST_CONNECTIONS if takes_ports else "")
+            is_listed = _change(options, config.DENY, request, unenforced)
         except NotFound as error:
             if "operation" not in error.detail:
                 raise
@@ -281,23 +291,18 @@ def _rule_for(node: str, rules: Sequence[Mapping[str, Any]]) -> list[Mapping[str
     return [rule for rule in rules if _matches(node, rule["nodes"])][:1]
 
 
-def _confirm_shutting_out(options: NodeOptions, nodes: Sequence[str], *, asks: bool) -> None:
-    """Name the exposed ports that these nodes lose: one of them may be the owner's way in."""
+def _warn_of_lost_ports(options: NodeOptions, nodes: Sequence[str]) -> bool:
+    """Name the exposed ports that these nodes lose: one of them may be the owner's way in. Returns whether there are any."""
     lost = [offer for offer in _offers(options).exposed if _overlap(nodes, offer.nodes)]
     if lost:
         ports = ", ".join(f"{offer.address}:{','.join(offer.ports)}" for offer in lost)
         print_warnings((f"*:* also takes these exposed ports from {', '.join(nodes)}: {ports}",))
-        _confirm_lost_logins(asks=asks)
+    return bool(lost)
 
 
 def _overlap(names: Sequence[str], others: Sequence[str]) -> bool:
     """Whether two lists name a node in common. Either may have patterns."""
     return any(_matches(name, others) for name in names) or any(_matches(other, names) for other in others)
-
-
-def _confirm_lost_logins(*, asks: bool) -> None:
-    if asks and can_ask():
-        click.confirm("Their open connections end, also a login by `majula ssh`. Go on?", abort=True, err=True)
 
 
 def _unenforced(options: NodeOptions, to: str, scopes: Sequence[str]) -> list[str]:

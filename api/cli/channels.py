@@ -8,6 +8,7 @@ import click
 
 from majula.api.cli.config import DRY_RUN, show_changes
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.logins import YES, confirm_change
 from majula.api.cli.numbers import Integer, Real
 from majula.api.cli.output import print_table
 from majula.api.cli.requests import NodeOptions, mesh_options, node_options, show
@@ -118,17 +119,23 @@ def add_channel(
     metavar="KEY=VALUE",
     help="Set a key of the channel, such as weight=5; null removes it. May be repeated.",
 )
+@YES
 @DRY_RUN
 @node_options
-def change_channel(options: NodeOptions, name: str, keys: tuple[str, ...], dry_run: bool) -> None:
+def change_channel(options: NodeOptions, name: str, keys: tuple[str, ...], *, yes: bool, dry_run: bool) -> None:
     """Change the channel NAME. Its links are made anew where the address or the protocol changes."""
-    show(options, config.CHANGE_CHANNEL, config.ChannelChangeRequest(name, read_change(keys), dry_run), show_changes)
+    request = config.ChannelChangeRequest(name, read_change(keys), dry_run)
+    confirm_change(options, config.CHANGE_CHANNEL, request, yes=yes)
+    show(options, config.CHANGE_CHANNEL, request, show_changes)
 
 
 @channels.command("remove")
 @click.argument("name")
+@YES
 @DRY_RUN
 @node_options
-def remove_channel(options: NodeOptions, name: str, dry_run: bool) -> None:
+def remove_channel(options: NodeOptions, name: str, *, yes: bool, dry_run: bool) -> None:
     """Remove the channel NAME. Its links end."""
-    show(options, config.REMOVE_CHANNEL, config.ChannelRemoveRequest(name, dry_run), show_changes)
+    request = config.ChannelRemoveRequest(name, dry_run)
+    confirm_change(options, config.REMOVE_CHANNEL, request, yes=yes)
+    show(options, config.REMOVE_CHANNEL, request, show_changes)

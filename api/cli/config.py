@@ -9,6 +9,7 @@ from typing import NoReturn
 import click
 
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.logins import YES, confirm_change
 from majula.api.cli.node import given_or_found, run_runner
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import print_table, printable
@@ -85,9 +86,10 @@ def diff(options: NodeOptions, file: Path | None) -> None:
     "--set", "-s", "keys", multiple=True, metavar="KEY=VALUE", help="Set one key, such as log.level=debug. May be repeated."
 )
 @click.option("--revision", type=Integer(0), metavar="REVISION", default=0, help="Apply only if this revision is in force.")
+@YES
 @DRY_RUN
 @node_options
-def apply(options: NodeOptions, file: Path | None, keys: tuple[str, ...], revision: int, dry_run: bool) -> None:
+def apply(options: NodeOptions, file: Path | None, keys: tuple[str, ...], revision: int, *, yes: bool, dry_run: bool) -> None:
     """Apply FILE or single keys as one change. Either all of it takes effect, or nothing."""
     if (file is None) == (not keys):
         raise InvalidRequest("give a FILE, or --set KEY=VALUE")
@@ -97,6 +99,7 @@ def apply(options: NodeOptions, file: Path | None, keys: tuple[str, ...], revisi
         revision=revision,
         dry_run=dry_run,
     )
+    confirm_change(options, config_operations.CHANGE, request, yes=yes)
     show(options, config_operations.CHANGE, request, show_changes)
 
 
@@ -110,11 +113,13 @@ def reload_file(options: NodeOptions, dry_run: bool) -> None:
 
 @config.command()
 @click.argument("revision", type=Integer(0), default=0)
+@YES
 @DRY_RUN
 @node_options
-def rollback(options: NodeOptions, revision: int, dry_run: bool) -> None:
+def rollback(options: NodeOptions, revision: int, *, yes: bool, dry_run: bool) -> None:
     """Restore REVISION. Default: the revision before the one in force."""
     request = config_operations.RollbackRequest(revision=revision, dry_run=dry_run)
+    confirm_change(options, config_operations.ROLLBACK, request, yes=yes)
     show(options, config_operations.ROLLBACK, request, show_changes)
 
 

@@ -14,8 +14,10 @@ from majula.api import folders
 from majula.api.local_sockets import (
     LOCK,
     find_sockets,
+    holder_of,
     is_server,
     lock_holders,
+    locks_of,
     preferred,
     run_dir_of_up,
     run_roots,
@@ -101,7 +103,7 @@ def find_control_socket(
 
 def _socket_of_address(running: list[Path], address: str) -> Path | None:
     """The control socket of the node that listens at `address`, else of one that should and cannot."""
-    statuses = {path: _status(path) for path in running}
+    statuses = {path: status_at(path) for path in running}
     for key in ("addresses", "closed"):
         for path, status in statuses.items():
             if _listener_at(status, key, address):
@@ -171,7 +173,7 @@ def refuse_stranger(address: str) -> None:
     does. Whatever program answers there must get no token."""
     if not any(host in address for host in (*_LOOPBACK, "127.")):
         return
-    statuses = [_status(path) for path in find_sockets(run_roots(os.environ, user_id()), user_id(), CONTROL)]
+    statuses = [status_at(path) for path in find_sockets(run_roots(os.environ, user_id()), user_id(), CONTROL)]
     if any(_listener_at(status, "addresses", address) for status in statuses):
         return
     for status in statuses:
@@ -184,8 +186,17 @@ def _path_of(address: str) -> Path:
     return Path(address.removeprefix(_UNIX).removeprefix("//"))
 
 
-def _status(path: Path) -> dict[str, Any]:
-    """Empty: the node does not answer."""
+def status_of_up() -> dict[str, Any]:
+    """The status of the node that runs with the file of `majula up`; empty: none answers."""
+    sockets = find_sockets(run_roots(os.environ, user_id()), user_id(), CONTROL)
+    if (pid := holder_of(folders.data_dir())) is not None:  # its run directory depends on who has started it
+        sockets += [lock.parent / CONTROL for lock in locks_of(pid, folders.data_dir())]
+    file = os.path.realpath(folders.node_file())
+    return next((status for status in map(status_at, sockets) if status.get("file") == file), {})
+
+
+def status_at(path: Path) -> dict[str, Any]:
+    """The status of the node with this control socket; empty: it does not answer."""
     try:
         return dict(ask(path, {"command": "status"})["status"])
     except MajulaError:

@@ -9,7 +9,9 @@ from typing import Any, NoReturn
 
 import click
 
+from majula.api.cli import control
 from majula.api.cli.help_page import Command
+from majula.api.cli.logins import YES, confirm_stop
 from majula.api.cli.node import INVITE_SOURCE, run_runner
 from majula.api.cli.numbers import PORT, Integer
 
@@ -69,8 +71,10 @@ def restart() -> NoReturn:
 
 @click.command(cls=Command)
 @click.option("--disable", is_flag=True, help="Also remove the unit of --service, so that the node does not start at boot.")
-def down(**options: object) -> NoReturn:
+@YES
+def down(yes: bool, **options: object) -> NoReturn:
     """Stop the node of `up` or `join`. It keeps its files, and its place in the mesh."""
+    confirm_stop(control.status_of_up, yes=yes)
     run_runner("machine", "down", json.dumps(options))
 
 

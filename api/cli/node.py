@@ -16,6 +16,7 @@ from majula.api.cli import control
 from majula.api.cli.exits import exit_on_error
 from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.logins import YES, confirm_stop
 from majula.api.cli.numbers import PORT
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options
 from majula.api.cli.unit import unit_text
@@ -91,7 +92,8 @@ def run_node(config: Path | None) -> NoReturn:
 @node.command("stop")
 @click.option("--run-dir", type=click.Path(path_type=Path), metavar="DIRECTORY", help="Stop the node with this run directory.")
 @click.option("--now", is_flag=True, help="Do not wait for work in flight.")
-def stop_node(run_dir: Path | None, now: bool) -> None:
+@YES
+def stop_node(run_dir: Path | None, *, now: bool, yes: bool) -> None:
     """Drain and stop a node on this machine.
 
     Usually `majula down` stops the node.
@@ -103,6 +105,7 @@ def stop_node(run_dir: Path | None, now: bool) -> None:
         socket = control.find_control_socket(run_dir, prefers_up=False)
         if socket is None:
             raise NoSuchNode(f"{os.environ['MAJULA_ADDRESS']}, named by MAJULA_ADDRESS, is no node that you run on this machine")
+        confirm_stop(lambda: control.status_at(socket), yes=yes)
         control.ask(socket, {"command": "stop", "now": now})
 
 

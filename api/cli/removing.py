@@ -6,6 +6,7 @@ import click
 import msgspec
 
 from majula.api.cli.help_page import Command
+from majula.api.cli.logins import YES, confirm_removal
 from majula.api.cli.output import printable
 from majula.api.cli.requests import NodeOptions, complete_node, mesh_options, show
 from majula.identity.operations import REMOVE, RemoveNodeAnswer, RemoveNodeRequest
@@ -13,8 +14,9 @@ from majula.identity.operations import REMOVE, RemoveNodeAnswer, RemoveNodeReque
 
 @click.command(cls=Command, context_settings={"default_map": {"timeout_s": 15.0}})
 @click.argument("name", shell_complete=complete_node)
+@YES
 @mesh_options
-def remove(options: NodeOptions, name: str) -> None:
+def remove(options: NodeOptions, name: str, yes: bool) -> None:
     """Shut the node NAME out of the mesh for good. Run it at the authority, the node that began the mesh.
 
     Its links, tunnel connections, transfers and duties end, and no node accepts its key again. Repeat the command to see
@@ -26,6 +28,7 @@ def remove(options: NodeOptions, name: str) -> None:
         raise click.BadParameter(
             f"{name!r} is not the name of a node: `majula nodes --all` lists them", param_hint="NAME"
         ) from None
+    confirm_removal(options, name, yes=yes)
     show(options, REMOVE, request, _print)
 
 

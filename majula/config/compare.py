@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Mapping, Sequence
+from copy import deepcopy
 from operator import attrgetter
 from typing import Any
 
@@ -15,6 +17,7 @@ from majula.config.plain import without_secrets
 from majula.config.schema import NodeConfig, RaftGroup
 from majula.config.signaling_server import SignalingServerConfig, as_written, node_of
 from majula.config.values import Applies
+from majula.operations import ConfigItem
 
 NAMED_BY = {"majula_servers": "port", "channels": "name", "peers": "id", "rules": "name", "raft": "group", "stores": "name"}
 """Lists whose entries have a name: such an entry stays the same at another position. Entries of other lists go by position."""
@@ -37,6 +40,28 @@ class Difference(Struct, frozen=True):
 def differences(old: dict[str, Any], new: dict[str, Any]) -> tuple[Difference, ...]:
     """The differences in the order of `new`; removed keys come last in their mapping."""
     return tuple(_walk("", (), "", old, new))
+
+
+def with_changes(document: dict[str, Any], items: Sequence[ConfigItem]) -> dict[str, Any]:
+    """The document after the changes that an answer lists. They do not tell of a new order of named entries.
+
+    No name in their paths may have a dot, as that of a role in `log.levels` can.
+    """
+    changed = deepcopy(document)
+    # The path of a removed entry has its old position, all other paths have new ones.
+    removals = [item for item in items if item.path.endswith("]") and item.new is None]
+    for item in (*reversed(removals), *(item for item in items if item not in removals)):
+        *way, last = (name or int(position) for name, position in re.findall(r"([^.\[\]]+)|\[([0-9]+)\]", item.path))
+        parent: Any = changed
+        for step in way:
+            parent = parent[step]
+        if isinstance(last, str):
+            parent[last] = item.new
+        elif item.new is None:
+            del parent[last]
+        else:
+            parent.insert(last, item.new)
+    return changed
 
 
 def active_config(running: NodeConfig, newest: NodeConfig) -> NodeConfig:

@@ -162,6 +162,28 @@ class TunnelCheckAnswer(msgspec.Struct, frozen=True):
     protocol: Protocol = "tcp"
 
 
+class OriginsRequest(msgspec.Struct, frozen=True):
+    """port: of a TCP service. source_port: only the connection that the service sees coming from this port; 0: all."""
+
+    port: Annotated[int, msgspec.Meta(ge=1, le=65_535)]
+    source_port: Annotated[int, msgspec.Meta(ge=0, le=65_535)] = 0
+
+
+class Origin(msgspec.Struct, frozen=True, order=True):
+    """node: whose tunnel has a connection to the service. target: what it asked for. address: the IP address that was dialled."""
+
+    node: str
+    target: str
+    address: str
+
+
+class OriginsAnswer(msgspec.Struct, frozen=True):
+    """origins: each once, however many connections it has. node: that has dialled them; empty: it has no tunnels."""
+
+    origins: tuple[Origin, ...]
+    node: str = ""
+
+
 LIST = Operation(
     name="tunnels.list",
     summary="List the tunnels of a node, with their connections and last errors.",
@@ -213,6 +235,17 @@ CHECK = Operation(
     role=roles.TUNNEL,
 )
 
+ORIGINS = Operation(
+    name="tunnels.origins",
+    summary="List the nodes for which this one has open connections to a port.",
+    request=OriginsRequest,
+    answer=OriginsAnswer,
+    scope="admin",
+    method="GET",
+    role=roles.TUNNEL,
+    idle=OriginsAnswer(()),
+)
+
 EXPOSE = Operation(
     name="tunnels.expose",
     summary="Let tunnels of other nodes reach a service through this one, as a change of the configuration.",
@@ -254,4 +287,4 @@ START = Operation(
     role_checks_scope=True,
 )
 
-OPERATIONS = (LIST, ADD, REMOVE, CHECK, EXPOSE, OPEN, START)
+OPERATIONS = (LIST, ADD, REMOVE, CHECK, ORIGINS, EXPOSE, OPEN, START)
