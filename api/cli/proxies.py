@@ -22,7 +22,7 @@ _SERVICE = re.compile(r"(?!localhost:|[0-9.]+:)(?P<node>[\w.-]+):(?:(?P<host>[^/
 """NODE:PORT or NODE:HOST:PORT, as for tunnels. An address in place of the node is a URL without its scheme."""
 
 
-@click.group(cls=LazyGroup, words="proxies", modules={"enable": "serve"})
+@click.group(cls=LazyGroup, words="proxies", modules={"enable": "serve", "disable": "serve"})
 def proxies() -> None:
     """Publish HTTP services by host name and path.
 

@@ -1,4 +1,4 @@
-"""`majula proxies enable` and `majula serve`: the short way from a port to a URL."""
+"""`majula proxies enable`, `disable` and `majula serve`: the short way from a port to a URL."""
 
 from __future__ import annotations
 
@@ -13,12 +13,23 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from majula.api.cli.config import print_warnings
+from majula.api.cli.config import DRY_RUN, print_warnings, show_changes
 from majula.api.cli.exits import FAILED, TOO_LATE, unfinished
 from majula.api.cli.help_page import Command
+from majula.api.cli.logins import YES, confirm_change
 from majula.api.cli.output import printable
 from majula.api.cli.passwords import password_options, read_password, tell_user
-from majula.api.cli.requests import NodeOptions, complete_node, connect, mesh_options, node_options, print_answer
+from majula.api.cli.requests import (
+    NodeOptions,
+    ask,
+    complete_node,
+    connect,
+    is_change_pending,
+    mesh_options,
+    node_options,
+    print_answer,
+    show,
+)
 from majula.api.cli.values import Duration
 from majula.config import operations as config
 from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, NotFound, PermissionDenied, Unavailable
@@ -63,15 +74,18 @@ def _listener(text: str) -> str:
     metavar="[IP:]PORT",
     help="Where to listen for HTTPS. Default: the present address, else port 443 of IPv4 and IPv6.",
 )
+@YES
 @mesh_options
 @unfinished()
-def enable(options: NodeOptions, http: str | None, https: str | None, acme_ca: str | None, **acme: str | None) -> None:
+def enable(options: NodeOptions, http: str | None, https: str | None, acme_ca: str | None, yes: bool, **acme: str | None) -> None:
     """Open the ports for visitors, without a restart.
 
-    The node's file is changed, too.
+    The node's file is changed, too. After `majula proxies disable`, the former ports and sites come back.
     """
     addresses = {scheme: given for scheme, given in (("http", http), ("https", https)) if given is not None}
     acme["ca_file"] = acme_ca
+    if https is not None:
+        confirm_change(options, config.CHANGE, config.ConfigChangeRequest({"proxy": addresses}), yes=yes)
     asyncio.run(_enable(options, addresses, {key: value for key, value in acme.items() if value is not None}))
 
 
@@ -79,13 +93,13 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
     from majula.api.sdk.config_changes import read_and_change  # noqa: PLC0415  # the help needs no client
 
     def change_of(document: dict[str, Any]) -> dict[str, Any]:
-        present = document.get("proxy")
-        if present is None:
-            raise InvalidRequest("a signaling server has no proxy: run this at a node")
+        present = _proxy_section(document)
         if acme and "email" not in acme and not present.get("acme"):
             raise click.UsageError("--acme-directory and --acme-ca need --acme EMAIL.")
         defaults = {scheme: f"[::]:{port}" for scheme, port in _PORTS.items() if not present[scheme]}
         change: dict[str, Any] = defaults | addresses
+        if not present.get("enabled", True):
+            change["enabled"] = None
         if acme:
             change["acme"] = acme | {"agree_tos": True}
         return {"proxy": change}
@@ -107,6 +121,13 @@ async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[st
     print_answer(options, answer, lambda _: _print_enabled(shown.document))
 
 
+def _proxy_section(document: Mapping[str, Any]) -> Mapping[str, Any]:
+    section: Mapping[str, Any] | None = document.get("proxy")
+    if section is None:
+        raise InvalidRequest("a signaling server has no proxy: run this at a node")
+    return section
+
+
 async def _why_not_served(client: majula.Client, options: NodeOptions) -> str:
     """Wait until nginx runs or has failed. Empty: it serves all its ports."""
     deadline = asyncio.get_running_loop().time() + options.timeout_s
@@ -126,9 +147,48 @@ def _print_enabled(document: Mapping[str, Any]) -> None:
     settings = document["proxy"]
     click.echo(f"the proxy listens on {settings['http']} for HTTP and on {settings['https']} for HTTPS")
     click.echo("certificates are automatic" if settings.get("acme") else "HTTPS needs --acme EMAIL, or proxy.certificates")
-    if document.get("public") and (settings.get("public_https_port") == 443 or settings["https"].endswith(":443")):
+    if _offers_443(document):
         click.echo("machines also join and link by port 443")
     click.echo("let a node publish a host:  majula allow NODE serve:HOST")
+
+
+def _offers_443(document: Mapping[str, Any]) -> bool:
+    """Whether members can reach this node through its proxy."""
+    settings = document["proxy"]
+    return bool(document.get("public")) and (settings.get("public_https_port") == 443 or settings["https"].endswith(":443"))
+
+
+@click.command(cls=Command)
+@YES
+@DRY_RUN
+@mesh_options
+def disable(options: NodeOptions, *, yes: bool, dry_run: bool) -> None:
+    """Close the ports for visitors, and stop nginx. The node's file is changed, too.
+
+    Sites, proxies, certificates and settings are kept, and `majula proxies enable` serves them again. Meanwhile no certificate
+    is renewed, and machines cannot join or link by port 443.
+    """
+    shown: config.ConfigDocument = ask(options, config.SHOW, config.ConfigShowRequest())
+    present = _proxy_section(shown.document)
+    if not (present["http"] or present["https"]) or not present.get("enabled", True):
+        unchanged = config.ConfigChangeAnswer(shown.revision, (), dry_run=dry_run)
+        print_answer(options, unchanged, lambda _: click.echo("nothing changes: the proxy is not enabled"))
+        return
+    if "enabled" not in present:
+        raise NotFound(f"{shown.document['node_id']} runs an older Majula: update it, and run `majula restart` there")
+    request = config.ConfigChangeRequest({"proxy": {"enabled": False}}, dry_run=dry_run)
+    confirm_change(options, config.CHANGE, request, yes=yes)
+
+    def render(answer: config.ConfigChangeAnswer) -> None:
+        if dry_run or is_change_pending(answer):
+            show_changes(answer)
+            return
+        print_warnings(answer.warnings)
+        click.echo("the ports for visitors are closed; sites and proxies are kept, and `majula proxies enable` serves them again")
+        if _offers_443(shown.document):
+            click.echo("machines cannot join or link by port 443 any more")
+
+    show(options, config.CHANGE, request, render)
 
 
 def _host(text: str) -> str:

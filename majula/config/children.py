@@ -436,12 +436,12 @@ def _proxy(config: NodeConfig) -> ProxySettings:
     proxy = config.proxy
     return ProxySettings(
         data_dir=config.data_dir,
-        http=usable_address(proxy.http),
-        https=usable_address(proxy.https),
+        http=usable_address(proxy.addresses.get("http", "")),
+        https=usable_address(proxy.addresses.get("https", "")),
         certificates=tuple((one.cert_file, one.key_file) for one in proxy.certificates),
         challenge_dir=proxy.challenge_dir,
         ca_file=proxy.ca_file,
-        acme=AcmeSettings(proxy.acme.email, proxy.acme.directory, proxy.acme.ca_file) if proxy.acme else None,
+        acme=AcmeSettings(proxy.acme.email, proxy.acme.directory, proxy.acme.ca_file) if proxy.acme and proxy.enabled else None,
         has_open_gateway=any(entry.auth == "none" for entry in config.majula_servers),
         public_http_port=proxy.public_http_port,
         public_https_port=proxy.public_https_port,

@@ -30,6 +30,7 @@ class ProxyAcme(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The reverse proxy. `majula proxies set` adds the services."""
 
+    enabled: Annotated[bool, meta("`false`: nginx does not run, and no certificate is renewed. The other keys are kept.")] = True
     http: Annotated[
         str,
         meta("IP address and port on which nginx listens for HTTP; `[::]:80`: all of IPv4 and IPv6.", "address", shown="none"),
@@ -56,5 +57,7 @@ class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def addresses(self) -> dict[str, str]:
-        """Those that are set, by scheme."""
+        """Those on which nginx listens, by scheme."""
+        if not self.enabled:
+            return {}
         return {scheme: address for scheme, address in (("http", self.http), ("https", self.https)) if address}

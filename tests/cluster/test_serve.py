@@ -17,6 +17,35 @@ from tests.cluster.terminal import run_majula
 pytestmark = pytest.mark.compact
 
 
+async def test_disabled_proxy_closes_its_ports_and_keeps_them_and_its_sites_for_enable(tmp_path):
+    http, https = free_ports(2)
+    async with MeshRig(tmp_path, more={"*": PATIENT}) as mesh, Service() as service:
+
+        async def majula(line):
+            code, out, err = await run_majula(*line.split(), "--address", mesh.nodes["a"].address())
+            assert code == 0, out + err
+            return out + err
+
+        async def visit():
+            async with aiohttp.request("GET", f"http://127.0.0.1:{http}/", headers={"Host": "photos.test"}) as answer:
+                return answer.status
+
+        assert "nothing changes" in await majula("proxies disable")
+        await majula(f"proxies enable --http 127.0.0.1:{http} --https 127.0.0.1:{https}")
+        await majula(f"serve {service.port} --host photos.test")
+        assert "would be applied" in await majula("proxies disable --dry-run")
+        assert await visit() == 200
+
+        assert "sites and proxies are kept" in await majula("proxies disable")
+        with pytest.raises(aiohttp.ClientConnectorError):
+            await visit()
+        listed = await majula("proxies list")
+        assert "photos.test" in listed and "`majula proxies enable` opens them" in listed
+
+        assert f"127.0.0.1:{http} for HTTP" in await majula("proxies enable")
+        assert await visit() == 200
+
+
 @needs_pebble
 async def test_service_is_published_in_three_commands_and_ends_with_its_grant(tmp_path):
     http, https, moved, unused = free_ports(4)
@@ -55,6 +84,11 @@ async def test_service_is_published_in_three_commands_and_ends_with_its_grant(tm
         # The ports move, and nothing is lost: neither the site with its owner and password, nor its certificate.
         https = moved
         await majula("a", f"proxies enable --https 127.0.0.1:{https}")
+        assert await majula("b", serve) == f"https://photos.test:{https}/\n"
+        assert await visit() == 401
+
+        await majula("a", "proxies disable")
+        await majula("a", "proxies enable")
         assert await majula("b", serve) == f"https://photos.test:{https}/\n"
         assert await visit() == 401
 

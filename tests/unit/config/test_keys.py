@@ -23,6 +23,7 @@ tunnel: {rules: [{name: r, listen: '127.0.0.1:2', node: m, target: '127.0.0.1:3'
 files: [{path: /}]
 raft: [{group: g, peers: [n]}]
 signaling_server: {enabled: true}
+proxy: {http: '127.0.0.1:4'}
 """
 # Loading copies `limits` to the gateways, the channel has TCP, and the runner reads `drain_s`.
 NOT_DERIVED = ("limits.", "majula_servers.limits.retained_bytes", "channels.kcp.", "drain_s")
