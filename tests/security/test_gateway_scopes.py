@@ -65,6 +65,7 @@ SHORTEST: dict[str, Any] = {
     "direction": "upload",
     "invite": "0" * 16,
     "revision": 1,
+    "port": 1,
     "line": {},
 }
 """Of what is no name."""
