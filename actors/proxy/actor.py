@@ -176,7 +176,8 @@ class ProxyManagerActor(MajulaActor):
         if self._authorities.problem and any(map(needs_authorities, self._store.entries.proxies.values())):
             yield findings.PROXY_AUTHORITIES_UNUSABLE(self._authorities.problem)
         yield from self._certificates.findings()
-        yield from outages(self._targets.health)
+        if self._settings.sockets:  # else no visitor comes
+            yield from outages(self._targets.health)
 
     def _series(self) -> dict[str, float]:
         """The metrics with labels."""
@@ -238,6 +239,8 @@ class ProxyManagerActor(MajulaActor):
             health = [self._targets.health[target_socket(proxy, target)] for target in proxy.targets]
             lines.append(self._line(proxy, health))
         problem = self._problem or "; ".join(self._ports.closed.values())
+        if lines and not self._settings.sockets:
+            problem = "the ports for visitors are closed: `majula proxies enable` opens them"
         return ProxiesAnswer(tuple(lines), problem)
 
     @serves(operations.CONFIG)

@@ -43,6 +43,10 @@ from majula.tunnel.failures import BROKEN_OFF, NODE_AWAY, Failure, failure_of_re
 from majula.tunnel.operations import (
     CHECK,
     LIST,
+    ORIGINS,
+    Origin,
+    OriginsAnswer,
+    OriginsRequest,
     TunnelCheckAnswer,
     TunnelCheckRequest,
     TunnelLine,
@@ -272,6 +276,16 @@ class TunnelActor(MajulaActor):
             at=rule.at,
             state="waiting" if is_waiting else "listening",
         )
+
+    @serves(ORIGINS)
+    def list_origins(self, request: OriginsRequest, caller: Caller) -> OriginsAnswer:
+        origins = {
+            Origin(*sock.dialled)
+            for sock in self._sockets
+            if sock.dialled and sock.program and sock.listener
+            if sock.program[1] == request.port and request.source_port in (0, sock.listener[1])
+        }
+        return OriginsAnswer(tuple(sorted(origins)), self.node_id)
 
     @serves(CHECK)
     async def check(self, request: TunnelCheckRequest, caller: Caller) -> TunnelCheckAnswer:

@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -140,6 +141,8 @@ def test_laptop_without_dns_joins_and_renews_through_a_proxy_and_links_without_i
         assert f"laptop is linked to vps: relayed, by {ENVELOPE} through the proxy {PROXY};" in said
         serve_ssh(vps, laptop)
         assert laptop.run("majula ssh vps hostname") == "vps\n"
+        disable = f"majula ssh -tt vps {sys.executable} -m majula.api.cli.start proxies disable"
+        assert "vps closes its HTTPS port" in laptop.run(disable, typed="n\n", succeeds=False)
 
         assert "nothing was changed" in laptop.run(f"HTTPS_PROXY=ada:wrong@{PROXY} majula up", succeeds=False)
         laptop.run("majula down")
