@@ -37,6 +37,7 @@ LONG_FILES = (
     "tests/installed/test_packages.py",
     "tests/cluster/test_raft_changes.py",
     "tests/cluster/test_ssh.py",
+    "tests/cluster/test_lost_logins.py",
     "tests/cluster/test_mesh_processes.py",
     "tests/cluster/test_moving.py",
     "tests/cluster/test_renewal.py",

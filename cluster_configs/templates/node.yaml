@@ -307,8 +307,9 @@ majula_servers:
 ##       Ports, each a number or a range such as `8000-8100`. List of port or `FIRST-LAST`. Default:
 ##       `1024-65535`.
 #      ports: ["1024-65535"]
-##   Time that a connection waits while there is no path to the other node. Duration, 1 to 86400.
-#  no_path_s: 30s
+##   Time that a connection waits while there is no path to the other node. With the default, one that is not
+##   open yet and a running request of a proxy wait only 30 s. Duration, 1 to 86400.
+#  no_path_s: 900s
 ##   Most bytes under way in each direction of a connection. Its window begins at 1 MiB and follows the path.
 ##   Size, 64 KiB to 64 MiB.
 #  window_bytes: 16 MiB
@@ -344,6 +345,8 @@ majula_servers:
 
 ## The reverse proxy.
 #proxy:
+##   `false`: nginx does not run, and no certificate is renewed. The other keys are kept. `true`, `false`.
+#  enabled: true
 ##   IP address and port on which nginx listens for HTTP; `[::]:80`: all of IPv4 and IPv6. `host:port`. Default:
 ##   none.
 #  http: "127.0.0.1:8080"

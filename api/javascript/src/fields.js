@@ -49,6 +49,7 @@ export const REQUEST_FIELDS = {
   "tunnels.add": ["listen", "target", "name", "proxy_protocol", "dry_run", "protocol", "at"],
   "tunnels.remove": ["name", "dry_run"],
   "tunnels.check": ["name"],
+  "tunnels.origins": ["port", "source_port"],
   "tunnels.expose": ["target", "to", "remove", "dry_run"],
   "tunnels.open": ["to", "target", "listen", "for_s", "name", "proxy_protocol", "starts", "protocol"],
   "tunnels.start": ["name"],

@@ -560,6 +560,16 @@ interface Operations {
     };
     readonly answer: TunnelCheckAnswer;
   };
+  /** List the nodes for which this one has open connections to a port. Needs the scope `admin:tunnels`. */
+  readonly "tunnels.origins": {
+    readonly request: {
+      /** Of a TCP service. */
+      readonly port: number;
+      /** Only the connection that the service sees coming from this port; 0: all. */
+      readonly source_port?: number;
+    };
+    readonly answer: OriginsAnswer;
+  };
   /**
    * Let tunnels of other nodes reach a service through this one, as a change of the configuration. Needs the scope
    * `admin:tunnels`.
@@ -730,7 +740,10 @@ interface Operations {
        * stays.
        */
       readonly password?: string;
-      /** Between the checks of a target. Default: 2.0. */
+      /**
+       * Between the checks of a target; with the default, a lone one at another node is checked once a minute. Default:
+       * 2.0.
+       */
       readonly check_interval_s?: number;
       /** Of one check. Default: 2.0. */
       readonly check_timeout_s?: number;
@@ -1950,6 +1963,20 @@ interface OmissionLine {
   /** It makes the transfer fail as `incomplete`. */
   readonly is_error: boolean;
 }
+interface Origin {
+  /** Whose tunnel has a connection to the service. */
+  readonly node: string;
+  /** What it asked for. */
+  readonly target: string;
+  /** The IP address that was dialled. */
+  readonly address: string;
+}
+interface OriginsAnswer {
+  /** Each once, however many connections it has. */
+  readonly origins: readonly Origin[];
+  /** That has dialled them; empty: it has no tunnels. */
+  readonly node: string;
+}
 /** One parameter or result of a function, for people and generators: name, type in words, note. */
 interface Parameter {
   readonly name: string;
@@ -1991,7 +2018,7 @@ interface Proxy {
   readonly verify: boolean;
   /** The name in that certificate; empty: their host. */
   readonly tls_name: string;
-  /** Between the checks of a target. */
+  /** Between the checks of a target; with the default, a lone one at another node is checked once a minute. */
   readonly check_interval_s: number;
   /** Of one check. */
   readonly check_timeout_s: number;
