@@ -2,10 +2,11 @@
 
 Read in this order:
 
-- `events`    what an operator does, one function each, and the features that may fail by it.
+- `events`    what an operator or a home line does, one function each, and the features that may fail by it.
 - `features`  which machine uses each feature, and where its items must arrive.
 - `programs`  the load, which extends that of `tests.netns.long_run`.
 - `mesh`      three machines with their nodes and programs.
+- `line`      the same with a home line that stalls and queues, and `ssh -R` beside Majula.
 - `journal`   the errors and pauses that follow from the programs' records.
 - `command`   plays the events, and prints the tables.
 """

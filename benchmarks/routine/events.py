@@ -1,23 +1,30 @@
-"""What an operator does. To add an event, write its function and list it in `EVENTS`."""
+"""What an operator does, and what a home line does. To add an event, write its function and list it in `EVENTS`."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from benchmarks.routine.features import MACHINES
+from benchmarks.routine.features import FEATURES, MACHINES, VISITS
+from benchmarks.routine.line import LineMesh
 from benchmarks.routine.mesh import Mesh, Program
 from majula.testing import free_ports
 from tests.netns.long_run.features import GROUP
 
 
 class Event(NamedTuple):
-    """cause: does it, and returns the monotonic time at which it was over. costs: the features that may report errors."""
+    """cause: does it to a mesh of the class `mesh`, and returns the monotonic time at which it was over.
 
-    cause: Callable[[Mesh], float]
+    costs: the features that may report errors. Each other one may have as many as it has through ssh, if that runs beside it.
+    outlasts_leases: the worker cannot acknowledge a job in time, so the store hands it out again.
+    """
+
+    cause: Callable[[Any], float]
     costs: tuple[str, ...] = ()
+    mesh: type[Mesh] = Mesh
+    outlasts_leases: bool = False
 
 
 def restart(machine: str, mesh: Mesh) -> float:
@@ -55,12 +62,31 @@ def change_settings(mesh: Mesh) -> float:
     return time.monotonic()
 
 
+def lose_all(seconds: float, mesh: LineMesh) -> float:
+    """As Wi-Fi and LTE do for some seconds, and a router while it restarts."""
+    with mesh.idle_logins():
+        mesh.lose_all(seconds)
+    return time.monotonic()
+
+
+def fill_queue(mesh: LineMesh) -> float:
+    """All that `home` sends waits in the modem behind the upload of another program."""
+    with mesh.idle_logins():
+        mesh.upload(20.0)  # longer than a visitor waits for a node that is away
+    return time.monotonic()
+
+
 _OF_A_NEW_PATH = ("publications",)  # one that is overtaken is dropped, and on a busy machine paths change at any time
 _OF_A_RESTART = (*_OF_A_NEW_PATH, "calls", "streams", "retain", "lock")
+_OF_A_BAD_LINE = tuple(name for name in FEATURES if name not in VISITS)
+_OF_A_CUT = tuple(name for name in FEATURES if name != "login")
 EVENTS = {
     "restart-home": Event(partial(restart, "home"), (*_OF_A_RESTART, "tcp")),
     "restart-laptop": Event(partial(restart, "laptop"), (*_OF_A_RESTART, "tcp")),
     "restart-vps": Event(partial(restart, "vps"), (*_OF_A_RESTART, "proxy", "post")),
     "workers": Event(replace_workers, _OF_A_NEW_PATH),
     "settings": Event(change_settings, _OF_A_NEW_PATH),
+    "stall": Event(partial(lose_all, 5.0), _OF_A_BAD_LINE, LineMesh),
+    "queue": Event(fill_queue, _OF_A_BAD_LINE, LineMesh),
+    "cut": Event(partial(lose_all, 45.0), _OF_A_CUT, LineMesh, outlasts_leases=True),
 }

@@ -7,6 +7,8 @@ from typing import NamedTuple
 from tests.netns.long_run.services import POST_S
 
 MACHINES = ("vps", "home", "laptop")
+MAJULA, SSH = "Majula", "ssh"
+"""The carriers of the load."""
 PACE_S = 0.2
 """The time between two uses of a feature at a machine."""
 
@@ -42,4 +44,10 @@ FEATURES = {
     "proxy": Feature("site, GET", users=("vps",)),
     "post": Feature("site, slow POST", users=("vps",), receivers=("home",), work_s=POST_S),
     "tcp": Feature("tunnel", users=("laptop",), is_serial=True),
+    "websocket": Feature("site, WebSocket", users=("vps",), is_serial=True),
+    "login": Feature("idle login", users=("laptop",), is_serial=True),
 }
+VISITS = ("proxy", "post", "tcp", "websocket", "login")
+"""The features that `ssh -R` can carry too."""
+ON_LOOPBACK = tuple(name for name in FEATURES if name not in ("websocket", "login"))
+"""The features of the mesh without a home line."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 import msgspec
@@ -32,11 +32,16 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     pause_s: float
     late_s: float | None
 
+    @property
+    def error_count(self) -> int:
+        return sum(self.errors.values())
+
 
 class Journal:
-    """Times are those of the monotonic clock at which the records were read."""
+    """Times are those of the monotonic clock at which the records were read. features: those that the programs use."""
 
-    def __init__(self) -> None:
+    def __init__(self, features: Sequence[str] = tuple(FEATURES)) -> None:
+        self.features = features
         self._uses: dict[tuple[str, str], list[_Span]] = defaultdict(list)  # by feature and machine
         self._confirmed_at: dict[tuple[str, str], dict[str, float]] = defaultdict(dict)  # likewise, and then by item
         self._found_at: dict[tuple[str, str], dict[str, float]] = defaultdict(dict)
@@ -65,11 +70,11 @@ class Journal:
 
     def works_since(self, since: float) -> bool:
         """Whether each feature has worked everywhere, in a use that began after this time."""
-        return all(_has_begun(spans, since) for feature in FEATURES for _, spans in self._lanes(feature))
+        return all(_has_begun(spans, since) for feature in self.features for _, spans in self._lanes(feature))
 
     def has_all_arrived(self) -> bool:
         """Publications may be lost, so nobody waits for them."""
-        return not any(any(self._missing(feature)) for feature in FEATURES if feature != "publications")
+        return not any(any(self._missing(feature)) for feature in self.features if feature != "publications")
 
     def figures(self, feature: str, *, began_at: float, over_at: float, stopped_at: float) -> Figures:
         """The event lasted from `began_at` to `over_at`, and the load went on until `stopped_at`."""

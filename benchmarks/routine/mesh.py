@@ -12,8 +12,9 @@ import time
 from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
+from typing import ClassVar
 
-from benchmarks.routine.features import MACHINES
+from benchmarks.routine.features import MACHINES, MAJULA, ON_LOOPBACK
 from benchmarks.scope import Scope, StartFailed, python, tail
 from majula.testing import free_ports
 from tests.netns.long_run.features import GROUP, SITE, STORE
@@ -36,11 +37,12 @@ def comes_true(is_true: Callable[[], object], within_s: float = PATIENCE_S) -> b
 class Program:
     """A process of `programs`. A thread passes its records on, each with its time."""
 
-    def __init__(self, mesh: Mesh, kind: str, machine: str, *numbers: int) -> None:
+    def __init__(self, mesh: Mesh, kind: str, machine: str, *arguments: object, carrier: str = MAJULA) -> None:
         self.kind = kind
         self.machine = machine
+        self.carrier = carrier
         name = f"{kind}-{machine}"
-        command = mesh.at(machine, python("benchmarks.routine.programs", kind, machine, *map(str, numbers)))
+        command = mesh.at(machine, python("benchmarks.routine.programs", kind, machine, *map(str, arguments)))
         self._process = mesh.scope.worker(command, name=name).process
         self._log = mesh.scope.log(name)
         self._records = mesh.records
@@ -74,18 +76,30 @@ class Program:
                 if isinstance(record, Idle):
                     self._is_idle.set()
                 else:
-                    self._records.put((self.machine, record, time.monotonic()))
+                    self._records.put((self, record, time.monotonic()))
 
 
 class Mesh:
     """Each machine is a home directory in the scope, which also ends the nodes."""
 
+    name = "loopback"
+    features: ClassVar[dict[str, tuple[str, ...]]] = {MAJULA: ON_LOOPBACK}
+    """By carrier."""
+
+    @staticmethod
+    def missing() -> str:
+        """Why this machine cannot have such a mesh; empty: it can."""
+        return ""
+
     def __init__(self, scope: Scope) -> None:
         self.scope = scope
-        self.records: queue.SimpleQueue[tuple[str, Record, float]] = queue.SimpleQueue()
+        self.records: queue.SimpleQueue[tuple[Program, Record, float]] = queue.SimpleQueue()
         self.users: list[Program] = []
         self.workers: list[Program] = []
         self.echo_port = self.web_port = 0  # of the services at home
+
+    def close(self) -> None:
+        """End what the scope does not own."""
 
     def set_up(self, timeout_s: int = 0) -> None:
         """timeout_s: of retried calls, appends and keys; 0: their defaults."""
@@ -102,16 +116,22 @@ class Mesh:
         self.run("home", f"expose {echo} --to laptop")
         self.run("laptop", f"tunnels add {tunnel} home:{echo}")
         self.workers = [Program(self, "provider", "home"), Program(self, "consumer", "laptop")]
-        self.users = [Program(self, "user", machine, tunnel, http, timeout_s) for machine in MACHINES]
+        self.users = self._start_users(tunnel, http, timeout_s)
         for program in (*self.workers, *self.users):
             program.wait_until_idle()
 
-    def _join(self) -> None:
+    def _start_users(self, tunnel: int, http: int, timeout_s: int) -> list[Program]:
+        return [Program(self, "user", machine, tunnel, http, timeout_s) for machine in MACHINES]
+
+    def _public_address(self) -> str:
         from tests.cluster.homes import public_address  # noqa: PLC0415 - it needs the extra `test`
 
+        return public_address()
+
+    def _join(self) -> None:
         for machine in MACHINES:
             (self.scope.directory / machine).mkdir(mode=0o700)
-        self.run("vps", f"up --public {public_address()} --name vps --port {free_ports(1)[0]}")
+        self.run("vps", f"up --public {self._public_address()} --name vps --port {free_ports(1)[0]}")
         for machine in MACHINES[1:]:
             invite = self.run("vps", f"invite {machine}")
             self.run(machine, f"join --token - --port {free_ports(1)[0]}", given=invite)

@@ -10,17 +10,21 @@ import itertools
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import ExitStack
+from subprocess import PIPE
 
 import majula
-from benchmarks.routine.features import FEATURES, PACE_S
-from tests.netns.long_run.features import GROUP, STORE, Failed, Features, expect, offer_functions, receive_messages
+from benchmarks.routine.features import FEATURES, ON_LOOPBACK, PACE_S, VISITS
+from tests.netns.long_run.features import GROUP, SITE, STORE, Failed, Features, expect, offer_functions, receive_messages
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found, Idle, report
-from tests.netns.long_run.services import echo_and_web
+from tests.netns.long_run.services import SOCKET_PATH, echo_and_web
 
 _JOB_S, _LOCK_S = 0.1, 0.1
 _SLOTS = 32  # so that the backlog after a pause does not count as a longer pause
 _HANGS_S = 65.0  # beyond every default timeout
+
+_Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Load(Features):
@@ -29,6 +33,16 @@ class Load(Features):
     attempt_s = 30.0  # of plain calls, streams and visitors
     timeout: dict[str, float]
     """Arguments of retried calls, appends and keys; empty: they have their default timeouts."""
+
+    def __init__(
+        self, client: majula.Client | None, machine: str, tunnel_port: str, proxy_port: str, login: Sequence[str]
+    ) -> None:
+        """client: None for a visitor. login: a command that logs in at home and echoes."""
+        super().__init__(client, machine, on_progress=None)
+        self.tunnel_port = int(tunnel_port)
+        self.proxy_port = int(proxy_port)
+        self._login = login
+        self._lasting: dict[str, _Connection] = {}
 
     async def retried(self, number: int) -> None:
         result = await self._client.call("double", {"number": number}, idempotent=True, retry=majula.Retry(), **self.timeout)
@@ -67,36 +81,55 @@ class Load(Features):
         expect("post", await self._visit("POST", number), f"/{number}")
         report(Confirmed("post", f"/{number}"))
 
+    async def websocket(self, number: int) -> None:
+        await self._echo("websocket", self._upgrade, number)
 
-class User:
-    """Uses the features of a machine with one client, and receives what the others send."""
+    async def login(self, number: int) -> None:
+        await self._echo("login", self._log_in, number)
 
-    def __init__(self, client: majula.Client, machine: str, load: Load) -> None:
+    async def _echo(self, feature: str, connect: Callable[[], Awaitable[_Connection]], number: int) -> None:
+        """One connection serves all uses of the feature, until one of them fails."""
+        reader, writer = self._lasting.pop(feature, None) or await connect()
+        line = b"%d\n" % number
+        with ExitStack() as on_failure:
+            on_failure.callback(writer.close)
+            if not writer.is_closing():
+                writer.write(line)
+            if not (answer := await reader.readline()):
+                raise Failed("closed")
+            on_failure.pop_all()
+        expect(feature, answer, line)
+        self._lasting[feature] = reader, writer
+
+    async def _upgrade(self) -> _Connection:
+        reader, writer = await asyncio.open_connection("127.0.0.1", self.proxy_port)
+        writer.write(f"GET {SOCKET_PATH} HTTP/1.1\r\nHost: {SITE}\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n".encode())
+        status = (await reader.readline()).decode().strip()
+        if not status.startswith("HTTP/1.1 101"):
+            writer.close()
+            raise Failed(status)
+        await reader.readuntil(b"\r\n\r\n")
+        return reader, writer
+
+    async def _log_in(self) -> _Connection:
+        process = await asyncio.create_subprocess_exec(*self._login, stdin=PIPE, stdout=PIPE)
+        assert process.stdout is not None
+        assert process.stdin is not None
+        return process.stdout, process.stdin
+
+
+class Receiver:
+    """Reports what the other machines send."""
+
+    def __init__(self, client: majula.Client, machine: str) -> None:
         self._client = client
         self._machine = machine
-        self._load = load
-        self._numbers: dict[str, Iterator[int]] = defaultdict(lambda: itertools.count(1))
         self._shown: dict[str, int] = defaultdict(int)
-        self._is_working = False
 
-    async def follow(self, orders: asyncio.StreamReader) -> None:
-        """`start` begins the work, and `stop` lets it finish. `switch` changes a retained value that nothing else changes."""
+    async def subscribe(self) -> None:
         receive_messages(self._client)
         await self._client.subscribe("news", lambda message: report(Found("publications", message.payload)), sync=True)
         await self._client.subscribe("state.>", self._show, retained=True, sync=True)
-        async with asyncio.TaskGroup() as tasks:
-            watch = tasks.create_task(self._watch())
-            report(Idle(self._machine))
-            async for order in orders:
-                match order.strip():
-                    case b"start":
-                        self._is_working = True
-                        tasks.create_task(self._work())
-                    case b"stop":
-                        self._is_working = False
-                    case b"switch":
-                        await self._use("retain", "switch")
-            watch.cancel()
 
     def _show(self, message: majula.Message) -> None:
         """A display may skip values, so a value stands for all before it."""
@@ -107,23 +140,60 @@ class User:
             report(Found("display", f"{message.topic}/{number}"))
         self._shown[message.topic] = max(shown, message.payload)
 
-    async def _watch(self) -> None:
+    async def watch(self) -> None:
         try:
             async for change in self._client.raft(GROUP).watch("writes/"):
                 report(Found("watches", change.key))
         except majula.MajulaError as error:
             report(Attempt(self._machine, "watches", time.monotonic(), _described(error)))
 
+
+class User:
+    """Repeats those of the features that its machine uses."""
+
+    def __init__(self, machine: str, load: Load, features: Sequence[str]) -> None:
+        self._machine = machine
+        self._load = load
+        self._features = [name for name in features if machine in FEATURES[name].users]
+        self._numbers: dict[str, Iterator[int]] = defaultdict(lambda: itertools.count(1))
+        self._is_working = False
+        self._is_typing = True
+
+    async def follow_orders(self) -> None:
+        """Each line of the standard input is an order.
+
+        `start` begins the work, and `stop` lets it finish. `switch` changes a retained value that nothing else changes.
+        The login is idle from `leave` until `return`.
+        """
+        orders = asyncio.StreamReader()
+        await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
+        async with asyncio.TaskGroup() as tasks:
+            report(Idle(self._machine))
+            async for order in orders:
+                match order.strip():
+                    case b"start":
+                        self._is_working = True
+                        tasks.create_task(self._work())
+                    case b"stop":
+                        self._is_working = False
+                    case b"switch":
+                        await self._use("retain", "switch")
+                    case b"leave":
+                        self._is_typing = False
+                    case b"return":
+                        self._is_typing = True
+
     async def _work(self) -> None:
-        await asyncio.gather(*(self._repeat(name) for name, feature in FEATURES.items() if self._machine in feature.users))
+        await asyncio.gather(*map(self._repeat, self._features))
         report(Idle(self._machine))
 
     async def _repeat(self, feature: str) -> None:
         async with asyncio.TaskGroup() as uses:
             while self._is_working:
-                use = uses.create_task(self._use(feature))
-                if FEATURES[feature].is_serial:
-                    await use
+                if self._is_typing or feature != "login":
+                    use = uses.create_task(self._use(feature))
+                    if FEATURES[feature].is_serial:
+                        await use
                 await asyncio.sleep(PACE_S)
 
     async def _use(self, feature: str, *arguments: str) -> None:
@@ -144,15 +214,19 @@ def _described(error: Exception) -> str:
     return f"{error.code if isinstance(error, majula.MajulaError) else type(error).__name__}: {error}"
 
 
-async def _user(machine: str, tunnel_port: str, proxy_port: str, timeout_s: str) -> None:
-    orders = asyncio.StreamReader()
-    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
-    async with majula.connect(client_id=machine) as client:
-        load = Load(client, machine, on_progress=None)
-        load.tunnel_port = int(tunnel_port)
-        load.proxy_port = int(proxy_port)
+async def _user(machine: str, tunnel_port: str, proxy_port: str, timeout_s: str, *login: str) -> None:
+    async with majula.connect(client_id=machine) as client, asyncio.TaskGroup() as tasks:
+        load = Load(client, machine, tunnel_port, proxy_port, login)
         load.timeout = {"timeout_s": int(timeout_s)} if int(timeout_s) else {}
-        await User(client, machine, load).follow(orders)
+        receiver = Receiver(client, machine)
+        await receiver.subscribe()
+        watch = tasks.create_task(receiver.watch())
+        await User(machine, load, tuple(FEATURES) if login else ON_LOOPBACK).follow_orders()
+        watch.cancel()
+
+
+async def _visitor(machine: str, tunnel_port: str, proxy_port: str, *login: str) -> None:
+    await User(machine, Load(None, machine, tunnel_port, proxy_port, login), VISITS).follow_orders()
 
 
 async def _provider(machine: str) -> None:
@@ -180,5 +254,5 @@ async def _services(machine: str, echo_port: str, web_port: str) -> None:
 
 
 if __name__ == "__main__":
-    program = {"user": _user, "provider": _provider, "consumer": _consumer, "services": _services}[sys.argv[1]]
-    majula.run(program(*sys.argv[2:]))
+    programs = {"user": _user, "visitor": _visitor, "provider": _provider, "consumer": _consumer, "services": _services}
+    majula.run(programs[sys.argv[1]](*sys.argv[2:]))

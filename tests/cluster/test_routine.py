@@ -1,13 +1,15 @@
-"""The counts of `python -m benchmarks routine`. All events meet one mesh, one after the other."""
+"""The counts of `python -m benchmarks routine`. The events of a mesh meet it one after the other."""
 
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
 from benchmarks.routine.command import forbidden_errors, measure, render_event
 from benchmarks.routine.events import EVENTS
 from benchmarks.routine.features import MACHINES
+from benchmarks.routine.line import LineMesh
 from benchmarks.routine.mesh import Mesh
 from benchmarks.scope import Scope
 from tests.crashes import unwatch_log, watch_log
@@ -16,9 +18,11 @@ pytestmark = [pytest.mark.timeout(300), pytest.mark.skipif(shutil.which("nginx")
 
 
 @pytest.fixture(scope="module")
-def mesh() -> Iterator[Mesh]:
-    with Scope() as scope:
-        mesh = Mesh(scope)
+def mesh(request: pytest.FixtureRequest) -> Iterator[Mesh]:
+    """The parameter is its class. So one mesh ends before the next begins."""
+    if reason := request.param.missing():
+        pytest.skip(reason)
+    with Scope() as scope, closing(request.param(scope)) as mesh:
         mesh.set_up(timeout_s=30)  # on a busy machine, a restart can outlast the default of 10 s
         for machine in MACHINES:
             watch_log(mesh.log(machine))
@@ -27,7 +31,16 @@ def mesh() -> Iterator[Mesh]:
             unwatch_log(mesh.log(machine))
 
 
-@pytest.mark.parametrize("event", EVENTS)
+@pytest.mark.parametrize("event", [name for name, event in EVENTS.items() if event.mesh is Mesh])
+@pytest.mark.parametrize("mesh", [Mesh], indirect=True)
 def test_programs_see_no_error_beyond_the_known_costs_of_an_event(mesh: Mesh, event: str) -> None:
     outcome = measure(mesh, event, after_s=2.0)
+    assert not forbidden_errors(event, outcome), render_event(event, outcome)
+
+
+@pytest.mark.parametrize("event", ["stall", "queue"])
+@pytest.mark.parametrize("mesh", [LineMesh], indirect=True)
+def test_visitors_over_a_bad_line_get_no_more_errors_than_through_ssh(mesh: LineMesh, event: str) -> None:
+    outcome = measure(mesh, event, after_s=2.0)
+    assert not any(figures.errors for figures in outcome.ssh.values()), render_event(event, outcome)  # they would excuse ours
     assert not forbidden_errors(event, outcome), render_event(event, outcome)

@@ -18,7 +18,7 @@ _decode = msgspec.json.Decoder(Answer).decode
 
 
 class Wire:
-    """Made by `Network.wire`, which also gives both ends their addresses.
+    """Between two namespaces, whose ends get these addresses. `Network.wire` chooses them for its hosts.
 
     Attributes:
         addresses: of the first and of the second end.

@@ -12,6 +12,8 @@ from functools import partial
 ECHO_PORT, WEB_PORT = 7000, 3000
 POST_S = 1.0
 """How long the web server works on a POST."""
+SOCKET_PATH = "/socket"
+"""Here the web server upgrades the connection, and then echoes."""
 
 
 async def _echo(reader, writer):
@@ -28,6 +30,10 @@ async def _echo(reader, writer):
 async def _web(reader, writer, on_post=None):
     with closing(writer), suppress(ConnectionError, asyncio.IncompleteReadError):
         method, path, *_ = (await reader.readuntil(b"\r\n\r\n")).split()
+        if path == SOCKET_PATH.encode():  # no proxy reads the frames of a WebSocket, so plain bytes stand for them
+            writer.write(b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+            await _echo(reader, writer)
+            return
         if on_post and method == b"POST":
             on_post(path.decode())
             await asyncio.sleep(POST_S)

@@ -64,3 +64,23 @@ def test_two_holders_of_the_lock_are_an_error() -> None:
     journal.add("vps", Duty("1", 6, 8), 8)
     journal.add("home", Duty("2", 7, 9), 9)
     assert figures(journal, "lock").errors == {"wrong": 1}
+
+
+def failing(**errors: int) -> Figures:
+    return Figures(done=9, errors=errors, examples=dict.fromkeys(errors, ""), pause_s=5, late_s=None)
+
+
+@pytest.mark.parametrize(("of_ssh", "forbidden"), [(1, {("tcp", "reset"): 2}), (2, {})])
+def test_a_stall_may_cost_visitors_as_many_errors_as_through_ssh(of_ssh: int, forbidden: dict[tuple[str, str], int]) -> None:
+    outcome = Outcome(5, {"tcp": failing(reset=2)}, ssh={"tcp": failing(closed=of_ssh), "proxy": failing(closed=9)})
+    assert forbidden_errors("stall", outcome) == forbidden
+
+
+def test_a_cut_may_cost_errors_but_no_login_and_no_confirmed_job() -> None:
+    features = {"proxy": failing(timeout=3), "login": failing(closed=1), "jobs": failing(timeout=3, lost=1)}
+    assert forbidden_errors("cut", Outcome(45, features)) == {("login", "closed"): 1, ("jobs", "lost"): 1}
+
+
+def test_only_a_cut_may_repeat_a_job() -> None:
+    outcome = Outcome(5, {"jobs": failing(repeated=1)})
+    assert (forbidden_errors("cut", outcome), forbidden_errors("stall", outcome)) == ({}, {("jobs", "repeated"): 1})
