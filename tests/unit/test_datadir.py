@@ -143,6 +143,13 @@ def test_without_a_good_copy_only_keys_names_and_rights_keep_a_node_from_startin
     assert bool(find_damage(tmp_path, only_fatal=True)) != is_dispensable
 
 
+def test_file_of_a_newer_version_keeps_a_node_from_starting_in_spite_of_a_good_copy(tmp_path: Path) -> None:
+    file = tmp_path / "auth/tokens.json"
+    store_file(file, b'{"version":1}')
+    file.write_bytes(b'{"version":2}')
+    assert "newer version" in find_damage(tmp_path, only_fatal=True)[0]
+
+
 def test_copy_of_an_earlier_write_does_not_stand_in(tmp_path: Path) -> None:
     file = tmp_path / "identity/removed.json"
     store_file(file, b'{"removed":[]}')

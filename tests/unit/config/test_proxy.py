@@ -2,6 +2,7 @@
 
 import pytest
 
+from majula.config.children import _proxy
 from majula.config.reach import reachable
 
 NODE = "node_id: a\nmajula_servers: [{port: 18080}]\n"
@@ -32,3 +33,9 @@ def test_value_that_nginx_cannot_use_is_refused(files, lines, problem):
 def test_address_is_listed_as_reachable(files):
     lines = reachable(files.load(NODE + "proxy: {https: '0.0.0.0:443'}").config)
     assert lines[-1].startswith("proxy https://0.0.0.0:443: every machine")
+
+
+def test_disabled_proxy_listens_nowhere_and_orders_no_certificate(files):
+    lines = (ACME % "email: a@b.test, agree_tos: true").replace("{http:", "{enabled: false, http:")
+    settings = _proxy(files.load(NODE + lines).config)
+    assert not settings.sockets and settings.acme is None

@@ -21,7 +21,7 @@ from majula.wire.mesh import (
     forward_frame,
 )
 
-from .pair import WALL_S, End, Pair, linked
+from .pair import WALL_S, End, Pair, drain, linked
 
 FORWARD = forward_frame(
     flags=INTERACTIVE, sequence=1, rest=encode_forward_header(ForwardHeader("a", "gateway:1", 1, ("b",))), body=b"body"
@@ -79,6 +79,14 @@ def test_a_peer_that_is_silent_for_a_second_is_gone(pair: Pair) -> None:
     assert isinstance(ended, Ended)
     assert (ended.code, ended.silent_s, ended.was_open) == ("silent", 1.0, True)
     assert end.data_to_send() == []
+
+
+def test_slow_handshake_allows_a_longer_silence_before_any_beat_is_measured() -> None:
+    dialer, listener = End("a", is_dialer=True), End("b", is_dialer=False)
+    for now in (0.0, 1.5):
+        listener.take(drain(dialer), now + 0.75)
+        dialer.take(drain(listener), now + 1.5)
+    assert dialer.protocol.heartbeat.statistics().dead_after_s == 4 * 1.5
 
 
 def test_timers_that_fire_early_or_twice_do_no_harm(pair: Pair) -> None:

@@ -115,6 +115,18 @@ def test_neighbours_are_level_after_they_met() -> None:
     assert len(positions(wires.sides["a"])) == 120
 
 
+def test_dropped_node_is_retracted_although_nothing_else_is_due() -> None:
+    wires = Wires("ab")
+    wires.sides["a"].hold(links("x", 1), wires.now)
+    wires.settle()
+    session = wires.sides["b"].flooding.session("a")
+    assert session is not None and ("x", LINKS) in session.peer_has
+    wires.sides["a"].origins.forget("x")
+    wires.sides["a"].flooding.dropped("x", wires.now)
+    wires.settle()
+    assert ("x", LINKS) not in session.peer_has
+
+
 def test_gateways_of_a_node_are_sent_before_its_tables_that_name_them() -> None:
     wires = Wires("ab")
     wires.sides["a"].hold(links("x", 1), wires.now)

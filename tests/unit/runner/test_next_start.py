@@ -89,6 +89,13 @@ def test_busy_machine_is_no_finding_and_is_tried_again(installation: Installatio
     assert installation.codes_within(60)
 
 
+def test_busy_machine_does_not_end_the_finding(installation: Installation) -> None:
+    installation.change("no module")
+    assert installation.codes_within(20)
+    installation.problem = None
+    assert len(installation.codes_within(120)) == 24
+
+
 def test_interpreter_and_the_folder_of_its_packages_are_watched() -> None:
     assert {Path(sys.executable), Path(pytest.__file__).parents[1]} <= set(installed_paths())
 
