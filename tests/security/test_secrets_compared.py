@@ -35,6 +35,9 @@ ALLOWED = {
     # The digest of the list of removed keys, which every node announces.
     ("majula/identity/removals.py", "other != digest"),
     ("majula/identity/removals.py", "its == digest"),
+    # Which text of the node's own file a note is about.
+    ("majula/config/fallback.py", "note.file_digest == digest_of(text)"),
+    ("majula/config/fallback.py", "digest_of(text) == note.revision_digest"),
     # Hashes of retained values, which the subscriber gets anyway.
     ("api/sdk/last_values.py", "digest != last.digest"),
     ("majula/gateway/followers.py", "live.digest != self._stored_digest(topic)"),
