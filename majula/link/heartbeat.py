@@ -8,7 +8,8 @@ Each BEAT carries the settings of its side, and of each the longer time applies 
 changed alone: the other does not give it up between two beats, nor time out too early on a slow path.
 
 *Slow paths.* Behind the full queue of a modem, or between starved processes, a lost packet makes a gap of several round trips. So
-the allowed silence is at least four times the longest recent round trip, up to 10 s. By default that counts from 250 ms on.
+the allowed silence is at least four times the last round trip, up to 10 s. By default that counts from 250 ms on. Earlier round
+trips do not count, so a hiccup slows no later failover.
 
 *Quiet connections.* A side that has sent no traffic for `IDLE_AFTER_S` says in its BEATs that it is idle. While the newest BEATs
 of both sides say so, the connection is quiet: beats are seldom, and the allowed silence is longer by their interval. A side that
@@ -164,6 +165,7 @@ class Heartbeat:
 
     def doubt(self, now: float) -> None:
         """The peer has probably given the connection up. If it was quiet, it has a quarter of the time to answer `wake`."""
+        self._stretched_s = 0.0
         self._expected_at = min(self._expected_at, now + self._rtt.smoothed_s - 0.75 * self._dead_after_s)
 
     def probe(self, now: float) -> None:
@@ -257,7 +259,7 @@ class Heartbeat:
             if 0.0 <= rtt_ms <= _MOST_MS:
                 self._recent_ms.append(rtt_ms)
                 self._smooth(rtt_ms / 1e3)
-                self.stretch(max(self._recent_ms) / 1e3)
+                self.stretch(rtt_ms / 1e3)
         offset_ms = beat.clock_ms + self._rtt.smoothed_s * 1e3 / 2 - clock_ms
         self._clock_offset_ms = max(-_MOST_MS, min(_MOST_MS, offset_ms))
 

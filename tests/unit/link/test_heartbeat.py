@@ -223,12 +223,11 @@ def measure(heartbeat: Heartbeat, rtt_s: float, now: float) -> None:
 def test_a_slow_path_may_be_silent_for_four_round_trips(rtt_s: float, silence_s: float) -> None:
     heartbeat = new_heartbeat(100.0)
     measure(heartbeat, rtt_s, 100.0)
-    measure(heartbeat, 0.01, 100.0)
     assert died_at(heartbeat, [], until=200.0) == pytest.approx(100.0 + silence_s)
 
 
-def test_a_path_that_is_quick_again_has_the_short_time_after_eight_beats() -> None:
+def test_a_path_that_is_quick_again_has_the_short_time_at_once() -> None:
     heartbeat = new_heartbeat(100.0)
-    for rtt_s in (1.5, *[0.01] * 8):
+    for rtt_s in (1.5, 0.01):
         measure(heartbeat, rtt_s, 100.0)
     assert died_at(heartbeat, [], until=200.0) == 100.0 + DEAD_S

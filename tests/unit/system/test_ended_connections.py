@@ -109,7 +109,7 @@ def test_a_link_accepts_the_connection_after_an_aborted_one(run, host: str, kind
         owner = LinkOwner()
         admission = ConnectionAdmission(per_s=100, networks=(), now=owner.loop.time())
         reset(dial(bound))
-        with dial(bound) as peer, closing(links.Listener(owner, bound, admission, None, PATIENCE_S)):
+        with dial(bound) as peer, closing(links.Listener(owner, bound, admission, None)):
             peer.sendall(b"hello")
             sock, data = await owner.received.get()
             sock.abort()
