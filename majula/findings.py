@@ -188,7 +188,8 @@ CONFIG_REFUSED: Final = _declare(
     "problem",
     "The configuration file has an error, so its edits, denials included, are not in force. The node keeps its last revision. "
     "A node of `majula up` or `join` also boots with that; the next start of another node fails.",
-    "Correct the file; `majula config check FILE` tests it.",
+    "Correct the file; `majula config check FILE` tests it. The newest file in `config/` of the data directory has its last "
+    "text, after a first line.",
     announced="its configuration file was refused: see `majula status` there",
 )
 RESTART_NEEDED: Final = _declare(

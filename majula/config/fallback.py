@@ -8,6 +8,7 @@ it never brings back a right that a later revision has withdrawn.
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -19,6 +20,7 @@ from majula.config.files import has_members, replace_file, unusable
 from majula.config.load import LoadedConfig, client_files, load_node_config, read_regular_file
 from majula.config.moving import strands_members
 from majula.config.revisions import RevisionStore
+from majula.config.schema import NodeConfig
 from majula.errors import ConfigError
 from majula.storage import sync_directory
 from majula.system import files
@@ -81,12 +83,19 @@ def noted_text(note: Note) -> bytes | None:
     return None
 
 
-def fallback_of(file: Path, *, directory: Path | None = None, may_move: bool = False) -> Fallback | None:
+def fallback_of(
+    file: Path,
+    unbindable: Callable[[NodeConfig, NodeConfig], Iterable[str]],
+    *,
+    directory: Path | None = None,
+    may_move: bool = False,
+) -> Fallback | None:
     """What the node of this file starts with in its place; None: the file itself counts.
 
-    The file is checked again: it may have been refused only for something that a start changes, such as a port in use.
+    The file is checked again: the cause may be gone, or it may have been refused only because it needs a restart.
 
     Args:
+        unbindable: why sockets cannot be bound that the second configuration adds to the first.
         directory: base of relative paths; None: the working directory.
         may_move: the caller carries out an edit of `public.address`.
     """
@@ -104,6 +113,7 @@ def fallback_of(file: Path, *, directory: Path | None = None, may_move: bool = F
         return Fallback(last, error.problems)
     problems = wanted.refusals or lost_data_dir(last, wanted) or new_missing_files(last, wanted)
     problems = problems or _new_unreadable_tls(last, wanted)
+    problems = problems or tuple(f"{wanted.source}:1:1: {reason}" for reason in unbindable(last.config, wanted.config))
     if not may_move and (reason := strands_members(last.config, wanted.config)) and has_members(last.config.data_dir):
         problems += (f"{wanted.source}:1:1: {reason}",)
     return Fallback(last, problems) if problems else None

@@ -34,6 +34,7 @@ with paused_collector():
     from majula.identity.settings import NODE_CERTIFICATE
     from majula.runner.examples import prepare_example
     from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, USAGE, NodeExit
+    from majula.runner.first_listeners import unbindable
     from majula.runner.plan import Plan, make_plan
     from majula.runner.process import forget_variables
     from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
@@ -85,7 +86,7 @@ def main(arguments: list[str] | None = None) -> None:
         if file is not None and (directory := prepare_example(file)):
             file = file.resolve()
             os.chdir(directory)
-        fallback = None if file is None or is_server else fallback_of(file)
+        fallback = None if file is None or is_server else fallback_of(file, unbindable)
         loaded = load_node_config(file, is_server=is_server or None) if fallback is None else fallback.loaded
         if loaded.refusals:
             raise ConfigError(problems=loaded.refusals)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
 
 from majula import roles
 from majula.api.listener import server_context
@@ -12,8 +14,8 @@ from majula.config.signaling_server import ServerNode
 from majula.errors import ConfigError
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
-from majula.runner.listeners import Listener, Listeners
-from majula.runner.plan import is_of_up
+from majula.runner.listeners import Listener, Listeners, not_free
+from majula.runner.plan import is_of_up, make_plan
 
 
 def open_at_start(listeners: Listeners, wanted: Sequence[Listener], loaded: LoadedConfig) -> None:
@@ -35,6 +37,15 @@ def open_at_start(listeners: Listeners, wanted: Sequence[Listener], loaded: Load
         lacking += [one for one in wanted if one.role == roles.SIGNALING and not one.is_udp and one.name in closed]
     if lacking:
         raise NodeExit(CANNOT_BIND, "\n".join(closed[one.name].text for one in lacking))
+
+
+def unbindable(last: NodeConfig, wanted: NodeConfig) -> Iterator[str]:
+    """Why the ports that `wanted` adds cannot be bound. A node that runs with `last` still holds its own."""
+    former = make_plan(last).listeners
+    held = {one.port for one in former}
+    for one in make_plan(wanted).listeners:
+        if one.host and one not in former and (reason := not_free(replace(one, port=0) if one.port in held else one)):
+            yield reason
 
 
 def _unusable_certificates(config: NodeConfig) -> dict[Role, str]:

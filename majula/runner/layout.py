@@ -9,7 +9,6 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Iterator
-from contextlib import closing
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -28,7 +27,7 @@ from majula.identity.files import init_authority, load_authority, load_certifica
 from majula.identity.renewal import due_in_s
 from majula.runner.examples import make_secret
 from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, USAGE, NodeExit
-from majula.runner.listeners import Listener, Listeners
+from majula.runner.listeners import not_free
 from majula.runner.plan import make_plan
 from majula.storage import make_file, read_file, write_file
 from majula.system.files import comparable, make_private_folder
@@ -221,15 +220,6 @@ def _check_ports(loaded: dict[Path, LoadedConfig]) -> None:
                 problems.append(f"{name}: {reason}")
     if problems:
         raise NodeExit(CANNOT_BIND, "nothing was started:\n  " + "\n  ".join(problems))
-
-
-def not_free(listener: Listener) -> str:
-    """Why its address cannot be bound now; empty: it can."""
-    try:
-        with closing(Listeners([listener])):
-            return ""
-    except NodeExit as error:
-        return error.reason
 
 
 def _member(path: Path, found: LoadedConfig) -> Member:

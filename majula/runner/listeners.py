@@ -15,7 +15,7 @@ import errno
 import os
 import socket
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import islice, takewhile
 
 from msgspec import Struct
@@ -172,6 +172,15 @@ class Listeners:
         found = os.lstat(listener.path)
         self._paths[listener.name] = (listener.path, found.st_dev, found.st_ino)
         return bound
+
+
+def not_free(listener: Listener) -> str:
+    """Why its address cannot be bound now; empty: it can."""
+    try:
+        with closing(Listeners([listener])):
+            return ""
+    except NodeExit as error:
+        return error.reason
 
 
 def _why_not(listener: Listener, error: OSError, held: list[socket.socket], lowest_port: int) -> str:

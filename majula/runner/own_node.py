@@ -29,7 +29,8 @@ from majula.identity.files import load_authority, load_certificates, unfinished_
 from majula.identity.operations import NodeId
 from majula.runner import background, machine_file
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, USAGE, NodeExit
-from majula.runner.layout import not_free
+from majula.runner.first_listeners import unbindable
+from majula.runner.listeners import not_free
 from majula.runner.lock import DirectoryLock
 from majula.runner.login_service import service_of
 from majula.runner.plan import make_plan
@@ -65,7 +66,7 @@ class OwnNode:
             self._service.check()
         elif not options.foreground:
             self._service.check_installed()
-        fallback = fallback_of(self.file, directory=self.file.parent, may_move=options.public is not None)
+        fallback = fallback_of(self.file, unbindable, directory=self.file.parent, may_move=options.public is not None)
         self._problems = () if fallback is None else fallback.problems
         self.stored = read_file(self.file) if fallback is None else fallback.loaded.text
         """The text of its file, or of the revision that stands in for a refused one. Empty: there is none yet, and `config` is

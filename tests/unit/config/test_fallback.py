@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from majula.config.load import load_node_config
 from majula.config.revisions import RevisionStore
 from majula.datadir import copy_of, store_file
 from majula.errors import ConfigError, DiskFull
+from majula.runner.first_listeners import unbindable
 
 FIRST = b"node_id: home\ndata_dir: data\n"
 EXPOSED = FIRST + b"tunnel: {expose: [{address: 127.0.0.1, ports: [22]}]}\n"
@@ -41,10 +43,10 @@ class Machine:
         self._is_of_up = is_of_up
         self.live = self.boot()
 
-    def boot(self) -> LiveConfiguration:
-        found = fallback_of(self.file)
+    def boot(self, prepare=lambda listening: "") -> LiveConfiguration:
+        found = fallback_of(self.file, unbindable)
         loaded = load_node_config(self.file) if found is None else found.loaded
-        self.live = open_live(config_settings(loaded, is_of_up=self._is_of_up), "home", lambda *files: "")
+        self.live = open_live(config_settings(loaded, is_of_up=self._is_of_up), "home", lambda *files: "", prepare)
         self.live.begin(is_first=True, at=1.0)
         return self.live
 
@@ -93,14 +95,14 @@ def test_corrected_file_applies_after_such_a_boot() -> None:
 def test_node_with_a_file_of_its_own_has_no_fallback() -> None:
     machine = Machine(is_of_up=False)
     machine.refuse(TYPO)
-    assert fallback_of(machine.file) is None
+    assert fallback_of(machine.file, unbindable) is None
 
 
 def test_file_that_was_edited_after_its_refusal_has_no_fallback() -> None:
     machine = Machine()
     machine.refuse(TYPO)
     machine.file.write_bytes(TYPO + b"# another attempt\n")
-    assert fallback_of(machine.file) is None
+    assert fallback_of(machine.file, unbindable) is None
 
 
 def test_file_counts_again_when_what_it_names_is_there() -> None:
@@ -117,7 +119,7 @@ def test_edited_address_strands_no_members_unless_the_command_carries_it_out() -
     store_file(Path("data/authority/register.json"), b'{"members":{"vps":{},"home":{}}}')
     problems = machine.refuse(public.replace(b":400", b":500"))
     assert "could cut them off" in problems[0]
-    assert fallback_of(machine.file, may_move=True) is None
+    assert fallback_of(machine.file, unbindable, may_move=True) is None
     assert machine.boot().condition().refused == problems
 
 
@@ -128,10 +130,10 @@ def test_note_that_was_put_back_undoes_no_later_withdrawal() -> None:
     machine.accept(FIRST)
     Path("majula.yaml.refused").write_bytes(note)
     machine.file.write_bytes(TYPO)
-    assert fallback_of(machine.file) is None
+    assert fallback_of(machine.file, unbindable) is None
     for path in Path("data/config").glob("00000002.*"):
         path.write_bytes(b"")
-    assert fallback_of(machine.file) is None
+    assert fallback_of(machine.file, unbindable) is None
 
 
 def test_withdrawal_that_is_only_in_memory_is_not_undone(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -140,7 +142,7 @@ def test_withdrawal_that_is_only_in_memory_is_not_undone(monkeypatch: pytest.Mon
     monkeypatch.setattr(RevisionStore, "put", no_room)
     machine.accept(FIRST)
     machine.refuse(TYPO)
-    assert fallback_of(machine.file) is None
+    assert fallback_of(machine.file, unbindable) is None
     assert machine.live.not_noted == "revision 2 is not on disk"
 
 
@@ -152,7 +154,7 @@ def test_damaged_revision_is_taken_from_its_copy_but_an_older_one_never() -> Non
     newest.write_bytes(b"")
     assert not machine.boot().config.tunnel.expose
     copy_of(newest).write_bytes(b"")
-    assert fallback_of(machine.file) is None
+    assert fallback_of(machine.file, unbindable) is None
 
 
 def test_note_that_a_full_disk_refuses_is_named_and_written_later(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -162,7 +164,7 @@ def test_note_that_a_full_disk_refuses_is_named_and_written_later(monkeypatch: p
         machine.refuse(b"")
     assert machine.live.not_noted == "the disk is full"
     machine.live.note_refusal()
-    assert not machine.live.not_noted and fallback_of(machine.file) is not None
+    assert not machine.live.not_noted and fallback_of(machine.file, unbindable) is not None
 
 
 def test_revision_whose_secret_is_gone_is_not_promised_to_the_next_start() -> None:
@@ -171,4 +173,14 @@ def test_revision_whose_secret_is_gone_is_not_promised_to_the_next_start() -> No
     machine = Machine(FIRST + b"token: file:secret\n")
     Path("secret").unlink()
     machine.refuse(TYPO)
-    assert "secret cannot be read" in machine.live.not_noted and fallback_of(machine.file) is None
+    assert "secret cannot be read" in machine.live.not_noted and fallback_of(machine.file, unbindable) is None
+
+
+def test_file_with_a_port_that_cannot_be_bound_counts_only_when_it_can() -> None:
+    machine = Machine()
+    machine.boot(prepare=lambda listening: "the port is in use" if listening else "")
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        machine.refuse(FIRST + b"channels: [{type: server, listen_addr: '127.0.0.1:%d'}]\n" % other.getsockname()[1])
+        found = fallback_of(machine.file, unbindable)
+        assert found.loaded.text == EXPOSED and "cannot listen" in found.problems[0]
+    assert fallback_of(machine.file, unbindable) is None
