@@ -38,6 +38,8 @@ MOST_ADDRESSES: Final = 4
 MOST_LOOKUPS: Final = 32
 """At a time, in one process. Other nodes choose the names that they advertise."""
 
+_BLOCKED: Final = ("0.0.0.0", "::")  # noqa: S104 - what filters such as Pi-hole answer
+
 CHECK_DNS: Final = "check the name, and the name servers of this machine"
 
 Addresses = tuple[str, ...]
@@ -90,7 +92,10 @@ def _ask_resolver(name: str, lookup: Future[Addresses]) -> None:
         lookup.set_exception(NotResolved(name, "it is no valid host name"))
     else:
         scoped = (f"{where[0]}%{where[3]}" if len(where) == 4 and where[3] else str(where[0]) for *_, where in found)
-        lookup.set_result(tuple(dict.fromkeys(scoped)))
+        if addresses := tuple(one for one in dict.fromkeys(scoped) if one not in _BLOCKED):
+            lookup.set_result(addresses)
+        else:
+            lookup.set_exception(NotResolved(name, "the name server blocks it"))
 
 
 def _is_address(host: str) -> bool:

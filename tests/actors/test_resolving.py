@@ -152,6 +152,13 @@ async def test_remembered_address_is_used_when_dns_fails(dns, machine):
     assert name.explain("refused").startswith(FAILURE) and name.explain("refused").endswith(f"last address, {OLD}: refused")
 
 
+async def test_remembered_address_is_used_when_a_filter_blocks_the_name(dns, machine):
+    name = await machine.restarted()
+    dns.addresses = ["0.0.0.0"]
+    assert await name.resolve(NAME) == (OLD,)
+    assert "the name server blocks it" in name.explain("refused")
+
+
 async def test_fresh_answer_wins_over_the_remembered_address(dns, machine):
     name = await machine.restarted()
     dns.addresses = [NEW]
