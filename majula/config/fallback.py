@@ -111,7 +111,7 @@ def fallback_of(
         wanted = load_node_config(file, text=read_regular_file(file), directory=directory, keeps_name=False)
     except ConfigError as error:
         return Fallback(last, error.problems)
-    problems = wanted.refusals or lost_data_dir(last, wanted) or new_missing_files(last, wanted)
+    problems = wanted.refusals or lost_identity(last, wanted) or new_missing_files(last, wanted)
     problems = problems or _new_unreadable_tls(last, wanted)
     problems = problems or tuple(f"{wanted.source}:1:1: {reason}" for reason in unbindable(last.config, wanted.config))
     if not may_move and (reason := strands_members(last.config, wanted.config)) and has_members(last.config.data_dir):
@@ -119,11 +119,21 @@ def fallback_of(
     return Fallback(last, problems) if problems else None
 
 
-def lost_data_dir(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ...]:
-    """A file that was cut off may be valid, but it describes another node."""
-    if wanted.given.get("data_dir") or not last.given.get("data_dir"):
+def lost_identity(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ...]:
+    """A file that was cut off, or has a typo in the name or the data directory, may be valid. But it describes another node."""
+    old, new = last.config, wanted.config
+    if last.given.get("data_dir") and not wanted.given.get("data_dir"):
+        return (f"{wanted.source}:1:1: the file is incomplete: it lacks `data_dir: {old.data_dir}`",)
+    given_name = wanted.given.get("node_id")  # without one, a running node keeps its name, but a start makes one up
+    if (last.given.get("node_id"), old.data_dir) == (given_name, new.data_dir):
         return ()
-    return (f"{wanted.source}:1:1: the file is incomplete: it lacks `data_dir: {last.config.data_dir}`",)
+    name = _certified_name(new.data_dir)
+    if not name and _certified_name(old.data_dir):
+        advice = "take that edit back, or at the machine itself: `majula down`, move the directory, `majula up`"
+        return (f"{wanted.source}:1:1: the node's certificate is in {old.data_dir}, not in `data_dir: {new.data_dir}`: {advice}",)
+    if name and (name != new.node_id or not given_name):
+        return (f"{wanted.source}:1:1: this machine is {name} in its mesh, so the file needs `node_id: {name}`",)
+    return ()
 
 
 def new_missing_files(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ...]:
@@ -131,6 +141,17 @@ def new_missing_files(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ..
     new = set(client_files(wanted.config).values()) - set(client_files(last.config).values())
     reasons = (unusable(Path(path), is_secret=False) for path, _ in sorted(new))
     return tuple(f"{wanted.source}:1:1: {reason}" for reason in reasons if reason)
+
+
+def _certified_name(data_dir: str) -> str:
+    """Empty: this directory has no usable certificate."""
+    from majula.identity.certificate import read_certificate  # noqa: PLC0415 - cryptography takes 9 MB, and this is rare
+    from majula.identity.files import load_certificates  # noqa: PLC0415
+
+    with suppress(ConfigError):
+        if certificate := load_certificates(Path(data_dir))[0]:
+            return read_certificate(certificate).node_id
+    return ""
 
 
 def _new_unreadable_tls(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ...]:

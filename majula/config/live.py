@@ -505,8 +505,8 @@ class LiveConfiguration:
         certificates = unusable_certificates(loaded, self._certificate, self._awaited_certificates(loaded.config))
         if loaded.refusals:
             return loaded.refusals
-        if self._is_of_up and (incomplete := fallback.lost_data_dir(self._newest, loaded)):
-            return incomplete
+        if self._is_of_up and (lost := fallback.lost_identity(self._newest, loaded)):
+            return lost
         if certificates:
             return certificates
         return fallback.new_missing_files(self._newest, loaded) or self._unsafe_until_restart(loaded)

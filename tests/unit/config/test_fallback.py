@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import secrets
 import socket
+import time
 from pathlib import Path
 
 import pytest
@@ -15,6 +17,7 @@ from majula.config.load import load_node_config
 from majula.config.revisions import RevisionStore
 from majula.datadir import copy_of, store_file
 from majula.errors import ConfigError, DiskFull
+from majula.identity.files import init_authority
 from majula.runner.first_listeners import unbindable
 
 FIRST = b"node_id: home\ndata_dir: data\n"
@@ -183,4 +186,23 @@ def test_file_with_a_port_that_cannot_be_bound_counts_only_when_it_can() -> None
         machine.refuse(FIRST + b"channels: [{type: server, listen_addr: '127.0.0.1:%d'}]\n" % other.getsockname()[1])
         found = fallback_of(machine.file, unbindable)
         assert found.loaded.text == EXPOSED and "cannot listen" in found.problems[0]
+    assert fallback_of(machine.file, unbindable) is None
+
+
+@pytest.mark.parametrize(("old", "new"), [(b"home", b"hom"), (b"node_id: home\n", b""), (b": data", b": dat")])
+def test_member_keeps_its_certified_name_and_its_directory(old: bytes, new: bytes) -> None:
+    machine = Machine()
+    init_authority(Path("data").absolute(), "home", secrets.token_bytes, time.time())
+    problems = machine.refuse(EXPOSED.replace(old, new))
+    assert "needs `node_id: home`" in problems[0] or "move the directory" in problems[0]
+    assert fallback_of(machine.file, unbindable).loaded.text == EXPOSED
+
+
+def test_file_counts_once_the_directory_has_moved_and_without_a_mesh_any_name_does() -> None:
+    machine = Machine()
+    machine.accept(EXPOSED.replace(b"home", b"other"))
+    init_authority(Path("data").absolute(), "home", secrets.token_bytes, time.time())
+    machine.accept(EXPOSED)
+    machine.refuse(EXPOSED.replace(b": data", b": moved"))
+    Path("data").rename("moved")
     assert fallback_of(machine.file, unbindable) is None
