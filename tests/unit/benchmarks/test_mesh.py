@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from benchmarks import failover, idlemesh, linked_nodes, mesh, slownode
+from benchmarks import failover, fleet, idlemesh, linked_nodes, mesh, slownode
 from benchmarks.failover import FailoverRun, Trial
 from benchmarks.idlemesh import IdleMeshRun, NodeFigures
 from benchmarks.machine import Machine
@@ -78,3 +78,10 @@ def test_an_idle_mesh_shows_the_usual_node_and_the_worst() -> None:
     alone = NodeFigures(cpu_percent=0.5, pss_mb=90.0, processes=10)
     text = idlemesh.render(IdleMeshRun(machine=MACHINE, began="now", seconds=1.0, alone=alone, nodes=nodes))
     assert _lines(text, "each of 3 in a ring") == ["each of 3 in a ring 1.00 4.00 100.0 100.0 12"]
+
+
+def test_a_fleet_shows_who_answers_after_each_event() -> None:
+    idle = fleet.Idle(server_cpu_percent=3.0, member_cpu_percent=0.5, bytes_per_s=9_000.0)
+    recovery = fleet.Recovery(event="restart", answered=1, after_s=120.0, hung=2, silent_links=3, idle=idle)
+    text = fleet.render(fleet.FleetRun(machine=MACHINE, began="now", joins_s=[2.0, 3.0], recoveries=[recovery]))
+    assert _lines(text, "restart") == ["restart 1 120.0 2 3 3.0 0.50 9.0"]
