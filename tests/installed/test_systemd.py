@@ -127,7 +127,7 @@ def test_both_nodes_link_after_a_reboot_with_a_full_disk(machine: Machine) -> No
 def test_down_disable_removes_the_units_also_over_majula_ssh(machine: Machine) -> None:
     assert "starts another file" in machine.run("majula down --disable", user=USER, code=64)
     await_login(machine)
-    assert "is removed" in machine.run(f"{SSH} {AT_HOME} down --disable", code=255)
+    assert "is removed" in machine.run(f"{SSH} {AT_HOME} down --disable --yes", code=255)
     assert "is removed" in machine.run("majula down --disable")
     for user, systemctl in ((USER, SYSTEMCTL), ("root", "systemctl")):
         assert machine.run(f"{systemctl} show majula -P LoadState", user=user).strip() == "not-found"
