@@ -25,7 +25,21 @@ from majula.testing import free_ports
 _SERVER = "vps"
 _SETTLE_S, _IDLE_S = 30.0, 20.0
 _ROUND_S, _PATIENCE_S = 5.0, 120.0
-_BUSY_LOOP = [sys.executable, "-c", "while True: pass"]
+_FORK_S = 2.0
+# They begin together and end by themselves: among them, this process would need minutes to start or end them. Each has a session
+# of its own, because Linux may share the processors among sessions.
+_BUSY_LOOPS = """
+import os, sys, time
+loops, fork_s, until = map(float, sys.argv[1:])
+begin = time.monotonic() + fork_s
+for _ in range(int(loops)):
+    if os.fork() == 0:
+        os.setsid()
+        time.sleep(max(0, begin - time.monotonic()))
+        while time.monotonic() < until:
+            pass
+        os._exit(0)
+"""
 
 
 class Idle(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,15 +83,14 @@ def run(arguments: argparse.Namespace) -> None:
     with Scope(pinned_cores=arguments.pin) as scope:
         fleet = _Fleet(scope, arguments.members)
         joins_s = fleet.join()
-        recoveries = [fleet.recover("all have joined")]
+        recoveries = [fleet.recover("all have joined", time.monotonic())]
         fleet.mesh.run(_SERVER, "restart")
-        recoveries.append(fleet.recover("restart of the server"))
-        loops = [
-            scope.spawn(_BUSY_LOOP, name="loops") for _ in range(arguments.loops * len(arguments.pin or os.sched_getaffinity(0)))
-        ]
-        time.sleep(arguments.starve)
-        scope.end(loops)
-        recoveries.append(fleet.recover(f"{arguments.starve:g} s beside {len(loops)} busy loops"))
+        recoveries.append(fleet.recover("restart of the server", time.monotonic()))
+        loops = arguments.loops * len(arguments.pin or os.sched_getaffinity(0))
+        starved_until = time.monotonic() + _FORK_S + arguments.starve
+        scope.spawn([sys.executable, "-c", _BUSY_LOOPS, str(loops), str(_FORK_S), str(starved_until)], name="loops")
+        time.sleep(starved_until - time.monotonic())
+        recoveries.append(fleet.recover(f"{arguments.starve:g} s beside {loops} busy loops", starved_until))
         if arguments.logs:
             fleet.copy_logs(arguments.logs)
     record = FleetRun(machine=machine.describe(), began=began, joins_s=joins_s, recoveries=recoveries)
@@ -107,9 +120,8 @@ class _Fleet:
             joins_s.append(time.monotonic() - began)
         return joins_s
 
-    def recover(self, event: str) -> Recovery:
-        """Call it when the event has ended."""
-        ended = time.monotonic()
+    def recover(self, event: str, ended: float) -> Recovery:
+        """ended: the monotonic time at which the event was over."""
         command = self.mesh.at(_SERVER, python("benchmarks.fleet", *self._members))
         answered = int(self.mesh.scope.worker(command, name="caller").line(2 * _PATIENCE_S))
         after_s = time.monotonic() - ended
