@@ -103,7 +103,7 @@ class LinkActor(MajulaActor):
         self._kind = socket.SOCK_DGRAM if config.protocol == "kcp" else socket.SOCK_STREAM
         self._targets = Targets(config.name, connections=config.connections, random=random, stale_s=2 * config.heartbeat_s)
         self._armed_at = inf
-        self._measured_at = now
+        self._measured_at = self._armed_since = now
         self._is_flush_scheduled = self._are_deadlines_new = False
         self._drained: asyncio.Event | None = None
         self._counts = Counter(internal_errors_total=0, router_busy_total=0)
@@ -169,10 +169,9 @@ class LinkActor(MajulaActor):
         """Apply weight, heartbeats, limits, whitelist and certificates. A new address needs a restart of the actor."""
         now = self._time()
         self.settings = self._connections.settings = config
+        self._connections.apply_times(now)
         for connection in self._connections.all:
-            protocol = connection.protocol
-            protocol.heartbeat.apply_settings(interval_s=config.heartbeat_s, dead_after_s=config.silence_s, now=now)
-            protocol.send_queue.apply_settings(**self._queue_limits())
+            connection.protocol.send_queue.apply_settings(**self._queue_limits())
         if admission := self._connections.admission:
             admission.apply_settings(per_s=config.max_connections_per_sec, networks=config.ip_whitelist)
         if self._certificate is not None:
@@ -267,6 +266,7 @@ class LinkActor(MajulaActor):
         # The loop may fire a clock tick early, but the protocols must see their deadline as reached.
         now, wall_s = max(deadline, self._time()), time.time()
         self._armed_at = inf
+        self._connections.note_lag(now - max(deadline, self._armed_since), now)
         self._carry_out_tables(self._exchange.timer(now), now)
         for connection in list(self._connections.all):
             if connection.protocol.next_deadline() <= now:
@@ -340,7 +340,7 @@ class LinkActor(MajulaActor):
             lambda: self._exchange.held(_KNOWN),
             send_queue=SendQueue(**self._queue_limits()),
             heartbeat_s=config.heartbeat_s,
-            silence_s=config.silence_s,
+            silence_s=self._connections.silence_s,
             message_bytes=MAX_MESSAGE_BYTES,
             now=now,
         )
@@ -527,7 +527,7 @@ class LinkActor(MajulaActor):
     def _arm_at(self, deadline: float) -> None:
         # A timer that fires too early does no harm, so it stays armed when its deadline has gone.
         if deadline < self._armed_at:
-            self._armed_at = deadline
+            self._armed_at, self._armed_since = deadline, self._time()
             self.arm(deadline)
 
     def _report_channel(self, now: float) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import OrderedDict, deque
-from time import perf_counter
+from time import perf_counter, thread_time
 from typing import Any, Final, cast
 
 from majula.inbound.layer import Layer
@@ -215,9 +215,12 @@ class Meter(Layer, asyncio.BufferedProtocol):
             self._share.wait(self)
 
     def _pass_on(self, data: bytes) -> None:
-        share, began_at = self._share, perf_counter()
+        share = self._share
+        # Strangers pay only for the time in which this thread runs. On a starved machine, all their handshakes would time out.
+        clock = thread_time if share is self._turns.strangers else perf_counter
+        began_at = clock()
         self._above.data_received(data)
-        share.left_s -= perf_counter() - began_at
+        share.left_s -= clock() - began_at
 
     def _is_within_budget(self, read_bytes: int) -> bool:
         loop = self._turns.loop

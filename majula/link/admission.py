@@ -6,6 +6,8 @@ handshakes in progress, per address and in all. A refused address is reported on
 The last quarter of the bucket is reserved for addresses that rarely connect. So an address that connects all the time has the
 whole rate while it is alone, and otherwise what the others leave. An IPv6 network of 64 bits counts as one address, because a
 single host may choose from all of it (RFC 4291, 2.5.4; RFC 8981).
+
+After a start, all peers return at once. So in the first minute, a connection that proves a node gives its token back.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ ADDRESSES: Final = 4_096
 # and 0.4 s, and then at most once in 5 s.
 _BURST: Final = 4.0
 _RARELY_PER_S: Final = 0.2
+_RETURNING_S: Final = 60.0
 
 
 class ConnectionAdmission:
@@ -39,7 +42,7 @@ class ConnectionAdmission:
     """
 
     def __init__(self, *, per_s: int, networks: Sequence[str], now: float) -> None:
-        self._asked_at = now
+        self._asked_at = self._began_at = now
         self._set_rate(per_s, tokens=per_s)
         self._networks = [ip_network(network, strict=False) for network in networks]
         self._half_open: dict[str, int] = {}
@@ -78,6 +81,11 @@ class ConnectionAdmission:
         left = self._half_open.pop(network, 1) - 1
         if left > 0:
             self._half_open[network] = left
+
+    def proved(self, now: float) -> None:
+        """An admitted connection has become the link to a node."""
+        if now < self._began_at + _RETURNING_S:
+            self._bucket.full_at -= self._bucket.interval_s
 
     @property
     def addresses(self) -> int:

@@ -43,6 +43,9 @@ GRACE_S: Final = 600.0
 """An open link outlives the peer's certificate by so much."""
 # The loop's clock has whole milliseconds, so all heartbeats of a near peer may measure 0.
 _BELOW_A_TICK_MS = 0.5
+# A hub that lags would take its peers for dead, and they the hub. Their return would cost it more than anything else. So a link
+# with more connections than this, whose timer has been so late within the last minute, asks both ends for so much patience.
+_HUB_CONNECTIONS, _LATE_S, _CALM_S, _OVERLOADED_SILENCE_S = 10, 0.05, 60.0, 10.0
 
 
 class SendToRoles(Struct, frozen=True):
@@ -138,6 +141,28 @@ class Connections:
         self._last_number = 0
         self._claims: dict[Connection, Claim] = {}  # as many as handshakes at most
         self._last_claim = 0
+        self._is_overloaded = False
+        self._late_at = -inf
+
+    @property
+    def silence_s(self) -> float:
+        """The `dead_after_s` of this end."""
+        return max(self.settings.silence_s, _OVERLOADED_SILENCE_S if self._is_overloaded else 0.0)
+
+    def note_lag(self, late_s: float, now: float) -> None:
+        """The link's timer has fired so late. Call it before any connection is judged."""
+        if late_s > _LATE_S and len(self.all) > _HUB_CONNECTIONS:
+            self._late_at = now
+        if self._is_overloaded != (now < self._late_at + _CALM_S):
+            self._is_overloaded = not self._is_overloaded
+            self.apply_times(now)
+
+    def apply_times(self, now: float) -> None:
+        """Give all connections the present times of heartbeats."""
+        for connection in self.all:
+            connection.protocol.heartbeat.apply_settings(
+                interval_s=self.settings.heartbeat_s, dead_after_s=self.silence_s, now=now
+            )
 
     def take_effects(self) -> list[Effect]:
         """The effects since the last call, in order."""
@@ -432,6 +457,8 @@ class Connections:
             self._forwarder.peer_up(connection.peer)
             self.open[connection.number] = connection
             self.counts["opened"] += 1
+            if connection.dialer is None and self.admission is not None:
+                self.admission.proved(now)
             if accepted.is_new:
                 self._send(roles.IDENTITY, Seen(hello.node_id, hello.key, connection.address))
             self._send(roles.ROUTER, self._up(connection, wall_s))

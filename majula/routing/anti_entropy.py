@@ -37,8 +37,11 @@ from majula.routing.origins import Origins
 COALESCE_S: Final = 0.005
 # Nobody waits for a load. It is sent with other changes, or five times a second.
 COALESCE_LOAD_S: Final = 0.2
-# Both times grow with the number of neighbours beyond this, so that a hub sends no more messages than a node with so many.
+# A hub passes each change to all its neighbours. So for each one beyond ten, it leaves a longer gap between two messages to the
+# same neighbour. A change after a calm time does not wait for that.
 FEW_NEIGHBOURS: Final = 10
+GAP_PER_NEIGHBOUR_S, MOST_GAP_S = 0.005, 1.0
+LOAD_GAPS: Final = 10
 # Longer than a round trip between neighbours, so that an update which crosses ours can replace the acknowledgement. Changes that
 # follow each other are acknowledged together.
 ACK_S: Final = 0.1
@@ -135,6 +138,7 @@ class Session:
         "_number",
         "_origins",
         "_push_at",
+        "_pushed_at",
         "_recent_numbers",
         "_resend_s",
         "_unacknowledged_bytes",
@@ -177,6 +181,7 @@ class Session:
         self._number = 0
         self._acks: list[int] = []
         self._ack_at = self._push_at = inf
+        self._pushed_at = -inf
         self._unacknowledged_bytes = 0
         self._recent_numbers: deque[int] = deque(maxlen=4 * WINDOW_BATCHES)
         self._wants: set[Key] = set()
@@ -197,13 +202,14 @@ class Session:
         else:
             return
         self.is_urgent |= is_urgent
+        gap_s = min((neighbours - FEW_NEIGHBOURS) * GAP_PER_NEIGHBOUR_S, MOST_GAP_S)
         if is_urgent:
-            pause_s = 0.0
+            due_at = now
         elif key[1] == LOAD:
-            pause_s = COALESCE_LOAD_S
+            due_at = max(now + COALESCE_LOAD_S, self._pushed_at + LOAD_GAPS * gap_s)
         else:
-            pause_s = COALESCE_S
-        self._push_at = min(self._push_at, now + pause_s * max(1.0, neighbours / FEW_NEIGHBOURS))
+            due_at = max(now + COALESCE_S, self._pushed_at + gap_s)
+        self._push_at = min(self._push_at, due_at)
 
     def retract(self, key: Key, now: float) -> None:
         """This node does not hold the stream any more."""
@@ -402,6 +408,7 @@ class Session:
                 return None
         self._number += 1
         self.sent += 1
+        self._pushed_at = now
         acks = self._take_acks()
         batch = Batch(self.own_number, self.peer_number, self._number, acks, tuple(offers), tuple(wants), starts, tuple(blobs))
         message = _encode(batch)

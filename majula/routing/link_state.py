@@ -37,10 +37,9 @@ LOSS_FACTOR: Final = 10
 # a second. Each takes 0.3 to 0.45 ms to process and pass on.
 REPORT_S: Final = 1.0
 REPORTS_PER_S: Final = 10
-# A gateway whose timer is so late is as busy as one that uses a whole processor.
-FULL_LAG_MS: Final = 100.0
-# Reports cause lag, so the pause grows with the lag beyond that, up to this factor.
-MOST_SLOWDOWN: Final = 4.0
+# Reports cause lag, and lag changes load and costs. So a node that lags reports as if the mesh were larger: once more its size
+# for each 10 ms, up to this factor.
+SLOWDOWN_LAG_MS, MOST_SLOWDOWN = 10.0, 6.0
 # Figures that only operators read wait so many times longer.
 DETAILS_FACTOR: Final = 5
 LOAD_RECENT_S, LOAD_RECENT_PER_NODE_S = 3.0, 0.01
@@ -139,16 +138,18 @@ def is_news(told: Load | None, load: Load) -> bool:
 
 def report_pause_s(told: Load | None, *, nodes: int) -> float:
     """The least time between two reports of load, or of costs, in a mesh with so many other nodes. told: the last load."""
-    slowdown = 1.0 if told is None else min(max(told.lag_ms / FULL_LAG_MS, 1.0), MOST_SLOWDOWN)
-    return min(slowdown * max(REPORT_S, nodes / REPORTS_PER_S), idle_repeat_s(nodes=nodes))
+    slowdown = 1.0 if told is None else min(max(told.lag_ms / SLOWDOWN_LAG_MS, 1.0), MOST_SLOWDOWN)
+    return min(max(REPORT_S, slowdown * nodes / REPORTS_PER_S), idle_repeat_s(nodes=nodes))
 
 
 def load_pause_s(told: Load | None, load: Load, *, nodes: int, is_awaited: bool = False) -> float:
     """Seconds between the announcements of `told` and `load`. is_awaited: a newcomer needs a report, changed or not."""
     if told is None or (load.problem and not told.problem):
         return REPORT_S
+    if is_awaited or told.problem != load.problem:
+        return report_pause_s(None, nodes=nodes)
     pause_s = report_pause_s(told, nodes=nodes)
-    if is_awaited or abs(told.load - load.load) >= LOAD_CHANGE or told.problem != load.problem:
+    if abs(told.load - load.load) >= LOAD_CHANGE:
         return pause_s
     return min(max(pause_s, DETAILS_FACTOR * nodes / REPORTS_PER_S), idle_repeat_s(nodes=nodes))
 

@@ -39,7 +39,9 @@ BY_SERVER = ("the signaling server",)
 """Stands for the addresses of a node that has none."""
 # The node with the smaller id dials within the first time, the other one after the second.
 DIAL_FIRST_S, DIAL_THEN_S = 5.0, 20.0
-FALLBACK_S = 1.0  # the head start of the channel
+# The head start of the channel. After a restart of the public node all members dial it at once, and a detour by its relay would
+# double its work. So the time grows with the mesh, unless the last link was such a detour.
+FALLBACK_S, FALLBACK_PER_NODE_S, MOST_FALLBACK_S = 1.0, 0.3, 15.0
 CHANNELS = 1_024
 # The handshake with a node that has just started can take long, so its round trip says little. The first heartbeats give the
 # cost.
@@ -356,7 +358,8 @@ class Neighbours:
                 self._dial_at.pop(peer, None)
                 continue
             if peer == self.public_node and addresses == BY_SERVER:
-                self._dial_at.setdefault(peer, now + FALLBACK_S)
+                crowd_s = 0.0 if peer in self._met_at_server else min(FALLBACK_PER_NODE_S * len(known), MOST_FALLBACK_S)
+                self._dial_at.setdefault(peer, now + max(FALLBACK_S, crowd_s))
             begin = 0.0 if self._node_id < peer or peer in self._listed else DIAL_THEN_S
             at = self._dial_at.setdefault(
                 peer, now + (begin + DIAL_FIRST_S * self._draw()) / (10 if addresses == BY_SERVER else 1)

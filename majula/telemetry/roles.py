@@ -14,9 +14,10 @@ from majula.findings import Finding, Level, joined
 from majula.messages.base import Address, Role
 from majula.messages.routing import Busy
 from majula.messages.supervision import ChildStatus, Status
-from majula.routing.link_state import FULL_LAG_MS
 from majula.telemetry.operations import Ending, RoleLine
 
+# A gateway whose timer is 100 ms late is as busy as one that uses a whole processor.
+_FULL_LAG_MS = 100.0
 # Lag counts if so many measurements in a row show it. A single late turn is no load.
 _LAGS = 3
 
@@ -146,7 +147,7 @@ class LoadMeter:
         by_process = {processes.get(role) or role: share for role, share in used.items()}  # roles may share one
         return Busy(
             # A gateway is one process with one loop, so one processor is its limit, however many the machine has.
-            load=round(max(busiest, lag_ms / FULL_LAG_MS), 2),
+            load=round(max(busiest, lag_ms / _FULL_LAG_MS), 2),
             cpu=round(min(sum(by_process.values()) / self._processors, 1.0), 3),
             lag_ms=round(lag_ms, 1),
             queued_bytes=int(

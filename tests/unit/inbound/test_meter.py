@@ -52,7 +52,8 @@ class Worker(asyncio.Protocol):
 @pytest.fixture
 async def bench(monkeypatch):
     bench = Bench()
-    monkeypatch.setattr("majula.inbound.meter.perf_counter", lambda: bench.now)
+    for clock in ("perf_counter", "thread_time"):
+        monkeypatch.setattr(f"majula.inbound.meter.{clock}", lambda: bench.now)
     yield bench
     for meter, far in bench.ends:
         meter.abort()

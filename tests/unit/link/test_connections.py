@@ -318,3 +318,21 @@ def test_link_ends_ten_minutes_after_the_last_certificate_of_its_key(server: Ser
     assert hung(server.connections.take_effects()) == []
     server.connections.on_second(0.0, WALL_S + days * DAY_S + 601)
     assert hung(server.connections.take_effects()) == [connection]
+
+
+@pytest.mark.parametrize(("peers", "late_s", "silence_s"), [(11, 0.1, 10.0), (11, 0.01, 1.0), (10, 5.0, 1.0)])
+def test_hub_that_lags_asks_for_patience_for_a_minute(peers: int, late_s: float, silence_s: float) -> None:
+    server = Server()
+    heartbeats = [server.accept(f"d{number}")[0].protocol.heartbeat for number in range(peers)]
+    for now, late, wanted_s in ((1.0, late_s, silence_s), (60.0, 0.0, silence_s), (61.0, 0.0, 1.0)):
+        server.connections.note_lag(late, now)
+        assert {heartbeat.agreed[1] for heartbeat in heartbeats} == {wanted_s} == {server.connections.silence_s}
+
+
+@pytest.mark.parametrize(("now", "refusal"), [(59.0, ""), (60.0, "too_often")])
+def test_nodes_that_return_after_a_start_do_not_use_up_the_rate(now: float, refusal: str) -> None:
+    server = Server()
+    server.admission.apply_settings(per_s=5, networks=())
+    for number in range(10):
+        server.accept(f"d{number}", now=now)
+    assert server.admission.admit("192.0.2.1", now) == refusal

@@ -19,7 +19,7 @@ def test_figures_for_operators_wait_longer_unless_a_newcomer_needs_a_report(node
     assert load_pause_s(told, load, nodes=nodes, is_awaited=True) == load_pause_s(told, Load(1.0), nodes=nodes)
 
 
-@pytest.mark.parametrize(("lag_ms", "pause_s"), [(100.0, 5.0), (200.0, 10.0), (5_000.0, 20.0)])
+@pytest.mark.parametrize(("lag_ms", "pause_s"), [(10.0, 5.0), (20.0, 10.0), (5_000.0, 30.0)])
 def test_node_that_lags_reports_less_often(lag_ms, pause_s):
     assert load_pause_s(Load(lag_ms / 100, lag_ms=lag_ms), Load(0.0), nodes=50) == pause_s
 

@@ -294,6 +294,18 @@ def test_member_dials_its_public_node_by_the_relay_until_its_channel_takes_over(
     assert [tell.message for tell in mine.dial({}, 3.0)] == [link.Undial("vps")]
 
 
+def test_channel_has_a_longer_head_start_among_many_members_unless_it_has_lost_before() -> None:
+    mine, known = narrow_member(), {f"d{number}": () for number in range(50)}
+    assert mine.dial(known, 0.0) + mine.dial(known, 14.0) == []
+    assert [tell.message for tell in mine.dial(known, 15.0)] == [link.Dial("vps", BY_SERVER)]
+    mine.up(roles.SIGNALING_LINK, up("vps"), 16.0)
+    mine.down(roles.SIGNALING_LINK, "vps", 1, "draining", 20.0)
+    mine.role_changed(roles.SIGNALING_LINK, 2, is_here=True)
+    mine.channel(roles.SIGNALING_LINK, link.Channel("signaling", "listening", ""))
+    assert mine.dial(known, 20.0) == []
+    assert [tell.message for tell in mine.dial(known, 20.0 + FALLBACK_S)] == [link.Dial("vps", BY_SERVER)]
+
+
 @pytest.mark.parametrize("states", [("connected", "listening"), ("waiting", "waiting")])
 def test_member_needs_no_relay_if_its_channel_is_connected_and_has_none_without_the_server(states: tuple[str, str]) -> None:
     mine = narrow_member(*states)
