@@ -34,9 +34,9 @@ PATIENCE_S = 1.0
 RECHECK_S = 10.0
 """Between the lookups of a name that DNS does not resolve. They end the finding."""
 MOST_ADDRESSES: Final = 4
-"""Of one name, that are tried or remembered."""
+"""So many addresses of one name are tried or remembered."""
 MOST_LOOKUPS: Final = 32
-"""At a time, in one process. Other nodes choose the names that they advertise."""
+"""So many lookups run at a time in one process. Other nodes choose the names that they advertise."""
 
 _BLOCKED: Final = ("0.0.0.0", "::")  # noqa: S104 - what filters such as Pi-hole answer
 
@@ -165,7 +165,7 @@ class ServerName:
         return f"{failure}: {CHECK_DNS}; at its last address, {self._proven[0]}: {reason}"
 
     def findings(self) -> Iterator[findings.Finding]:
-        """Of a channel that reaches its server."""
+        """The warning that DNS fails. Ask only while the channel reaches its server."""
         if self._failures > 1 and self._proven:
             text = f"{self._failure}, so the node uses its last address, {self._proven[0]}, and would not follow a move"
             yield findings.NAME_NOT_RESOLVED(f"{text}: {CHECK_DNS}", subject=self.host)

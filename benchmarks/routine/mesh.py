@@ -84,7 +84,7 @@ class Mesh:
 
     name = "loopback"
     features: ClassVar[dict[str, tuple[str, ...]]] = {MAJULA: ON_LOOPBACK}
-    """By carrier."""
+    """The features that each carrier is tried with."""
 
     @staticmethod
     def missing() -> str:

@@ -30,7 +30,7 @@ class Note(msgspec.Struct, frozen=True):
     """What a running node has refused, and what it has run instead."""
 
     file_digest: str
-    """Of the refused text, by `digest_of`."""
+    """The digest of the refused text, by `digest_of`."""
     problems: tuple[str, ...]
     data_dir: str
     revision: int
@@ -42,7 +42,7 @@ class Fallback(NamedTuple):
 
     loaded: LoadedConfig
     problems: tuple[str, ...]
-    """Of the file."""
+    """Why the file is refused."""
 
 
 def digest_of(text: bytes | None) -> str:
@@ -57,13 +57,13 @@ def write_note(file: Path, note: Note) -> None:
 
 def remove_note(file: Path) -> None:
     """This needs no room on the disk."""
-    with suppress(OSError):  # there is none; or it stays, and ends with the next stored revision
+    with suppress(OSError):  # the note is missing; or it stays, and ends with the next stored revision
         _note_path(file).unlink()
         sync_directory(file.parent)
 
 
 def note_of(file: Path) -> Note | None:
-    """The note about the file as it is now; None: there is none."""
+    """The note about the file as it is now; None: no note is about this text."""
     try:
         note = msgspec.json.decode(files.read_bytes(_note_path(file)), type=Note)
     except (OSError, ValueError):

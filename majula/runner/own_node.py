@@ -69,7 +69,7 @@ class OwnNode:
         fallback = fallback_of(self.file, unbindable, directory=self.file.parent, may_move=options.public is not None)
         self._problems = () if fallback is None else fallback.problems
         self.stored = read_file(self.file) if fallback is None else fallback.loaded.text
-        """The text of its file, or of the revision that stands in for a refused one. Empty: there is none yet, and `config` is
+        """The text of its file, or of the revision that stands in for a refused one. Empty: it has no file yet, and `config` is
         that of a new node."""
         revisions = folders.data_dir() / "config"
         if not self.stored and self.file.exists() and RevisionStore(revisions).numbers():

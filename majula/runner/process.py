@@ -30,7 +30,7 @@ def forget_variables(names: Iterable[str]) -> None:
 
 
 def environment_for_python() -> dict[str, str]:
-    """That in which `python -P` finds this Majula."""
+    """The environment in which `python -P` finds this Majula."""
     home = Path(majula.__file__).parents[1]
     if home != Path(sys.path[0]).resolve():
         return dict(os.environ)
