@@ -24,10 +24,10 @@ from majula import findings, roles
 from majula.actors.identity.addresses import Addresses
 from majula.actors.identity.removals import Removals
 from majula.actors.identity.renewal import AuthorityClient, keep_renewing, renew_if_due
-from majula.actors.identity.requests import NodeRequests
 from majula.actors.identity.rights import NamedRights
 from majula.actors.identity.trust import TrustSender
 from majula.actors.io.late_write import PATIENCE_S, LateWrite, reason_of
+from majula.actors.io.node_requests import NodeRequests
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.datadir import load_file, store_file

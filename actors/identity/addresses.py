@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from majula.actors.identity.probe import why_unreachable
 from majula.actors.identity.removals import Removals
-from majula.actors.identity.requests import NodeRequests
 from majula.actors.io.late_write import LateWrite, reason_of
+from majula.actors.io.node_requests import NodeRequests
 from majula.actorsystem.actor import MajulaActor
 from majula.config import operations as config
 from majula.config.moving import canonical, following

@@ -15,9 +15,9 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from majula import roles
-from majula.actors.identity.requests import NodeRequests
 from majula.actors.identity.trust import TrustSender
 from majula.actors.io.late_write import LateWrite, reason_of
+from majula.actors.io.node_requests import NodeRequests
 from majula.actorsystem.actor import MajulaActor
 from majula.datadir import store_file
 from majula.errors import Conflict, MajulaError

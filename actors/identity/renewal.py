@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from majula.actors.identity.requests import NodeRequests
+from majula.actors.io.node_requests import NodeRequests
 from majula.actors.io.proxy_file import read_variables
 from majula.actors.io.resolving import Resolve, look_up_or_recall
 from majula.actorsystem.actor import MajulaActor

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from majula.actors.identity.requests import NodeRequests
+from majula.actors.io.node_requests import NodeRequests
 from majula.config import operations as config
 from majula.config.named_rights import configured_rights, reserving_right
 from majula.errors import MajulaError, Unavailable

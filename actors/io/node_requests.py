@@ -1,4 +1,4 @@
-"""Requests of the identity actor to other nodes. They go through a gateway."""
+"""Requests of an actor to other nodes. They go through a gateway."""
 
 from __future__ import annotations
 
