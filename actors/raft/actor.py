@@ -17,10 +17,12 @@ from math import inf
 from msgspec.structs import replace
 
 from majula import findings, roles
+from majula.actors.io.node_requests import NodeRequests
 from majula.actors.raft import membership
 from majula.actors.raft.disk import RaftDisk
 from majula.actors.raft.keys import RaftKeys
 from majula.actors.raft.member import RaftMember
+from majula.actors.raft.successors import SuccessorSearch
 from majula.actors.raft.transport import RaftTransport
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, Later, serves
@@ -29,7 +31,7 @@ from majula.errors import ConfigError, Conflict, DiskFull, MajulaError, NotFound
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import OtherMembers, Voters
-from majula.messages.operations import Caller
+from majula.messages.operations import Caller, OperationResponse
 from majula.raft import operations as raft
 from majula.raft import requests
 from majula.raft.groups import MEMBERS, Member, NotLeader, member_entry
@@ -75,6 +77,9 @@ class RaftGroupActor(MajulaActor):
         self._splits = Splits(self.node_id, config.group)
         self._must_judge = True
         """Something has changed that `_splits` goes by."""
+        self._requests = NodeRequests(self)
+        self._search: SuccessorSearch | None = None
+        """Set if this member has started as the founder of a group of `majula restore`."""
         self._keys = RaftKeys(self.loop, settings=lambda: self.settings, active=self._active, local=self._local)
         self._backups: OrderedDict[int, tuple[Snapshot, float]] = OrderedDict()
         self._published: Member | None = None
@@ -127,6 +132,8 @@ class RaftGroupActor(MajulaActor):
                     on_applied=self._on_applied,
                 )
                 self._splits.lasting = store.claim
+                if self._member.core.unverified and not self._member.core.founding.group and self.settings.has_links:
+                    self._begin_search()
                 self._judge(self._member)
                 for node, (life, _) in self._paths.items():
                     self._member.core.path_changed(node, life, self._transport.now)
@@ -163,6 +170,8 @@ class RaftGroupActor(MajulaActor):
         if isinstance(message, OtherMembers):
             self._splits.see(message.entries)
             self._judge_soon()
+        elif isinstance(message, OperationResponse):
+            self._requests.answered(message)
         else:
             self._transport.receive(message, sender)
 
@@ -231,9 +240,19 @@ class RaftGroupActor(MajulaActor):
         splits, core = self._splits, member.core
         splits.judge(self._entry(None), has_rights=self._may_have_copy, is_denied=self._is_denied)
         core.apart = splits.apart
-        if core.is_split != (splits.claim is not None):
+        if core.is_split != (splits.claim is not None or self._waiting() is not None):
             core.set_split(not core.is_split, self._transport.now)
         member.store_claim(splits.lasting)
+
+    def _begin_search(self) -> None:
+        self._search = SuccessorSearch(
+            self,
+            self._requests,
+            announced=lambda: {node: member for node, member in self._splits.announced.items() if not self._is_denied(node)},
+            is_reachable=self._transport.has_path,
+            is_denied=self._is_denied,
+            on_change=self._judge_soon,
+        )
 
     def _is_denied(self, node: str) -> bool:
         return bool(self._policy.rights(node).grants.denial("raft", self.settings.group))
@@ -307,7 +326,8 @@ class RaftGroupActor(MajulaActor):
             disk_is_full=self._member.disk_is_full,
             identity=founding.group,
             predecessors=founding.predecessors,
-            is_split=core.is_split,
+            is_split=self._splits.claim is not None,
+            unverified=core.unverified,
         )
 
     def _tell_voters(self) -> None:
@@ -344,7 +364,10 @@ class RaftGroupActor(MajulaActor):
         """What keeps this member from working."""
         if self._member is None:
             return Problem("file", self._file_problem)
-        return self._splits.problem(self.settings.path) or self._member.problem()
+        return self._splits.problem(self.settings.path) or self._waiting() or self._member.problem()
+
+    def _waiting(self) -> Problem | None:
+        return self._search.problem() if self._search is not None else None
 
     def _warning(self) -> str:
         if self._member is None or not self._member.freshness.has_copy:
@@ -389,7 +412,7 @@ class RaftGroupActor(MajulaActor):
         if self._member.core.has_diverged:
             raise NotLeader(f"the keys at {self.node_id} differ from those of the group")
         if self._member.core.is_split:
-            raise NotLeader(f"another group of this name lists {self.node_id} as a voter")
+            raise NotLeader(f"the member at {self.node_id} yields to another group of this name")
         return self._member
 
     def _local(self) -> tuple[RaftMember, float]:
@@ -469,6 +492,22 @@ class RaftGroupActor(MajulaActor):
     @serves(LEAD)
     async def lead(self, request: MemberRequest, caller: Caller) -> MembersAnswer:
         return await membership.lead(self._active(), request.member)
+
+    @serves(raft.CONFIRM)
+    def confirm(self, request: raft.StatusRequest, caller: Caller) -> raft.StatusAnswer:
+        member = self._member
+        if member is None:
+            raise NotLeader(self._file_problem)
+        if not member.core.unverified:
+            raise Conflict(f"the group at {self.node_id} is not of `majula restore`: run this at the restored machine")
+        self._splits.confirm()
+        self._judge(member)
+        if problem := self._splits.problem(self.settings.path):
+            raise Conflict(problem.text, group=request.group)
+        if self._search is not None:
+            self._search.end()
+        self._judge_soon()
+        return self.status(request, caller)
 
     @serves(raft.STATUS)
     def status(self, request: raft.StatusRequest, caller: Caller) -> raft.StatusAnswer:

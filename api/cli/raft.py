@@ -42,7 +42,7 @@ _IF = click.option(
 _DUTY = click.option("--duty", type=(str, str), metavar="ELECTION TOKEN", help="Only during this duty of an election or lock.")
 _LOCAL = click.option("--local", is_flag=True, help="Answer from the nearest member, which may be behind.")
 
-_CHANGES = ("configure", "create", "destroy", "join", "lead", "leave", "members")
+_CHANGES = ("configure", "confirm", "create", "destroy", "join", "lead", "leave", "members")
 
 
 @click.group(cls=LazyGroup, words="raft", modules=dict.fromkeys(_CHANGES, "raft_members"))

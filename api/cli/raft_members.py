@@ -1,4 +1,4 @@
-"""`majula raft create`, `members`, `lead`, `configure`, `join`, `leave` and `destroy`: who belongs to a Raft group."""
+"""`majula raft create`, `members`, `lead`, `confirm`, `configure`, `join`, `leave` and `destroy`: who belongs to a Raft group."""
 
 from __future__ import annotations
 
@@ -96,6 +96,18 @@ def remove(options: NodeOptions, group: str, node: str) -> None:
 def lead(options: NodeOptions, group: str, node: str) -> None:
     """Let NODE lead GROUP, until the next election."""
     _change(options, group, lambda raft: raft.lead(node, timeout_s=options.timeout_s), node)
+
+
+@click.command(cls=Command)
+@click.argument("group")
+@mesh_options
+def confirm(options: NodeOptions, group: str) -> None:
+    """Let GROUP serve after `majula restore`.
+
+    It waits for nodes at which it may live on with later writes. Run this only if you know that it does not. If such a
+    successor appears later, the restored group stops.
+    """
+    _change(options, group, lambda raft: raft.confirm(node=options.node, timeout_s=options.timeout_s))
 
 
 @click.command(cls=Command, context_settings=_PATIENT)

@@ -188,6 +188,10 @@ class MemberChange(GroupSteps):
         await self._change(LEAD, node)
         return await self._until(node, ("leader",))
 
+    async def confirm(self, node: str) -> Membership:
+        status: raft.StatusAnswer = await self._ask(raft.CONFIRM, raft.StatusRequest(self._group), node)
+        return await self.configured(status.node, ())
+
     async def configure(self, request: ConfigureRequest, node: str, *, is_new: bool) -> ConfigChangeAnswer:
         """Write the entry at one node. is_new: it is for a group that is being founded."""
         if is_new:

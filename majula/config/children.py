@@ -113,7 +113,9 @@ _KINDS: Mapping[str, _Kind] = {
     roles.kind_of(roles.RAFT_GROUPS): _Kind(
         "majula.actors.raft.actor.RaftGroupActor",
         isolation=_GROUPS,
-        fixed=lambda group: msgspec.structs.replace(group, peers=(), is_learner=False, limit_bytes=0, remote_policy=()),
+        fixed=lambda group: msgspec.structs.replace(
+            group, peers=(), is_learner=False, limit_bytes=0, remote_policy=(), has_links=False
+        ),
     ),
     roles.kind_of(roles.STORES): _Kind(
         "majula.actors.store.actor.StoreActor", isolation=_STORES, shutdown_s=SHUTDOWN_S, fixed=lambda store: store
@@ -468,6 +470,7 @@ def _raft_group(group: RaftGroup, config: NodeConfig, boot_epoch: int) -> RaftGr
         election_s=group.election_s,
         limit_bytes=group.limit_bytes,
         remote_policy=remote_policy(config),
+        has_links=has_links(config),
     )
 
 

@@ -87,6 +87,8 @@ _KEPT_BYTES: Final = 64 << 20
 FUNCTIONS: Final = {"put": raft.PUT, "get": raft.GET, "delete": raft.DELETE}
 """The functions of the provider `raft`, for programs of the Go API."""
 
+# These go to the member that the request names, else to that of this node, whether it works or not.
+_FOR_ONE_MEMBER: Final = (raft.STATUS.name, raft.CONFIRM.name)
 # Members and the nodes on the way answer with these codes only when they have not carried out the request.
 _REFUSALS: Final = {
     error.code for error in (Conflict, InvalidRequest, LimitReached, NotFound, Overloaded, PermissionDenied, TooLarge)
@@ -217,7 +219,7 @@ class GroupRequests:
         asked.parameters = body
         asked.began_at = now
         asked.within_s = ANSWER_S + address.wait_s
-        asked.is_any = address.local or operation is raft.STATUS
+        asked.is_any = address.local or operation.name in _FOR_ONE_MEMBER
         if asked.is_any and node:
             if node not in self.groups.view(group).announced and now >= self._settled_at:
                 raise NotFound(f"no member of the group {group!r} can be reached at node {node[:128]!r}", group=group)
@@ -429,7 +431,7 @@ class GroupRequests:
         """Who shall get a request now, with the term 0 if it need not lead; NOBODY: the request has to wait."""
         if asked.only:
             return (0, asked.only)
-        if asked.operation == raft.STATUS.name and self._node_id in view.announced:
+        if asked.operation in _FOR_ONE_MEMBER and self._node_id in view.announced:
             return (0, self._node_id)
         if asked.is_any:
             return self.groups.nearest(group)

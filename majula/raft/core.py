@@ -178,6 +178,11 @@ class RaftCore:
         return self._member.roster.last if self._member.is_founded else Members()
 
     @property
+    def unverified(self) -> int:
+        """As in `Members`, and also before the founding."""
+        return self.founding.unverified if self._member.is_founded else self._member.unverified
+
+    @property
     def syncs(self) -> Syncs:
         """How long this member's disk takes."""
         return self._member.syncs
@@ -252,7 +257,7 @@ class RaftCore:
         self._member.configured = peers
 
     def set_split(self, is_split: bool, now: float) -> None:
-        """While another group lists this node as a voter, this member is silent: to its own group it is as if it were down."""
+        """While it yields to another group, or looks for one, this member is silent: to its own group it seems to be down."""
         self._event(now)
         self.is_split = is_split
         if is_split:

@@ -98,7 +98,8 @@ class Founding:
             ids = {member.me: member.id} | {node: message.member for node, message in answers.items()}
             term = 1 + max([member.term, *(message.term for message in answers.values())])
             self._answers.clear()
-            self._elections.found(Members(1 + self._random.getrandbits(60), ids, version, member.predecessors), term, now)
+            identity = 1 + self._random.getrandbits(60)
+            self._elections.found(Members(identity, ids, version, member.predecessors, member.unverified), term, now)
 
     def _agrees(self, message: HelloAnswer) -> bool:
         return not message.group and (message.version == 1 or set(message.peers) == set(self._member.peers))

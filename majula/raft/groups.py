@@ -83,7 +83,17 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
     predecessors: tuple[int, ...] = ()
     """The identities from whose backups the group was restored, the latest first."""
     is_split: bool = False
-    """It has stopped, because another group of this name lists its node as a voter."""
+    """It has stopped, because another group of this name lists its node as a voter, or outranks its own."""
+    unverified: int = 0
+    """The predecessor that may live on, as in `Members`; it is announced before the founding too."""
+
+    def outranks(self, other: Member) -> bool:
+        """Whether `majula restore` has made the other's group from an earlier state of this one's, or of a predecessor."""
+        if not other.unverified or self.identity in (0, other.identity):
+            return False
+        if self.unverified == other.unverified:  # both were restored with a machine
+            return self.identity in other.predecessors
+        return other.unverified in (self.identity, *self.predecessors)
 
 
 class Tombstone(msgspec.Struct, frozen=True):

@@ -24,6 +24,8 @@ class Member:
         self.configured = peers
         self.predecessors = stored.members.predecessors
         """Of the group that it would found."""
+        self.unverified = stored.members.unverified
+        """The one of `predecessors` that may live on; 0: none."""
         self.is_returning = False
         """Its machine was restored without the keys of the group, so an empty group would have lost them."""
         self.syncs = syncs
@@ -106,6 +108,7 @@ class Member:
         self.log = Log(snapshot.index, snapshot.index_term, ())
         self.roster = Roster(snapshot.members, snapshot.index)
         self.predecessors = snapshot.members.predecessors
+        self.unverified = snapshot.members.unverified
         self.commit = self.applied = snapshot.index
 
     def commit_to(self, index: int) -> None:

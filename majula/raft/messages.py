@@ -47,12 +47,14 @@ class Members(Struct, frozen=True, array_like=True):
     ids: voting node -> the id of its file. A member with another id has lost what it knew, and does not count.
     version: all members have been of this `VERSION`.
     predecessors: the foundings from whose backups this one was restored, the latest first.
+    unverified: the predecessor that may live on, because only `majula restore` has left it; 0: none. See `successors`.
     """
 
     group: Count = 0
     ids: Annotated[dict[Name, Count], Meta(max_length=MEMBERS_MAX)] = {}
     version: Count = 1
     predecessors: Annotated[tuple[Count, ...], Meta(max_length=PREDECESSORS_MAX)] = ()
+    unverified: Count = 0
 
 
 class Message(Struct, frozen=True, array_like=True, gc=False):

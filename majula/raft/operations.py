@@ -471,6 +471,19 @@ BACKUP = Operation(
     role=_MEMBER,
 )
 
+CONFIRM = Operation(
+    name="raft.confirm",
+    summary="Let a Raft group of `majula restore` serve, although nodes that may have a successor were not seen.",
+    request=StatusRequest,
+    answer=StatusAnswer,
+    also_scopes=(("raft", "group"),),
+    path="/raft/{group}/confirmation",
+    method="PUT",
+    errors=(NotFound, Conflict, Unavailable),
+    role=_MEMBER,
+    audit_fields=("group",),
+)
+
 OPERATIONS = (
     LIST,
     STATUS,
@@ -488,6 +501,7 @@ OPERATIONS = (
     ADD_MEMBER,
     REMOVE_MEMBER,
     LEAD,
+    CONFIRM,
 )
 
 WRITES = frozenset(operation.name for operation in (WRITE, PUT, DELETE))

@@ -19,6 +19,7 @@ Kind = Literal[
     "no_majority",
     "diverged",
     "split",
+    "unconfirmed",
     "disk_stalled",
     "disk_full",
     "file",

@@ -78,13 +78,22 @@ def lineage(members: Members) -> tuple[int, ...]:
     return later[: PREDECESSORS_MAX - 1] + oldest
 
 
-def restore(parts: Iterable[bytes], directory: Path, *, group: str, wall_clock_s: float, above: int | None = None) -> Summary:
+def restore(
+    parts: Iterable[bytes],
+    directory: Path,
+    *,
+    group: str,
+    wall_clock_s: float,
+    above: int | None = None,
+    may_live_on: bool = False,
+) -> Summary:
     """Write the file of a member that will found a group.
 
     Args:
         parts: of a `Snapshot`, all of them in their order.
         directory: the `dbpath` of the group at that node.
         wall_clock_s, above: see `first_revision`.
+        may_live_on: the operator has not said that the old group is gone, so the new one yields to it.
     Raises:
         ConfigError: there is a file already, or parts are missing or malformed. DiskFull. Nothing was changed.
     """
@@ -95,7 +104,7 @@ def restore(parts: Iterable[bytes], directory: Path, *, group: str, wall_clock_s
     unfinished = directory / ".restore"
     shutil.rmtree(unfinished, ignore_errors=True)
     try:
-        summary = _write(parts, unfinished, group, wall_clock_s, above)
+        summary = _write(_renewed(list(parts), wall_clock_s, above, may_live_on=may_live_on), unfinished, group)
         files.replace(unfinished / FILE, path)
         sync_directory(directory)
     finally:
@@ -103,10 +112,10 @@ def restore(parts: Iterable[bytes], directory: Path, *, group: str, wall_clock_s
     return summary
 
 
-def _write(parts: Iterable[bytes], directory: Path, group: str, wall_clock_s: float, above: int | None) -> Summary:
+def _write(parts: Iterable[Part], directory: Path, group: str) -> Summary:
     store = Store(directory, group=group)
     try:
-        for part in _renewed(list(parts), wall_clock_s, above):
+        for part in parts:
             if not part.position:
                 store.commit(Write(0, part.summary.term, "", ()))
             if store.add_part(encode_part(part)) != part.end:
@@ -120,12 +129,15 @@ def _write(parts: Iterable[bytes], directory: Path, group: str, wall_clock_s: fl
     raise ConfigError("the backup is not complete")
 
 
-def _renewed(parts: list[bytes], wall_clock_s: float, above: int | None) -> Iterator[Part]:
+def _renewed(parts: list[bytes], wall_clock_s: float, above: int | None, *, may_live_on: bool) -> Iterator[Part]:
     """The parts as those of the new group. Each has the hash of all rows, so a first pass finds the rows that change."""
     if not parts:
         return
     old = decode_part(parts[0]).summary
     revision = first_revision(old.revision, wall_clock_s=wall_clock_s, above=above)
+    predecessors = lineage(old.members)
+    unverified = (old.members.unverified or next(iter(predecessors), 0)) if may_live_on else 0
+    members = Members(predecessors=predecessors, unverified=unverified)
     ended: dict[str, Row] = {}
     growth = 0
     for data in parts:
@@ -137,7 +149,7 @@ def _renewed(parts: list[bytes], wall_clock_s: float, above: int | None) -> Iter
         part = decode_part(data)
         if part.summary != old:
             raise ValueError("its parts are of different copies")
-        summary = replace(old, revision=revision, members=Members(predecessors=lineage(old.members)), hash=old.hash + growth)
+        summary = replace(old, revision=revision, members=members, hash=old.hash + growth)
         yield replace(part, summary=summary, rows=tuple(ended.get(row.key, row) for row in part.rows))
 
 

@@ -20,6 +20,7 @@ class RaftGroupSettings(msgspec.Struct, frozen=True, kw_only=True):
     election_s: silence of the leader after which a member starts an election: between this and twice as long.
     limit_bytes: most bytes of keys and values.
     remote_policy: the rules of `mesh.remote_policy`, which also say which other nodes may have a copy.
+    has_links: the node can link to others.
     """
 
     node_id: str
@@ -32,6 +33,7 @@ class RaftGroupSettings(msgspec.Struct, frozen=True, kw_only=True):
     election_s: float = 1.0
     limit_bytes: int = 256 << 20
     remote_policy: tuple[RemoteRule, ...] = ()
+    has_links: bool = False
 
 
 def may_have_copy(node: str, group: str, voters: Collection[str], policy: RemotePolicy) -> bool:

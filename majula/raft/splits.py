@@ -11,6 +11,9 @@ first: it got the node's consent when the node had other files. The exceptions:
 
 A stop for a group with a leader is stored. It ends when a leader of that group does not list this node any more, when its voters
 lose their rights, or when the operator deletes the file.
+
+A group of `majula restore` also stops for its successor, whatever that lists, and before its founding for any other group. The
+rules for rights and for a group without a leader apply. The operator ends such a stop by `raft.confirm`.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ _decode = msgspec.msgpack.Decoder(Member).decode
 
 
 class Claim(msgspec.Struct, frozen=True):
-    """Another group lists this node as a voter."""
+    """Another group lists this node as a voter, or outranks that of this member."""
 
     own: int
     """The identity of this member's group."""
@@ -39,6 +42,8 @@ class Claim(msgspec.Struct, frozen=True):
     """The identity of the other group."""
     voters: tuple[str, ...]
     """Of the other group, without this node."""
+    is_outranked: bool = False
+    """The own group is of `majula restore`, and the other is its successor."""
 
 
 class OtherGroup(msgspec.Struct, frozen=True):
@@ -61,7 +66,8 @@ class Splits:
 
     def __init__(self, node_id: str, group: str) -> None:
         self._node_id, self._group = node_id, group
-        self._announced: dict[str, Member] = {}
+        self.announced: dict[str, Member] = {}
+        """The members of this name at other nodes."""
         self.others: list[OtherGroup] = []
         """The groups in sight."""
         self.apart: frozenset[str] = frozenset()
@@ -73,7 +79,7 @@ class Splits:
 
     def see(self, entries: Mapping[str, bytes]) -> None:
         """These are all members of this name at other nodes now."""
-        self._announced = {node: _decode(value) for node, value in entries.items()}
+        self.announced = {node: _decode(value) for node, value in entries.items()}
 
     def judge(self, own: Member, *, has_rights: Callable[[str], bool], is_denied: Callable[[str], bool]) -> None:
         """Find the other groups, and whether this member stops.
@@ -81,10 +87,11 @@ class Splits:
         Args:
             has_rights, is_denied: whether `mesh.remote_policy` allows a node the group, or denies it. Neither may be so.
         """
-        if not own.identity:
+        if not own.identity and not own.unverified:
             return
-        founded = {node: member for node, member in self._announced.items() if member.identity}
-        self.apart = frozenset(node for node, member in founded.items() if member.identity != own.identity or member.is_split)
+        founded = {node: member for node, member in self.announced.items() if member.identity}
+        with_files = {node: member for node, member in self.announced.items() if member.identity or member.unverified}
+        self.apart = frozenset(node for node, member in with_files.items() if member.identity != own.identity or member.is_split)
         groups: dict[int, dict[str, Member]] = {}
         for node, member in sorted(founded.items()):
             if not member.is_learner and (has_rights(node) or not is_denied(node)):
@@ -98,14 +105,18 @@ class Splits:
         for other in self.others:
             if self._yields_to(other, own, own_size):
                 voters = tuple(node for node in other.latest.peers if node != self._node_id)
-                passing = Claim(own.identity, other.latest.identity, voters)
+                passing = Claim(own.identity, other.latest.identity, voters, _is_outranked(own, other))
                 if other.is_serving:
                     self.lasting = passing
         self.claim = self.lasting or passing
 
     def _yields_to(self, other: OtherGroup, own: Member, own_size: int) -> bool:
         latest = other.latest
-        if own.is_learner or self._node_id not in latest.peers or not other.active:
+        if own.is_learner or not other.active or own.outranks(latest):
+            return False
+        if _is_outranked(own, other):
+            return other.is_serving or len(own.peers) == 1
+        if self._node_id not in latest.peers:
             return False
         is_related = not {own.identity, *own.predecessors}.isdisjoint((latest.identity, *latest.predecessors))
         if is_related and own.identity not in latest.predecessors:
@@ -119,11 +130,18 @@ class Splits:
     def _lasts(self, claim: Claim, own: Member, has_rights: Callable[[str], bool]) -> bool:
         if claim.own != own.identity or not any(map(has_rights, claim.voters)):
             return False
+        if claim.is_outranked:
+            return True
         for other in self.others:
             latest = other.latest
             if other.is_serving and claim.other in (latest.identity, *latest.predecessors):
                 return self._node_id in latest.peers
         return True
+
+    def confirm(self) -> None:
+        """The operator says that the successor is gone. A group that is in sight shows that it is not."""
+        if self.lasting is not None and self.lasting.is_outranked and not any(other.active for other in self.others):
+            self.lasting = None
 
     def problem(self, path: str) -> Problem | None:
         """Why this member has stopped, and both ways out. path: its directory."""
@@ -133,6 +151,8 @@ class Splits:
         group = shell_word(self._group)
         node = shell_word(self._node_id)
         voters = listed(claim.voters)
+        if claim.is_outranked:
+            return Problem("split", self._outranked_text(claim, path))
         cause = (
             f"two groups have the name {self._group}: that of {voters} ({identity(claim.other)}) lists {self._node_id} as a"
             f" voter, so {self._node_id} serves nothing of its own one ({identity(claim.own)}). To keep the other group, run"
@@ -150,6 +170,18 @@ class Splits:
             f" down, delete the file {path}/{SPLIT}, and restart {self._node_id}",
         )
 
+    def _outranked_text(self, claim: Claim, path: str) -> str:
+        group, node = shell_word(self._group), shell_word(self._node_id)
+        own_writes = f" Writes that it took since the restore are only in {path}." if claim.own else ""
+        step = f"`majula raft members add {group} {node}`" if self.lasting else f"follow `majula raft status {group}`"
+        return (
+            f"{self._group} was restored with its machine, but the group lives on at {listed(claim.voters)}"
+            f" ({identity(claim.other)}), so {self._node_id} serves nothing of its own copy.{own_writes} Run"
+            f" `majula raft destroy {group} --node {node}`, which puts that copy aside, and then {step} at a member of the"
+            f" living group. Only to give up all writes of that group, run `majula raft destroy {group} --node NODE` for each"
+            f" of its members, and then `majula raft confirm {group}` at {self._node_id}"
+        )
+
     def describe(self, other: OtherGroup, own: Member) -> str:
         """Names both groups and the way out."""
         group = shell_word(self._group)
@@ -162,6 +194,10 @@ class Splits:
         if not set(own.peers).isdisjoint(other.nodes) or self._node_id in other.latest.peers:
             text += f", and then `majula raft members add {group} NODE` at the right one for each voter that it misses"
         return text
+
+
+def _is_outranked(own: Member, other: OtherGroup) -> bool:
+    return not own.identity or other.latest.outranks(own)
 
 
 def _other_group(members: Mapping[str, Member], has_rights: Callable[[str], bool]) -> OtherGroup:

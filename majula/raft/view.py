@@ -5,6 +5,9 @@ while that is away. It goes over only to a group that was restored from the same
 It never goes back. It forgets a group that has stopped for another (see `splits`): at once if it has not used it, else when its
 members are gone. It also forgets one that an operator has destroyed at so many voters that no majority is left.
 
+A group of `majula restore` is the exception. A gateway does not go over to it while a voter of the known group is in sight, and
+leaves it for its successor, also for one that it had left.
+
 A member of version 1 announces no identity, nor does one without a copy. Such a member is recognized by its peers.
 """
 
@@ -206,7 +209,8 @@ class GroupView:
             return
         for stranger in self._strangers().values():
             if stranger.is_leader and self._succeeds(stranger, known):
-                self._left.append(known.identity)
+                if not stranger.outranks(known):  # the operator may still confirm that one
+                    self._left.append(known.identity)
                 self.switches += 1
                 self._choose(stranger)
                 self._follow()
@@ -275,12 +279,14 @@ class GroupView:
         if own is not None and own.identity:
             return own
         founded = [member for member in self.announced.values() if member.identity or member.is_leader]
-        if own is not None:
+        if own is not None and not own.unverified:
             founded = [member for member in founded if _overlap(member.peers, own.peers)]
         if not founded:
             return None
         founded = _prefer(founded, lambda member: not self._is_destroyed(member.identity, member.peers))
         founded = _prefer(founded, lambda member: not member.is_learner)  # a learner may be left over from a former group
+        outranked = {member.identity for member in founded if any(other.outranks(member) for other in founded)}
+        founded = _prefer(founded, lambda member: member.identity not in outranked)
         stopped = _stopped_groups(founded)
         founded = _prefer(founded, lambda member: member.identity not in stopped)
         choice = max(founded, key=lambda member: (member.is_leader, -len(member.predecessors)))
@@ -293,7 +299,7 @@ class GroupView:
     def _belongs(self, member: Member) -> bool:
         if self._known is None:
             return not member.identity and not member.is_leader
-        if member.identity and self._known.identity:
+        if (member.identity or member.is_split) and self._known.identity:
             return member.identity == self._known.identity
         if member.identity or member.is_leader:  # the voters do not change while a member is of version 1
             return set(member.peers) == set(self.voters)
@@ -303,6 +309,10 @@ class GroupView:
         return {node: member for node, member in sorted(self.announced.items()) if node not in self.members}
 
     def _succeeds(self, member: Member, known: Member) -> bool:
+        if member.outranks(known):
+            return True
+        if known.outranks(member) and any(one.identity and not one.is_learner for one in self.members.values()):
+            return False
         if not member.predecessors or member.identity in (*self._left, *known.predecessors):
             return False
         return not known.identity or _are_related(member, known)

@@ -11,6 +11,7 @@ from pathlib import Path
 from majula.actors.io import proxy_file
 from majula.api import folders
 from majula.config import NodeConfig
+from majula.config.channels import has_links
 from majula.config.schema import RaftGroup
 from majula.config.values import split_address
 from majula.datadir import load_file
@@ -53,7 +54,7 @@ def left_to_do(
         yield "stores are as in the backup: later messages are gone, and jobs finished since run again"
     for group in config.raft:
         if not group.learner:
-            yield _group(group, manifest, archive_name)
+            yield _group(group, manifest, archive_name, has_links=has_links(config))
     for what in manifest.left_out:
         yield f"the backup was made without {what}"
 
@@ -126,13 +127,16 @@ def _sites(config: NodeConfig) -> Iterator[str]:
             yield from filter(_is_name, proxy.hosts)
 
 
-def _group(group: RaftGroup, manifest: Manifest, archive_name: str) -> str:
+def _group(group: RaftGroup, manifest: Manifest, archive_name: str, *, has_links: bool) -> str:
     name = group.group
     others = [node for node in group.peers if node != manifest.node_id]
     if not others and name in manifest.voters:
+        text = f"the Raft group {name} has the keys of the backup"
+        if not has_links:
+            return text
         return (
-            f"the Raft group {name} has the keys of the backup. If it got other voters since, run `majula down`, move"
-            f" {quoted(group.dbpath)} away, and name them in `peers`"
+            f"{text}. It serves once it has seen that it lives on at no other node: `majula raft status {quoted(name)}` names"
+            " those that it waits for"
         )
     if not others:
         return f"the archive lacks the Raft group {name}, so it does not begin: `majula raft status {quoted(name)}` says more"

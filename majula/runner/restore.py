@@ -264,7 +264,7 @@ def _set(change: Change, place: tuple[str, ...], value: object) -> None:
 
 
 def _prepare_groups(stage: Path, manifest: Manifest, config: NodeConfig, above: int | None) -> None:
-    """Only a group without another voter gets the keys of the archive.
+    """Only a group without another voter gets the keys of the archive, and it first looks for a successor.
 
     Any other member begins with a new file, and so with a new id: its votes count again when it has the whole log.
     """
@@ -274,7 +274,7 @@ def _prepare_groups(stage: Path, manifest: Manifest, config: NodeConfig, above: 
         files.make_private_folder(folder)
         if manifest.voters.get(group.group) == (config.node_id,):
             parts = read_backup((stage / archive.RAFT / group.group).read_bytes())[1]
-            restore_group(parts, folder, group=group.group, wall_clock_s=time.time(), above=above)
+            restore_group(parts, folder, group=group.group, wall_clock_s=time.time(), above=above, may_live_on=True)
         elif not group.learner:
             write_file(folder / RETURNING, b"")
         sync_directory(folder.parent)
