@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import importlib
 import re
+from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 from itertools import zip_longest
 from typing import Annotated, Any, Literal
 
 import msgspec
 
+from majula import roles
 from majula.errors import MajulaError
 from majula.wire.headers import Header, Request
 
@@ -77,6 +79,16 @@ PACKAGES = (
 )
 """Packages with operations, in the order of the documents."""
 
+Resource = tuple[Literal["raft", "elect", "store"], str]
+"""A Raft group, an election group or a store, as kind and name. A caller that is denied it cannot name it in any request."""
+
+_RESOURCE_FIELDS: dict[str, tuple[Resource, ...]] = {
+    "raft": (("raft", "group"),),
+    "elections": (("elect", "group"), ("raft", "backed_by")),
+    "stores": (("store", "name"),),
+}
+"""By the subject of an operation: the kinds of resources that its request may name, each with the field of the name."""
+
 _DERIVED: Any = None
 """Default of fields that `Operation.__post_init__` derives from the others."""
 
@@ -111,6 +123,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         role: the actor that answers a request by name; empty: the gateway itself. `{field}` stands for a field of the request.
         idle: the answer of a node whose configuration needs no such role; None: NotFound.
         also_scopes: further permissions, as verb and field of the request. One is required if its field is not empty.
+        also_resources: returns the resources that a request names in another way than `resources` knows.
         wait_field: the field of the request, if it has one, with the seconds that the answer may take beyond the usual time.
         watches_session: `role` is told when the client's session ends.
         more_waiting: how many more requests a client may have under way once `role` watches its session.
@@ -144,6 +157,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     role: str = ""
     idle: msgspec.Struct | None = None
     also_scopes: tuple[tuple[str, str], ...] = ()
+    also_resources: Callable[[Any], Iterable[Resource]] | None = None
     wait_field: str = "wait_s"
     watches_session: bool = False
     more_waiting: int = 0
@@ -184,6 +198,19 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         if not self.scope:
             return further
         return (self.scope, self.scope_object(request)), *further
+
+    def resources(self, request: msgspec.Struct) -> Iterator[Resource]:
+        """The groups and stores that this request names: in the usual fields of its subject, or by their roles."""
+        for kind, field in _RESOURCE_FIELDS.get(self.name.partition(".")[0], ()):
+            if name := getattr(request, field, ""):
+                yield kind, name
+        for role in (self.role_of(request), getattr(request, "role", "")):
+            if role.startswith(roles.RAFT_GROUPS):
+                yield "raft", role.removeprefix(roles.RAFT_GROUPS)
+            elif role.startswith(roles.STORES):
+                yield "store", role.removeprefix(roles.STORES)
+        if self.also_resources is not None:
+            yield from self.also_resources(request)
 
     def scope_object(self, request: msgspec.Struct) -> str:
         """The object of the required permission: the value of the field `scope_field` in the request. If `scope_field` begins

@@ -69,6 +69,8 @@ class GroupDestruction(GroupSteps):
         members = {*line.members, *running_nodes(line)}
         found = await self._look_at(members | {one.node for one in mesh.nodes})
         own = next(one.node for one in mesh.nodes if one.is_self)
+        if isinstance(refusal := found[own], PermissionDenied):  # it is the token's, so no other node was asked
+            raise refusal
         if is_older(found[own]):  # it passes the request to no other node
             raise Conflict(f"{own} is of an older version: update it, or use another node; nothing was changed", older=[own])
         members = members or _members_by_files(found)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Annotated, Any, Literal
 
 import msgspec
 
 from majula import roles
 from majula.errors import ConfigError, Conflict, DiskFull, NotFound
-from majula.operations import ClientName, FunctionName, ListOffset, Operation
+from majula.operations import ClientName, FunctionName, ListOffset, Operation, Resource
 from majula.operations import ConfigChangeAnswer as ConfigChangeAnswer  # noqa: PLC0414 - programs import it from here
 from majula.operations import ConfigItem as ConfigItem  # noqa: PLC0414 - programs import it from here
 
@@ -239,6 +240,28 @@ SHOW = Operation(
     role=roles.CONFIG,
 )
 
+
+def _changed_resources(request: ConfigChangeRequest) -> Iterator[Resource]:
+    """The Raft groups and stores whose entries a change names."""
+    change = request.change or {}
+    for group in _entry_names(change.get("raft"), "group"):
+        yield "raft", group
+    for store in _entry_names(change.get("stores"), "name"):
+        yield "store", store
+
+
+def _entry_names(section: object, name_key: str) -> list[str]:
+    """The names in the change of a list: its keys, and those inside its entries. Nothing has validated the change yet."""
+    if isinstance(section, dict):
+        names, entries = list(section), list(section.values())
+    elif isinstance(section, list):
+        names, entries = [], section
+    else:
+        return []
+    names += [entry.get(name_key) for entry in entries if isinstance(entry, dict)]
+    return [name for name in names if isinstance(name, str)]
+
+
 CHANGE = Operation(
     name="config.change",
     summary="Change the configuration as one transaction, or test a change.",
@@ -251,6 +274,7 @@ CHANGE = Operation(
     sdk="change_config",
     cli="config apply",
     role=roles.CONFIG,
+    also_resources=_changed_resources,
 )
 
 RELOAD = Operation(

@@ -29,7 +29,7 @@ from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.group_members import GROUP_OPERATIONS
 from majula.gateway.group_requests import GroupRequests
-from majula.gateway.permissions import check_operation, denied_to_node, is_left_to_role
+from majula.gateway.permissions import check_denials, check_operation, denied_to_node, is_left_to_role
 from majula.gateway.session import Session
 from majula.messages.auth import Audit
 from majula.messages.base import Role
@@ -162,6 +162,8 @@ class LocalRequests:
         permissions = operation.permissions(request)
         is_elsewhere = header.node not in ("", self._node_id)
         scopes = _check_permissions(session, operation, permissions, is_elsewhere=is_elsewhere)
+        if session.grants is not None:
+            check_denials(session.grants, operation.resources(request))
         if is_elsewhere:
             self._ask_elsewhere(session, header, body, operation.wait_s(request), now)
             if operation.outlasts_request and can_be_withdrawn(session.who):  # now, as the answer may get lost

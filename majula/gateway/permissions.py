@@ -6,14 +6,16 @@ common PUBLISH is not decoded; the bytes of its allowed headers are remembered (
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from majula.auth import Grants, denied
 from majula.errors import PermissionDenied
-from majula.operations import Operation
+from majula.operations import Operation, Resource
 from majula.raft.groups import PROVIDER as RAFT
 from majula.system.terminal import shell_word
 from majula.topics.names import SYSTEM_LEVEL, SYSTEM_PREFIX
 from majula.wire.headers import Call, Header, Publish, Register, Send, Subscribe
-from majula.wire.reserved import is_reserved
+from majula.wire.reserved import is_reserved, store_of
 
 KEPT_HEADERS = 1_024
 """Allowed PUBLISH headers remembered for one session. Beyond this number the memory starts empty."""
@@ -52,10 +54,21 @@ def check_operation(grants: Grants, verb: str, what: str, *, pattern: bool = Fal
         _check_reserved(grants, what)
 
 
+def check_denials(grants: Grants, resources: Iterable[Resource]) -> None:
+    """Check that no scope denies these groups and stores. Such a denial also wins over `admin`. Raises as `check_frame`."""
+    for kind, name in resources:
+        if kind == "store":
+            grants.require_store_not_denied(name)
+        else:
+            grants.require_not_denied(kind, name)
+
+
 def _check_reserved(grants: Grants, name: str) -> None:
     """With a name of the stores or the bridge, a client could take their messages, and confirm appends that nobody stores."""
     if is_reserved(name):
         grants.require("admin", name)
+    if store := store_of(name):
+        grants.require_store_not_denied(store)
 
 
 def is_left_to_role(grants: Grants, operation: Operation) -> bool:

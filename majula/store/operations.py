@@ -14,11 +14,12 @@ from majula import roles
 from majula.errors import DiskFull, LimitReached, NotFound, Unavailable
 from majula.findings import Finding
 from majula.operations import END, Operation
+from majula.wire.reserved import DEAD_SUFFIX
 
 PREFIX: Final = "@store."
 """The functions of the store NAME are `@store.NAME.VERB`."""
 
-DEAD: Final = "-dead"
+DEAD: Final = DEAD_SUFFIX
 """The dead letters of the store NAME go to the store `NAME-dead`."""
 
 MOST_MESSAGES: Final = 256

@@ -8,10 +8,18 @@ NATS = "@nats"
 NATS_PREFIX = f"{NATS}."
 STORE_PREFIX = "@store."
 
+DEAD_SUFFIX = "-dead"
+"""The dead letters of the store NAME go to the store `NAME-dead`."""
+
 
 def is_reserved(name: str) -> bool:
     """Whether it needs `admin` to offer a function of this name, or to join such a queue group or election group."""
     return name == NATS or name.startswith((NATS_PREFIX, STORE_PREFIX))
+
+
+def store_of(name: str) -> str:
+    """The store to which a function or group belongs; empty: none."""
+    return name.removeprefix(STORE_PREFIX).partition(".")[0] if name.startswith(STORE_PREFIX) else ""
 
 
 def is_fetch(function: str) -> bool:

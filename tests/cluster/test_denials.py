@@ -3,14 +3,18 @@
 import asyncio
 import re
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
 
+import aiohttp
 import pytest
 
+import majula
 from majula.auth.operations import REMOTE_SCOPES
 from majula.election.operations import JOIN, ElectionJoinRequest
 from majula.errors import MajulaError, NoProvider, NoRoute, NotFound, PermissionDenied
+from majula.testing import Mesh
 from tests.cluster.findings_rig import eventually
 from tests.cluster.mesh_rig import PATIENT, MeshRig
 
@@ -221,3 +225,33 @@ async def test_denial_of_a_name_leaves_it_to_other_nodes_and_other_names_to_that
         await until(lambda: is_retained(friend, "door.code"))
         await house.subscribe("barrier", print, sync=True)
         assert not await is_retained(sensor, "door.code")
+
+
+async def test_denial_at_either_node_keeps_an_administrator_from_a_group_and_a_store():
+    async def check_refused(client, *, by):
+        with pytest.raises(PermissionDenied, match=f"^{by}.*raft:orders"):
+            await client.raft("orders").destroy(node="house")
+        with pytest.raises(PermissionDenied, match=f"^{by}.*call:@store.jobs"):
+            await client.purge_store("jobs-dead", node="house")
+
+    async with Mesh(["house", "sensor"], extra=f"processes: compact\n{PATIENT}", entry="auth: token") as mesh:
+        house, sensor = await mesh.connect("house"), await mesh.connect("sensor")
+        await house.change_config({"raft": [{"group": "orders", "peers": ["house"]}], "stores": [{"name": "jobs"}]})
+        await house.allow("sensor", ["admin:*"])
+        await eventually(sensor.raft("orders").put, "stock", 7)
+        await eventually(partial(sensor.purge_store, "jobs-dead", node="house"))
+
+        token = await sensor.create_token(["*:*", "-raft:orders", "-call:@store.jobs.>"])
+        address = f"127.0.0.1:{mesh.nodes['sensor'].ports[0]}"
+        async with majula.connect(f"ws://{address}", token=token.secret) as team:
+            await check_refused(team, by="the token denies")
+            with pytest.raises(PermissionDenied) as everywhere:
+                await team.raft("orders").destroy()
+            assert everywhere.value.detail["scope"] == "-raft:orders"
+        async with aiohttp.ClientSession(headers={"Authorization": f"Bearer {token.secret}"}) as http:
+            answer = await http.delete(f"http://{address}/majula/v1/raft/orders?node=house")
+            assert (answer.status, (await answer.json())["detail"]["scope"]) == (403, "-raft:orders")
+
+        await house.deny("sensor", ["raft:orders", "call:@store.jobs.>"])
+        await check_refused(sensor, by="mesh.remote_policy")
+        assert (await house.raft("orders").get("stock")).value == 7
