@@ -11,12 +11,13 @@ import contextlib
 import secrets
 import time
 from collections import OrderedDict
+from collections.abc import Iterator
 from math import inf
 from typing import assert_never
 
 import msgspec
 
-from majula import roles
+from majula import findings, roles
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.auth.withdrawal import Withdrawals
@@ -34,6 +35,7 @@ from majula.election.operations import (
 )
 from majula.election.rows import CANDIDATES, CLOCK, HANDOVER_S
 from majula.errors import Draining, NotFound
+from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import Alert
 from majula.messages.operations import Caller, NodeRequest, OperationResponse, SessionEnded
@@ -137,6 +139,12 @@ class ElectionGroupActor(MajulaActor):
 
     def statistics(self) -> dict[str, int | float | str]:
         return {**self._tables.statistics(), **(self._core.statistics() if self._core is not None else {})}
+
+    def findings(self) -> Iterator[Finding]:
+        if self._core is None:
+            return
+        for group, reason in self._core.overdue_vacancies(clock.now()):
+            yield findings.ELECTION_NO_HOLDER(f"nobody is on duty in the election group {group!r}: {reason}", subject=group)
 
     # --- operations
 

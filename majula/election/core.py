@@ -30,7 +30,7 @@ from sortedcontainers import SortedList
 
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.auth.withdrawal import Withdrawals
-from majula.election.candidates import Candidate, Group, Pause
+from majula.election.candidates import Candidate, Group, Name, Pause
 from majula.election.effects import Announce, Ask, Confirm, Effect, Put, ReportEvent, Wake
 from majula.election.handover import line_now
 from majula.election.hidden import HiddenCandidates
@@ -49,6 +49,7 @@ from majula.election.operations import (
 )
 from majula.election.releases import Releases
 from majula.election.rows import CLOCK, LogicalClock, Row, decode_clock, decode_row, encode, full_name, token_of
+from majula.election.vacancy import Vacancy
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
 from majula.messages.base import DECODE_ERRORS
 from majula.messages.operations import Caller
@@ -97,6 +98,7 @@ class Elections:
         self._groups: dict[str, Group] = {}
         self._joined: dict[str, Group] = {}  # those with candidates here
         self._changed: dict[str, Group] = {}  # those to which the rules have to be applied
+        self._vacancies: dict[str, Vacancy] = {}  # of those with candidates here, and without a holder
         self._timers: SortedList[tuple[float, str]] = SortedList()
         self._awaited: dict[int, Candidate] = {}  # by the number of their `Confirm` or `Ask`
         self._has_news = bool(rows)  # rows that are not announced
@@ -233,6 +235,10 @@ class Elections:
         groups = dict.fromkeys(line.group for line in lines)
         return tuple(warning for group in groups if (warning := self._hidden.warning(group, self._node_id)))
 
+    def overdue_vacancies(self, now: float) -> Iterator[tuple[str, str]]:
+        """The groups in which candidates of this node have waited too long for any holder, each with the reason."""
+        return ((group, vacancy.reason) for group, vacancy in self._vacancies.items() if vacancy.is_overdue(now))
+
     # --- events
 
     def sessions_ended(self, gateway: str, session: str = "") -> None:
@@ -260,6 +266,8 @@ class Elections:
 
     def woke(self, slept_s: float, now: float) -> None:
         """The machine has slept. Its rows of other nodes are old, so it waits for its links as after a start."""
+        self._vacancies.clear()  # the sleep does not count
+        self._changed |= self._joined
         if not self._has_channels:
             return
         self._started_at = now
@@ -359,6 +367,7 @@ class Elections:
         due = min(group.vanished.values(), default=inf)
         if not group.own:
             group.holder = ""
+            self._vacancies.pop(group.name, None)
             return due
 
         line = group.in_line()
@@ -374,7 +383,17 @@ class Elections:
                 self._follow_line(candidate, is_first=is_first)
             elif candidate is own_line[0] or candidate.lease is not None:  # one lease for the node is enough
                 due = min(due, self._follow_lease(candidate, now, is_next=is_first))
+        self._follow_vacancy(own_line[0], first, now)
         return due
+
+    def _follow_vacancy(self, candidate: Candidate, first: Name, now: float) -> None:
+        group = candidate.group
+        if group.holder:
+            self._vacancies.pop(group.name, None)
+            return
+        vacancy = self._vacancies.setdefault(group.name, Vacancy(now))
+        is_first = first == (self._node_id, candidate.name)
+        vacancy.update(candidate, first, now, is_first=is_first, is_unconfirmed=candidate.awaited in self._awaited)
 
     def _apply_timeouts(self, candidate: Candidate, now: float) -> None:
         if now >= candidate.expires_at:

@@ -65,6 +65,8 @@ class Lease:
         """Nobody else is on duty before this time."""
         self.is_in_doubt = False
         """The outcome of its last write is not known."""
+        self.is_foreign = False
+        """The key, as last seen, has a value that no candidate has written."""
         self._raft_group = raft_group
         self._key = duty_key(group)
         self._holder = holder
@@ -133,6 +135,11 @@ class Lease:
         """The request for the key. Its answer ends a doubt."""
         self._send(raft.GET, now)
         return raft.GET, raft.GetRequest(self._raft_group, self._key)
+
+    def waits_until(self, *, is_next: bool) -> float:
+        """For a lease without a duty: until when it leaves the key to other candidates; -inf: it knows no reason to."""
+        write_at = self._write_at(is_next=is_next or self._is_given)
+        return -inf if write_at == inf or self.is_foreign else write_at
 
     def next_deadline(self) -> float:
         """When to call `take_request` again, unless something else happens."""
@@ -213,6 +220,7 @@ class Lease:
 
     def _written(self, revision: int) -> None:
         self.counter = self.counter or revision
+        self.is_foreign = False
         self._revision = revision
         self._free_at = self._sent_at + self._overtime_s
         self.valid_until = self._ends_at = self._sent_at + DRIFT * self._overtime_s
@@ -223,6 +231,7 @@ class Lease:
         except msgspec.ValidationError:
             value = _Value("", 0, self._overtime_ms)
         self._seen_until = key.at
+        self.is_foreign = bool(key.revision) and not value.holder
         if key.revision != self._revision:
             self._revision = key.revision
             self._free_at = now + value.overtime_ms / 1_000 if key.revision else now
