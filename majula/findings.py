@@ -353,6 +353,15 @@ RAFT_PEERS_BEHIND: Final = _declare(
     "Run the command that the text names.",
 )
 
+# --- elections
+
+ELECTION_NO_HOLDER: Final = _declare(
+    "election_no_holder",
+    "problem",
+    "An election group has had candidates at this node and no holder for 10 s, beyond the waits that its timeout asks for.",
+    "Remove the cause that the text names, such as a wrong `backed_by`; `majula elect status GROUP` lists the candidates.",
+)
+
 # --- stores and NATS
 
 STORE_UNAVAILABLE: Final = _declare(

@@ -17,6 +17,7 @@ from majula.actors.store import actor as store
 from majula.actors.store import capture, functions, jetstream
 from majula.actorsystem import sockets
 from majula.auth.retained_readers import RetainedReaders
+from majula.election import vacancy
 from majula.link import dialing
 from majula.rates import FailureStreak
 from majula.routing import duplicates
@@ -63,6 +64,7 @@ if __name__ == "__main__":
     if "DNS_RECORDS" in os.environ:
         use_records()
     replace(member, _SAVE_ENTRIES=1)
+    replace(vacancy, OVERDUE_S=2.0)
     replace(store, _LOOK_S=0.25)
     for module in (functions, tables, jetstream):
         replace(module, BURY_AGAIN_S=0.5)

@@ -12,6 +12,7 @@ import pytest
 
 from majula import findings
 from majula.config.moving import link_address
+from majula.election.operations import JOIN, ElectionJoinRequest
 from majula.identity.files import init_authority
 from majula.testing import free_ports
 from majula.transfer.operations import START, TransferStartRequest
@@ -279,6 +280,15 @@ async def group_restarts_and_is_slow_to_elect(stage):
     yield
     # Instead of waiting for ten minutes.
     await (await nodes[1].connect()).change_config({"raft": {"orders": {"election_s": 1.5}}}, timeout_s=PATIENCE_S)
+
+
+@scene(Expected(findings.ELECTION_NO_HOLDER, "election_group", "group 'reports': it is backed_by 'orders', and "))
+async def election_is_backed_by_a_group_that_does_not_exist(stage):
+    client = await (await stage.start(stage.node())).connect()
+    yield
+    await client.ask(JOIN, ElectionJoinRequest("reports", backed_by="orders"))
+    yield
+    await client.raft("orders").create(["a"], timeout_s=PATIENCE_S)
 
 
 @scene(Expected(findings.RAFT_PEERS_BEHIND, GROUP, "the members are a, b, but the file of a lists a:"))
