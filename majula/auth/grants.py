@@ -5,7 +5,7 @@ match, and nothing of that is denied. Otherwise each delivery would need a check
 token with `subscribe:orders.>` and `-subscribe:orders.secret.>` can subscribe to `orders.eu.>`, but not to `orders.>`. Then the
 error names `-subscribe:orders.secret.>`.
 
-Stores have no verb. A scope denies a store if it denies all of its functions, and then it denies its dead letters too.
+Stores have no verb. A scope denies a store if it denies all of its functions.
 """
 
 from __future__ import annotations
@@ -99,10 +99,11 @@ class Grants:
             raise denied(scope)
 
     def require_store_not_denied(self, store: str) -> None:
-        """Raises PermissionDenied if one scope denies all functions of the store."""
-        for levels, scope in self._denied["call"]:
-            if covers(levels, _functions_of(store), pattern=True):
-                raise denied(scope)
+        """Raises PermissionDenied if one scope denies all functions of the store, or of that whose dead letters it has."""
+        for name in (store, store.removesuffix(DEAD_SUFFIX)):
+            for levels, scope in self._denied["call"]:
+                if covers(levels, (STORE_PREFIX.removesuffix("."), name, "*"), pattern=True):
+                    raise denied(scope)
 
     def _find_missing(self, verb: str, obj: str, pattern: bool) -> str:
         if verb == "subscribe" and (obj == SYSTEM_LEVEL or obj.startswith(SYSTEM_PREFIX)):
@@ -144,22 +145,7 @@ def _by_verb(scopes: Iterable[Scope]) -> dict[str, tuple[_Rule, ...]]:
             rules[verb].append((scope.levels, str(scope)))
         if scope.denies and scope.verb == "proxy" and scope.pattern in (EVERYTHING, ">"):
             rules["serve"].append(((), str(scope)))  # a site is a proxy, and `*:*` with `-proxy:*` must not gain it
-        if scope.denies and "call" in verbs and (store := _whole_store(scope.levels)):
-            rules["call"].append((_functions_of(store + DEAD_SUFFIX), str(scope)))  # dead letters are the store's messages
     return {verb: tuple(of_verb) for verb, of_verb in rules.items()}
-
-
-def _functions_of(store: str) -> tuple[str, ...]:
-    """The levels of the pattern `@store.NAME.*`."""
-    return STORE_PREFIX.removesuffix("."), store, "*"
-
-
-def _whole_store(levels: tuple[str, ...]) -> str:
-    """The name in a pattern such as `@store.NAME.>`, which covers all functions of that store; empty: it is another pattern."""
-    match levels:
-        case (_, store, _) if covers(levels, _functions_of(store), pattern=True):
-            return store
-    return ""
 
 
 ALL = grants_of(("*:*",))

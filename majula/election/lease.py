@@ -231,7 +231,7 @@ class Lease:
         except msgspec.ValidationError:
             value = _Value("", 0, self._overtime_ms)
         self._seen_until = key.at
-        self.is_foreign = bool(key.revision) and not value.holder
+        self.is_foreign = bool(key.revision) and not value.holder and not value.counter  # a restore leaves a counter
         if key.revision != self._revision:
             self._revision = key.revision
             self._free_at = now + value.overtime_ms / 1_000 if key.revision else now

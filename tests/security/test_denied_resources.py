@@ -77,10 +77,12 @@ def test_denial_of_dead_letters_stops_their_retry_and_leaves_their_store() -> No
     assert Case("store", "stores.purge", {"name": "orders"}).refusal(denial) == ""
 
 
-@pytest.mark.parametrize(
-    "header", [Call(1, "@store.orders-dead.fetch"), Register(1, "@store.orders.append"), Subscribe(1, "a", queue="@store.orders")]
-)
-def test_denial_of_a_store_keeps_a_client_from_its_messages_on_other_ways(header: Call | Register | Subscribe) -> None:
+def test_client_that_is_denied_a_store_may_still_read_its_dead_letters() -> None:
+    assert missing(client("*:*", "-call:@store.orders.>"), Call(1, "@store.orders-dead.fetch")) == ""
+
+
+@pytest.mark.parametrize("header", [Register(1, "@store.orders.append"), Subscribe(1, "a", queue="@store.orders")])
+def test_denial_of_a_store_keeps_a_client_from_its_messages_on_other_ways(header: Register | Subscribe) -> None:
     assert missing(client("*:*", "-call:@store.orders.>"), header) == "-call:@store.orders.>"
     assert missing(client("*:*", "-call:@store.orders.fetch", *NEAR_MISSES[:-1]), header) == ""
 
