@@ -299,6 +299,18 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         """
         return self._thread.wait(self._async.lead(node, timeout_s=timeout_s))
 
+    def confirm(self, *, node: str = "", timeout_s: float = ASK_S) -> Membership:
+        """Let a group of `majula restore` serve without waiting for the nodes that may have a successor. If one appears later,
+        the group stops.
+
+        Args:
+            node: the restored machine; empty: the client's node.
+            timeout_s: seconds to wait until it serves.
+        Raises:
+            Conflict: another group of this name is in sight, or this one is not of `majula restore`.
+        """
+        return self._thread.wait(self._async.confirm(node=node, timeout_s=timeout_s))
+
     def join(self, *, dbpath: str = "", node: str = "", timeout_s: float = ASK_S) -> Membership:
         """Make a node a learner of the group, and wait until it has its copy. It does not vote. Its file is changed, too.
         If the group still waits for some of its founders, it returns at once, without a `leader`.

@@ -41,9 +41,9 @@ TRAFFIC = (
 """Operations that change nothing of the node: the data of programs, and a probe."""
 NEED_OTHER_NODES = {
     *("cluster.invite", "cluster.revoke_invite", "cluster.join", "cluster.renew", "cluster.confirm", "cluster.remove"),
-    *("cluster.announce", "links.connect"),
+    *("cluster.announce", "links.connect", "raft.confirm"),
 }
-"""Their handlers write entries, but only at an authority, or with a signaling server."""
+"""Their handlers write entries, but only at an authority, with a signaling server, or after `majula restore`."""
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")

@@ -11,7 +11,7 @@ import pytest
 
 import majula
 from majula.api.cli.exits import CONFLICT
-from majula.errors import NotFound, Unavailable
+from majula.errors import Conflict, NotFound, Unavailable
 from majula.raft.restore import read_member
 from majula.raft.state import decode_part
 from majula.testing import Mesh
@@ -88,6 +88,8 @@ async def test_restored_founder_yields_to_its_grown_group_and_rejoins_by_the_pri
         said = await finding(home, "lives on at b, c")
         assert [await price(node) for node in (a, b, c)] == ["new"] * 3
         assert "lives on" in await run(home, "majula raft confirm g", code=CONFLICT)
+        with pytest.raises(Conflict, match="run this at the restored machine"):
+            await (await b.connect()).raft("g").confirm()
         leader = await (await b.connect()).raft("g").status(node="b")
         assert [line.state for line in leader.members if line.node == "a"] == ["missing"]
 
@@ -116,7 +118,7 @@ async def test_confirmed_group_stops_and_keeps_its_files_when_a_successor_that_h
 
         assert "a is leader" in await run(home, "majula raft confirm g")
         assert await price(b) == "old"
-        await run(home, "majula raft put g own 1")
+        assert "raft.confirm" in await run(home, "majula raft put g own 1 && majula audit")
 
         await b.stop()
         b.config.write_text(text)

@@ -393,7 +393,7 @@ def test_policy_of_the_leader_applies_to_clients_of_nodes_that_are_no_members(no
         assert (refusal.code, refusal.detail["scope"]) == ("permission_denied", "raft:orders")
 
 
-@pytest.mark.parametrize("operation", ["raft.add_member", "raft.remove_member", "raft.lead"])
+@pytest.mark.parametrize("operation", ["raft.add_member", "raft.remove_member", "raft.lead", "raft.confirm"])
 @pytest.mark.parametrize(
     ("node", "scopes", "missing"),
     [("a", ("raft:*",), "admin:raft"), ("a", ("admin:raft",), "raft:orders"), ("d", ("*:*",), "admin:raft")],
