@@ -106,6 +106,17 @@ class SqliteFile:
         self._closing.close()
 
 
+def open_read_only(path: Path) -> sqlite3.Connection:
+    """A connection to a file that nobody changes meanwhile. It takes no lock, makes no file, and ignores a write-ahead log."""
+    return sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
+
+
+def check_structure(connection: sqlite3.Connection) -> None:
+    """Raises ValueError if a page is malformed or lost, or an index differs from its table."""
+    if connection.execute("PRAGMA integrity_check(1)").fetchone()[0] != "ok":
+        raise ValueError("its structure is broken")
+
+
 def placed_crc(key: object, last: int, data: bytes) -> int:
     """The checksum of a row. It includes the row's place, which the two other columns give."""
     return crc32(data, crc32(f"{key} {last}".encode()))

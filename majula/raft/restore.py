@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -78,6 +79,34 @@ def lineage(members: Members) -> tuple[int, ...]:
     return later[: PREDECESSORS_MAX - 1] + oldest
 
 
+def verify_parts(parts: Iterable[bytes]) -> Summary:
+    """Check that these are all parts of one `Snapshot` in their order, and that its rows have its hash. It keeps one at a time.
+
+    Raises:
+        ConfigError: parts are missing, or damaged.
+    """
+    summary = None
+    rows = ids = checksum = 0
+    for data in parts:
+        try:
+            part = decode_part(data)
+        except DECODE_ERRORS as error:
+            raise ConfigError(f"the backup is damaged: a part is malformed ({error})") from None
+        summary = summary or part.summary
+        if part.summary != summary:
+            raise ConfigError("the backup is damaged: its parts are of different copies")
+        if part.position != rows + ids:
+            raise ConfigError("the backup is not complete: a part is missing or out of order")
+        rows += len(part.rows)
+        ids += len(part.ids)
+        checksum += sum(map(row_crc, part.rows))
+    if summary is None or rows + ids < summary.length:
+        raise ConfigError("the backup is not complete")
+    if (rows, ids, checksum) != (summary.rows, summary.ids, summary.hash):
+        raise ConfigError("the backup is damaged: its keys have another checksum")
+    return summary
+
+
 def restore(
     parts: Iterable[bytes],
     directory: Path,
@@ -101,10 +130,16 @@ def restore(
     for old in (path, directory / f"{FILE}-wal"):  # SQLite would apply an old write-ahead log to the new file
         if old.exists():
             raise ConfigError(f"{old} exists already: stop its node and move the whole directory away first")
+    parts = list(parts)
+    old = verify_parts(parts)
+    revision = first_revision(old.revision, wall_clock_s=wall_clock_s, above=above)
+    predecessors = lineage(old.members)
+    unverified = (old.members.unverified or next(iter(predecessors), 0)) if may_live_on else 0
+    new = replace(old, revision=revision, members=Members(predecessors=predecessors, unverified=unverified))
     unfinished = directory / ".restore"
     shutil.rmtree(unfinished, ignore_errors=True)
     try:
-        summary = _write(_renewed(list(parts), wall_clock_s, above, may_live_on=may_live_on), unfinished, group)
+        summary = _write(parts, new, unfinished, group)
         files.replace(unfinished / FILE, path)
         sync_directory(directory)
     finally:
@@ -112,44 +147,26 @@ def restore(
     return summary
 
 
-def _write(parts: Iterable[Part], directory: Path, group: str) -> Summary:
-    store = Store(directory, group=group)
-    try:
-        for part in parts:
-            if not part.position:
-                store.commit(Write(0, part.summary.term, "", ()))
-            if store.add_part(encode_part(part)) != part.end:
-                break
-            if part.is_last:
-                return store.summary
-    except (ValueError, UnicodeDecodeError, RecursionError) as error:
-        raise ConfigError(f"the backup is damaged: {error}") from error
-    finally:
-        store.close()
-    raise ConfigError("the backup is not complete")
+def _write(parts: list[bytes], new: Summary, directory: Path, group: str) -> Summary:
+    with closing(Store(directory, group=group)) as store:
+        store.commit(Write(0, new.term, "", ()))
+        for part in _renewed(parts, new):
+            store.add_part(encode_part(part))
+        return store.summary
 
 
-def _renewed(parts: list[bytes], wall_clock_s: float, above: int | None, *, may_live_on: bool) -> Iterator[Part]:
+def _renewed(parts: list[bytes], summary: Summary) -> Iterator[Part]:
     """The parts as those of the new group. Each has the hash of all rows, so a first pass finds the rows that change."""
-    if not parts:
-        return
-    old = decode_part(parts[0]).summary
-    revision = first_revision(old.revision, wall_clock_s=wall_clock_s, above=above)
-    predecessors = lineage(old.members)
-    unverified = (old.members.unverified or next(iter(predecessors), 0)) if may_live_on else 0
-    members = Members(predecessors=predecessors, unverified=unverified)
     ended: dict[str, Row] = {}
     growth = 0
     for data in parts:
         for row in decode_part(data).rows:
-            if (new := _without_holder(row, revision)) is not None:
+            if (new := _without_holder(row, summary.revision)) is not None:
                 ended[row.key] = new
                 growth += row_crc(new) - row_crc(row)
+    summary = replace(summary, hash=summary.hash + growth)
     for data in parts:
         part = decode_part(data)
-        if part.summary != old:
-            raise ValueError("its parts are of different copies")
-        summary = replace(old, revision=revision, members=members, hash=old.hash + growth)
         yield replace(part, summary=summary, rows=tuple(ended.get(row.key, row) for row in part.rows))
 
 

@@ -1,4 +1,4 @@
-"""Read the file of a running store as it was at one moment. All functions block.
+"""Read the file of a running store as it was at one moment, and verify such a copy. All functions block.
 
 SQLite writes commits to its log, and only a checkpoint changes the file itself. So a copy pauses the checkpoints and reads the
 file. It needs no second copy on the node's disk, and no request waits for it.
@@ -7,11 +7,20 @@ file. It needs no second copy on the node's disk, and no request waits for it.
 from __future__ import annotations
 
 import secrets
+import sqlite3
+from contextlib import closing
+from pathlib import Path
 from typing import Final
 
-from majula.store.file import StoreFile
+import msgspec
+
+from majula.errors import Unavailable
+from majula.sqlite_file import check_structure, open_read_only
+from majula.store.file import FAILURES, FORMAT, MESSAGES, TOTALS, Corrupt, StoreFile, Totals, checked_row, is_damage
 from majula.store.lineage import as_stranger
 from majula.store.operations import BackupAnswer
+from majula.store.progress import Progress
+from majula.store.waiting import lease_of
 
 _PART_BYTES: Final = 256 << 10
 _IDLE_S: Final = 60.0
@@ -33,3 +42,46 @@ class Copy:
     def must_end(self, now: float) -> bool:
         """Its reader is gone, or the log has grown so much that the disk could soon not hold the checkpoint."""
         return now > self._read_at + _IDLE_S or not self._file.has_space_for_its_log()
+
+
+def verify_store(path: Path) -> int:
+    """Read the whole copy of a store, and return the number of its messages. It writes nothing, and ignores a write-ahead log.
+
+    Raises:
+        Corrupt: the structure is broken, a row has another checksum, or rows are missing. The detail `damage` says which.
+        Unavailable: the file cannot be read, or has a newer format.
+    """
+    try:
+        with closing(open_read_only(path)) as connection:
+            version = connection.execute("PRAGMA user_version").fetchone()[0]
+            if version > FORMAT:
+                raise Unavailable(f"{path} has format {version}, and this version of Majula reads {FORMAT}: update Majula")
+            if version < 1:
+                raise ValueError("the last writes are lost" if version else "it is not the file of a store")
+            check_structure(connection)
+            return _verify_rows(connection, version)
+    except FAILURES as error:
+        if is_damage(error):
+            raise Corrupt(f"{path} is damaged ({error})", damage=str(error)) from error
+        raise Unavailable(f"{path} cannot be read: {error.strerror if isinstance(error, OSError) else error}") from error
+
+
+def _verify_rows(connection: sqlite3.Connection, version: int) -> int:
+    run = connection.execute
+    about = {name: checked_row(name, 0, data, crc) for name, data, crc in run("SELECT name, data, crc FROM about")}
+    totals = msgspec.msgpack.decode(about.pop(TOTALS, b""), type=Totals)
+    retries = sum(msgspec.msgpack.decode(data, type=Progress).retries for data in about.values())
+    messages = waiting = 0
+    for row in run(MESSAGES):
+        checked_row(*row)
+        messages += 1
+    # No checksum covers the names of the columns, so each is named once.
+    run("SELECT sequence, stored_at, id FROM ids LIMIT 0")
+    if version > 1:
+        run("SELECT is_delayed FROM messages LIMIT 0")
+        for row in run("SELECT consumer, sequence, due_at, data, crc FROM waiting"):
+            lease_of(*row)
+            waiting += 1
+    if (messages, waiting, len(about)) != (totals.messages, totals.delayed + retries, totals.consumers):
+        raise ValueError("rows are missing")
+    return messages

@@ -339,12 +339,18 @@ class StoreFile:
         code = getattr(error, "sqlite_errorcode", 0) & 0xFF
         if code == sqlite3.SQLITE_FULL or (isinstance(error, OSError) and isinstance(not_stored(error), DiskFull)):
             return self.no_room()
-        # Without a code: the module itself refuses a value, such as text that is not UTF-8.
-        if code in DAMAGE_CODES or (not code and not isinstance(error, OSError)):
+        if is_damage(error):
             command = accept_command(self.path.stem)
             return Corrupt(f"{self.path} is damaged ({error}): `{command}` keeps all that is readable; or put a backup there")
         reason = error.strerror if isinstance(error, OSError) else error
         return Unavailable(f"{self.path} cannot be used: {reason}", retry_after_s=1.0)
+
+
+def is_damage(error: Exception) -> bool:
+    """Whether one of `FAILURES` means that the content of the file is invalid."""
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    # Without a code: the module itself refuses a value, such as text that is not UTF-8.
+    return code in DAMAGE_CODES or (not code and not isinstance(error, OSError))
 
 
 def about_row(name: str, value: Totals | Progress) -> tuple[str, bytes, int]:
