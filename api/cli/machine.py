@@ -111,16 +111,24 @@ def backup(**options: object) -> NoReturn:
 
 @click.command(cls=Command)
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
+@click.option("--check", is_flag=True, help="Only verify the archive and list its contents. No node is started or changed.")
 @click.option("--port", type=PORT, metavar="PORT", help="Port of the gateway. Default: that in the archive.")
 @click.option("--service", is_flag=True, help=_SERVICE_HELP)
 @click.option(
     "--above", type=Integer(0), metavar="REVISION", help="Let Raft groups begin above this revision, if a clock is or was wrong."
 )
-def restore(**options: object) -> NoReturn:
+def restore(check: bool, **options: object) -> NoReturn:
     """Bring a machine back from an archive of `backup`.
 
     This user must have no node yet, and the old machine must stay off. FILE may be compressed by gzip, bzip2 or xz; - is
     standard input. The command starts the node as `up` does, and prints what is left to do. A cut or damaged archive changes
     nothing.
+
+    --check works for any user on any machine, and needs room for the unpacked archive in TMPDIR or /var/tmp. It exits with 0 if
+    the archive is whole, with 66 if a part is missing or damaged, and with 65 if its node would not run.
     """
+    if check:
+        if options["service"] or options["port"] is not None or options["above"] is not None:
+            raise click.UsageError("--check starts no node: leave out --port, --service and --above")
+        run_runner("archive", "check", json.dumps(options["file"]))
     run_runner("archive", "restore", json.dumps(options))

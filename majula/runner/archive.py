@@ -16,9 +16,10 @@ import os
 import re
 import tarfile
 import zlib
+from collections.abc import Mapping
 from importlib import import_module
 from pathlib import Path, PurePath, PurePosixPath, PureWindowsPath
-from typing import IO, Any, Final
+from typing import IO, Annotated, Any, Final
 
 import msgspec
 
@@ -75,8 +76,8 @@ class Manifest(msgspec.Struct, kw_only=True):
     majula: str
     """The version that wrote it."""
     node_id: str
-    made_at: int
-    """Seconds since 1970."""
+    made_at: Annotated[int, msgspec.Meta(ge=0, le=253_402_300_799)]
+    """Seconds since 1970, up to the year 9999."""
     directory: str
     """Where the relative paths of the configuration began."""
     named_files: list[NamedFile] = []
@@ -100,6 +101,13 @@ def entry_elsewhere(path: str) -> str:
     if not path.startswith("/"):
         path = "/" + "/".join(re.findall(r"[^\\/:?]+", path))
     return f"{CONFIG}/{ELSEWHERE}{path}"
+
+
+def secret_variables(given: Mapping[str, Any]) -> list[str]:
+    """The secrets of a configuration that are `env:NAME`. An archive does not have them."""
+    nats = given.get("nats")
+    values = (given.get("token"), nats.get("password") if isinstance(nats, dict) else None)
+    return [value for value in values if isinstance(value, str) and value.startswith("env:")]
 
 
 class ArchiveWriter:

@@ -115,8 +115,8 @@ def machine(arguments: list[str]) -> int:
 
 
 def archive(arguments: list[str]) -> int:
-    """`archive backup|restore OPTIONS`, with the options as JSON: see `majula.runner.backup` and `majula.runner.restore`."""
-    from majula.runner import backup, restore  # noqa: PLC0415 - they need SQLite and cryptography
+    """`archive backup|restore OPTIONS`, with the options of these modules as JSON; or `archive check FILE`, also JSON."""
+    from majula.runner import archive_check, backup, restore  # noqa: PLC0415 - they need SQLite and cryptography
 
     for number in (signal.SIGTERM, *HANGUP_SIGNALS):
         if signal.getsignal(number) == signal.SIG_DFL:  # not under nohup
@@ -126,6 +126,8 @@ def archive(arguments: list[str]) -> int:
             backup.backup(backup.BackupOptions(**json.loads(options)))
         case ["restore", options]:
             restore.restore(restore.RestoreOptions(**json.loads(options)))
+        case ["check", file]:
+            archive_check.check_archive(json.loads(file))
         case _:
             raise NodeExit(USAGE, "use `majula backup` or `majula restore`")
     return OK

@@ -24,7 +24,8 @@ MEANINGS = {
     "NOT_READY": "only of `majula up`, `join`, `restart` and `down`: the node did not become ready, linked or stopped, or "
     "systemd refused",
     "USAGE": "the command line is invalid",
-    "BAD_ARCHIVE": "only of `majula restore`: the archive is cut, damaged or of a later format; nothing was changed",
+    "BAD_ARCHIVE": "only of `majula restore`: the archive is cut, damaged or of a later format, or `--check` finds that its "
+    "node would not start; nothing was changed",
     "INCOMPLETE": "only of `majula backup` and `restore`: the work is done, but the archive lacks what the message lists",
     "CANNOT_BIND": "no gateway gets its port, or a signaling server does not get its own; the message names role and address",
     "CRASHED": "a vital role or the whole tree has spent its restart budget; the message names role and reason",

@@ -1,7 +1,7 @@
 """`majula restore`: make the node of an archive this user's node, as that of `majula up`.
 
 The archive is unpacked and checked in a hidden folder of the empty data directory. Each later step can be undone, and the
-node's file comes last. So a failure or Ctrl-C changes nothing.
+node's file comes last. So a failure or Ctrl-C changes nothing. A damaged store or Raft group does not keep the rest back.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from majula.api import folders
+from majula.api.cli.output import printable
 from majula.api.local_sockets import LOCK
 from majula.config import NodeConfig
 from majula.config.editing import Change, edited, merged
@@ -31,6 +32,7 @@ from majula.raft.restore import restore as restore_group
 from majula.raft.store import RETURNING
 from majula.runner import archive, machine
 from majula.runner.archive import BadArchive, Manifest
+from majula.runner.archive_contents import STAGE, Contents, unpack_verified
 from majula.runner.backup import named_files
 from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit, unusable
 from majula.runner.left_to_do import left_to_do
@@ -38,11 +40,10 @@ from majula.runner.lock import DirectoryLock
 from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
 from majula.storage import UNCHANGED, make_file, sync_directory, write_file
 from majula.system import HAS_ALL_PARTS, files
-from majula.system.terminal import held_interrupts, is_terminal
+from majula.system.terminal import held_interrupts
 from majula.wire.backup import read_backup
 
-_STAGE: Final = ".restore"
-_NOT_OF_A_NODE: Final = {LOCK, _STAGE, "lost+found", ".DS_Store"}  # the Finder leaves the last one in each folder it shows
+_NOT_OF_A_NODE: Final = {LOCK, STAGE, "lost+found", ".DS_Store"}  # the Finder leaves the last one in each folder it shows
 
 
 class RestoreOptions(msgspec.Struct, frozen=True):
@@ -66,19 +67,22 @@ def restore(options: RestoreOptions) -> None:
     """
     manifest, config, moved = place_files(options)
     print(f"{manifest.node_id} is restored as it was at {rfc3339(manifest.made_at)}", flush=True)
+    lacking = "".join(f"\n  {printable(part)}" for part in manifest.missing)
     has_service = False
     try:
         machine.run(["up", json.dumps({"port": options.port, "service": options.service})])
         has_service = options.service
     except NodeExit as error:
         advice = f"The files are restored: remove that cause, then run `{_up_command(options)}`"
+        if lacking:
+            advice += f"\nThe archive lacked:{lacking}"
         raise NodeExit(error.code, f"{error.reason}\n{advice}") from error
     finally:
         print("left to do:")
         for step in left_to_do(config, manifest, moved, archive_name=options.file, has_service=has_service):
             print(f"  - {step}", flush=True)
-    if manifest.missing:
-        raise NodeExit(INCOMPLETE, "\n  ".join([f"{manifest.node_id} runs, but the archive lacked:", *manifest.missing]))
+    if lacking:
+        raise NodeExit(INCOMPLETE, f"{manifest.node_id} runs, but the archive lacked:{lacking}")
 
 
 def _up_command(options: RestoreOptions) -> str:
@@ -99,10 +103,12 @@ def place_files(options: RestoreOptions) -> tuple[Manifest, NodeConfig, dict[str
             held.callback(DirectoryLock(data_dir).release)
             _refuse_a_node(file, data_dir)  # another command may have had the lock first
             undo.callback(_empty, data_dir)
-            stage = data_dir / _STAGE
-            manifest = _unpack(options.file, stage)
-            _check_data(stage / archive.DATA, manifest)
-            text, moved = _relocate(stage, manifest, undo)
+            stage = data_dir / STAGE
+            _make_stage(stage)
+            contents = unpack_verified(options.file, stage)
+            manifest = _without_damage(contents)
+            _prepare_authority(stage / archive.DATA, manifest.node_id)
+            text, moved = _relocate(stage, contents.manifest, undo)
             config = read_node_config(text, shown(file), Surroundings.own(directory=file.parent)).config
             _prepare_groups(stage, manifest, config, options.above)
             with held_interrupts():
@@ -142,29 +148,25 @@ def _refuse_a_node(file: Path, data_dir: Path) -> None:
         raise NodeExit(USAGE, f"this user has a node already{UNCHANGED}. {advice}")
 
 
-def _unpack(name: str, stage: Path) -> Manifest:
+def _make_stage(stage: Path) -> None:
     shutil.rmtree(stage, ignore_errors=True)  # of a restore that was killed
     files.make_private_folder(stage)
-    files.make_private_folder(stage / archive.DATA)
     if reason := open_to_others(stage.parent) or unfit_for_keys(stage):
         raise NodeExit(BAD_CONFIG, reason + UNCHANGED)
-    if name == "-" and is_terminal(sys.stdin):
-        raise NodeExit(USAGE, "standard input is a terminal: give a FILE, or use a pipe")
-    with open(os.dup(0) if name == "-" else name, "rb") as source:
-        return archive.unpack(source, stage)
 
 
-def _check_data(data: Path, manifest: Manifest) -> None:
-    for path in (data / LOCK, data / _STAGE, data / "raft"):
-        if path.exists():
-            raise BadArchive(f"it has the entry 'data/{path.name}', which no backup writes")
-    if damaged := damaged_files(data, manifest.node_id):
-        if not manifest.missing:
-            raise BadArchive(f"Majula {manifest.majula} wrote it, and this version cannot use it ({damaged[0]})")
-        if damaged_files(data, manifest.node_id, only_fatal=True):  # the backup has said so, and the start names the repair
-            return
+def _prepare_authority(data: Path, node_id: str) -> None:
+    if damaged_files(data, node_id, only_fatal=True):  # the backup has said so, and the start names the repair
+        return
     if (authority := load_authority(data)) is not None:
         store_register(data, authority.register.restored())  # also one without a stamp, which shows no restore by itself
+
+
+def _without_damage(contents: Contents) -> Manifest:
+    """The manifest in which damaged parts are missing. A damaged store is put in place all the same, for its repair."""
+    manifest = contents.manifest
+    voters = {name: voters for name, voters in manifest.voters.items() if contents.groups[name] is not None}
+    return msgspec.structs.replace(manifest, voters=voters, missing=[*manifest.missing, *contents.damage])
 
 
 # --- the configuration
@@ -181,8 +183,6 @@ def _relocate(stage: Path, manifest: Manifest, undo: ExitStack) -> tuple[bytes, 
     for named in manifest.named_files:
         content = (stage / named.entry).read_bytes()
         target = folder / named.entry.removeprefix(f"{archive.CONFIG}/")
-        if named.place not in written:
-            raise BadArchive("its manifest does not fit its configuration")
         prefix = "" if named.place[-1].endswith("_file") else "file:"
         meant = _meaning(written[named.place])
         is_of_machine = named.entry == archive.entry_elsewhere(named.path)
@@ -197,10 +197,15 @@ def _relocate(stage: Path, manifest: Manifest, undo: ExitStack) -> tuple[bytes, 
         return text, moved
     # A rollback to one of these would bring back paths that this machine does not have.
     shutil.rmtree(stage / archive.DATA / "config", ignore_errors=True)
+    return with_change(text, change), moved
+
+
+def with_change(text: bytes, change: Change) -> bytes:
+    """As `edited`, but a text that cannot be edited becomes JSON. Its comments are lost then, and stay in the archive."""
     try:
-        return edited(text, change), moved
-    except Conflict:  # the comments are lost, and stay in the archive
-        return json.dumps(merged(given, change), indent=2, ensure_ascii=False).encode() + b"\n", moved
+        return edited(text, change)
+    except Conflict:
+        return json.dumps(merged(given_values(text), change), indent=2, ensure_ascii=False).encode() + b"\n"
 
 
 def _change_of_folders(given: dict[str, Any], manifest: Manifest) -> Change:

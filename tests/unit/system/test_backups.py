@@ -13,6 +13,7 @@ from majula.config import load_node_config
 from majula.config.files import replace_file
 from majula.raft.store import Store, read_state
 from majula.runner import archive
+from majula.runner.archive_check import check_archive
 from majula.runner.backup import BackupOptions, backup
 from majula.runner.exits import NodeExit
 from majula.runner.restore import RestoreOptions, place_files
@@ -51,6 +52,11 @@ def test_an_archive_of_linux_is_restored_and_makes_an_archive_again(enter, tmp_p
         assert (store.summary.rows, read_state(store).revision > 0) == (1, True)
     assert Path(config.data_dir, "stores/jobs.sqlite3").exists()
     assert not [path for path in (tmp_path / "again.tar.gz", *home.rglob("*")) if files.why_not_private(path)]
+
+
+def test_an_archive_of_linux_is_checked(capsys):
+    check_archive(str(REPOSITORY / "tests/stored/backup1.tar.gz"))
+    assert "jobs: 1 message" in capsys.readouterr().out
 
 
 def test_an_archive_of_windows_gets_the_paths_of_this_machine(enter, tmp_path):
