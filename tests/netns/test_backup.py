@@ -94,6 +94,7 @@ def test_destroyed_server_returns_at_a_new_address_with_its_site_and_no_command_
 
     reader.follow("Back up")
     back_up_over_ssh(reader, vps, home)
+    reader.follow("Check an archive")
     shutil.copy(home.path("vps.tar"), new.path("vps.tar"))
     shutil.chown(new.path("vps.tar"), new.path("").stat().st_uid)
     join(laptop, for_laptop)
