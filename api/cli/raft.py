@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 import click
 
@@ -20,10 +18,9 @@ from majula.api.cli.output import payload_as_json, payload_as_text, print_fields
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
 from majula.api.cli.values import Duration, read_value
 from majula.election.operations import OVERTIME_MS, lock_group
-from majula.errors import InvalidRequest, NotFound
+from majula.errors import NotFound
 from majula.raft import operations as groups
 from majula.raft.operations import BackupAnswer, BackupRequest, GroupsAnswer, StatusAnswer
-from majula.system import files
 from majula.system.terminal import is_terminal
 from majula.wire.backup import START, pack_name, pack_part
 from majula.wire.headers import check_name
@@ -264,37 +261,29 @@ async def _print_lines(options: NodeOptions, lines_of: Any) -> None:
 @node_options
 def backup(options: NodeOptions, group: str, file: Path) -> None:
     """Write all keys of GROUP to FILE, as they are now."""
-    target = Path(os.path.realpath(file))  # a symbolic link stays one
-    unfinished = Path(f"{target}.part")
-    try:
-        if str(file) == "-" or (file.exists() and not file.is_file()):  # renaming would replace a device or a pipe
-            raise InvalidRequest(f"{file} is not a regular file; give the name of one")
-        with open(unfinished, "wb", opener=files.create_secret) as out:
-            at = run_stoppable(_write_backup(options, group, out))
-            out.flush()
-            files.sync(out.fileno())
-        files.replace(unfinished, target)
-    except OSError as error:
-        raise InvalidRequest(f"{file} cannot be written: {error.strerror}") from None
-    finally:
-        with suppress(OSError):  # it was renamed, or could not be made
-            unfinished.unlink()
-    written = target.stat().st_size
+    at = run_stoppable(_write_backup(options, group, str(file)))
+    written = file.stat().st_size
     answer = {"file": str(file), "at": at, "bytes": written}
     print_answer(options, answer, lambda _: click.echo(f"wrote {size(written)}, revision {at}"))
 
 
-async def _write_backup(options: NodeOptions, group: str, out: BinaryIO) -> int:
-    out.write(START)
-    request = BackupRequest(group)
-    async with connect(options) as client:
-        while True:
-            answer: BackupAnswer = await client.ask(groups.BACKUP, request, timeout_s=options.timeout_s)
-            out.write(pack_part(answer.part))
-            if not answer.more:
-                out.write(pack_name(group))
-                return answer.at
-            request = BackupRequest(group, answer.copy, answer.position)
+async def _write_backup(options: NodeOptions, group: str, file: str) -> int:
+    """Returns its revision."""
+    from majula.api.sdk.backup_file import backup_file  # noqa: PLC0415  # `--help` loads no client
+
+    async with backup_file(file) as out:
+        await out.write(START)
+        request = BackupRequest(group)
+        async with connect(options) as client:
+            while True:
+                answer: BackupAnswer = await client.ask(groups.BACKUP, request, timeout_s=options.timeout_s)
+                await out.write(pack_part(answer.part))
+                if not answer.more:
+                    break
+                request = BackupRequest(group, answer.copy, answer.position)
+        await out.write(pack_name(group))
+        await out.commit()
+    return answer.at
 
 
 @raft.command("restore")

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
-import os
-from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import ExitStack, suppress
-from functools import partial
-from pathlib import Path
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 from msgspec.structs import asdict, replace
 
+from majula.api.sdk.backup_file import backup_file
 from majula.api.sdk.config_changes import read_and_change
-from majula.api.sdk.pool import Pool
 from majula.api.sdk.requests import ASK_S, Requests
 from majula.api.sdk.store import Store, check_store_name
 from majula.errors import Conflict, InvalidRequest, MajulaError, PermissionDenied
@@ -23,7 +19,6 @@ from majula.store import offers
 from majula.store import operations as stores
 from majula.store.operations import BackupAnswer, RefusedLetter, RetryAnswer
 from majula.store.settings import StoreSettings
-from majula.system import files
 
 CREATE_S = 30.0
 STEP_S = ASK_S + stores.WHOLE_STORE_S
@@ -145,59 +140,19 @@ def _add(total: Retried, part: Retried | RetryAnswer) -> None:
 async def backup(ask: Ask, name: str, file: str) -> StoreBackup:
     """See `Client.backup_store`."""
     check_store_name(name)
-    out, request = _NewFile(file), stores.BackupRequest(name)
-    # One thread keeps the order: also after a cancellation, the file is discarded after its last write.
-    thread = Pool("majula-backup", threads=1)
-    in_thread = partial(asyncio.get_running_loop().run_in_executor, thread)
-    try:
-        await in_thread(out.open)
-        while True:
-            answer: BackupAnswer = await ask(stores.BACKUP, request)
-            await in_thread(out.write, answer.part)
-            request = replace(request, copy=answer.copy, position=request.position + len(answer.part))
-            if request.position >= answer.size:
-                await in_thread(out.finish)
-                return StoreBackup(file, answer.size, answer.messages)
-    except OSError as error:
-        raise InvalidRequest(f"{file} cannot be written: {error.strerror}") from None
-    finally:
-        discarded = in_thread(out.discard)
-        thread.shutdown(wait=False)
-        await asyncio.shield(discarded)
+    async with backup_file(file) as out:
+        async for answer in read_copy(ask, name):
+            await out.write(answer.part)
+        await out.commit()
+    return StoreBackup(file, answer.size, answer.messages)
 
 
-class _NewFile:
-    """A private file that gets its name when it is whole and synced. All methods block."""
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-        self._cleanup = ExitStack()
-
-    def open(self) -> None:
-        name = self._name
-        target = self._target = Path(os.path.realpath(name))  # a symbolic link stays one
-        if name == "-" or (target.exists() and not target.is_file()):  # renaming would replace a device or a pipe
-            raise InvalidRequest(f"{name} is not a regular file; give the name of one")
-        # A running store always has this log beside its file, by whatever path the folder is reached.
-        if Path(f"{str(target).removesuffix('-wal')}-wal").exists():
-            raise InvalidRequest(f"{name} belongs to a database that is in use, such as the store itself; give another file")
-        self._unfinished = target.with_name(f"{target.name[:50]}.{os.urandom(4).hex()}.part")
-        descriptor = files.create_secret(self._unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
-        self._cleanup.callback(files.remove, self._unfinished)
-        self._out = self._cleanup.enter_context(os.fdopen(descriptor, "wb"))
-
-    def write(self, part: bytes) -> None:
-        self._out.write(part)
-
-    def finish(self) -> None:
-        self._out.flush()
-        files.sync(self._out.fileno())
-        self._out.close()
-        files.replace(self._unfinished, self._target)
-        with suppress(OSError):  # some shared folders cannot sync a folder
-            files.sync_folder(self._target.parent)
-
-    def discard(self) -> None:
-        """Delete the file, unless it is finished."""
-        with suppress(OSError):  # a full disk fails once more when the file is closed
-            self._cleanup.close()
+async def read_copy(ask: Ask, name: str) -> AsyncIterator[BackupAnswer]:
+    """The parts of a running store's file, as it is at one moment."""
+    request = stores.BackupRequest(name)
+    while True:
+        answer: BackupAnswer = await ask(stores.BACKUP, request)
+        yield answer
+        request = replace(request, copy=answer.copy, position=request.position + len(answer.part))
+        if request.position >= answer.size:
+            return

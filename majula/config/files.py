@@ -19,8 +19,9 @@ from majula.config.document import ESCAPE_ADVICE, MAX_BYTES, quote
 from majula.datadir import load_file, store_new_file
 from majula.errors import ConfigError, Conflict, DiskFull
 from majula.identity.settings import AUTHORITY_REGISTER, NODE_CERTIFICATE
-from majula.storage import DISK_FAULTS, sync_directory
+from majula.storage import DISK_FAULTS
 from majula.system import HAS_WINDOWS_PATHS, files
+from majula.system.files.atomic import NewFile
 from majula.wire.saved_text import decode_saved, is_utf16
 
 MAX_SECRET_BYTES = 4_096
@@ -222,16 +223,15 @@ def replace_file(path: Path, data: bytes, *, mode: int | None = None) -> None:
     Raises:
         DiskFull: the disk is full. Conflict: it cannot be written.
     """
-    target = Path(os.path.realpath(path))
-    beside = target.with_name(f".{target.name[:200]}.{os.getpid()}")
     try:
-        try:
-            _write(beside, data, mode, target)
-            files.replace(beside, target)
-        except BaseException:
-            files.remove(beside)
-            raise
-        sync_directory(target.parent)
+        with NewFile(path) as new:
+            new.out.write(data)
+            new.out.flush()
+            if mode is None:
+                files.copy_access(new.target, new.path, new.out.fileno())
+            else:
+                files.set_mode(new.out.fileno(), mode)
+            new.commit()
     except OSError as error:
         raise write_error(path, error) from error
 
@@ -241,15 +241,3 @@ def write_error(path: Path, error: OSError) -> DiskFull | Conflict:
     if error.errno in _FULL:
         return DiskFull(f"the disk is full, {shown(path)} was not written; nothing was changed")
     return Conflict(f"{shown(path)} cannot be written ({error.strerror}); nothing was changed", path=str(path))
-
-
-def _write(path: Path, data: bytes, mode: int | None, old: Path) -> None:
-    files.remove(path)  # left by a process with this pid that died
-    with open(path, "xb", opener=files.open_private) as file:
-        file.write(data)
-        file.flush()
-        if mode is None:
-            files.copy_access(old, path, file.fileno())
-        else:
-            files.set_mode(file.fileno(), mode)
-        files.sync(file.fileno())

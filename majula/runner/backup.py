@@ -42,9 +42,10 @@ from majula.runner.archive import ArchiveWriter, Manifest, NamedFile
 from majula.runner.databases import STORES, Databases
 from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
 from majula.runner.stored_files import damaged_files
-from majula.storage import not_stored, sync_directory
+from majula.storage import not_stored
 from majula.store.operations import DEAD
 from majula.system import files
+from majula.system.files.atomic import NewFile
 from majula.system.terminal import is_terminal
 
 LEFT_OUT: Final = {
@@ -331,28 +332,20 @@ def _to_output(write: _Write) -> None:
 def _to_file(write: _Write, target: Path, manifest: Manifest) -> Path:
     """Returns the file that was written."""
     try:
-        unfinished = target.parent / f".{target.name[:50]}.{secrets.token_hex(4)}.part"
-        descriptor = files.open_private(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
-        try:
-            with open(descriptor, "wb") as out:
-                if files.exposure(unfinished, descriptor):
-                    raise NodeExit(USAGE, f"the disk of {shown(target)} lets other users read keys: {files.PRIVATE_DISK_ADVICE}")
-                if target.suffix.lower() in _GZIP_SUFFIXES:
-                    with gzip.GzipFile("", "wb", compresslevel=6, fileobj=out) as compressed:
-                        write(cast("IO[bytes]", compressed), target.parent)
-                else:
-                    write(out, target.parent)
-                out.flush()
-                files.sync(descriptor)
+        with NewFile(target) as new:
+            if files.exposure(new.path, new.out.fileno()):
+                raise NodeExit(USAGE, f"the disk of {shown(target)} lets other users read keys: {files.PRIVATE_DISK_ADVICE}")
+            if target.suffix.lower() in _GZIP_SUFFIXES:
+                with gzip.GzipFile("", "wb", compresslevel=6, fileobj=new.out) as compressed:
+                    write(cast("IO[bytes]", compressed), target.parent)
+            else:
+                write(new.out, target.parent)
             if manifest.missing and target.exists():  # that may be the last whole one
-                target = target.with_name(f"{target.name}.incomplete")
-            files.replace(unfinished, target)
-        finally:
-            files.remove(unfinished)
-        sync_directory(target.parent)
+                new.target = target.with_name(f"{target.name}.incomplete")
+            new.commit()
     except OSError as error:
         raise NodeExit(CANNOT_WRITE, f"{shown(target)} cannot be written: {error.strerror}; nothing was changed") from error
-    return target
+    return new.target
 
 
 def _report(manifest: Manifest, loaded: LoadedConfig, name: str, out: IO[str]) -> None:

@@ -2,6 +2,7 @@
 
 `posix` and `linux` say what each function promises. The other modules say only what differs.
 
+- `atomic`: `NewFile`, which replaces a file as a whole.
 - `results`: what the functions return.
 - `posix`, `linux`, `macos`, `windows`: the functions.
 - `macos_acl`, `windows_acl`: access lists, and the users of Windows.
