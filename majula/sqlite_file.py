@@ -41,8 +41,10 @@ HEADER_BYTES: Final = 100
 """The header of a database is the start of its first page."""
 
 _HAS_LOST_COMMITS: Final = -1
+_WRITE_VERSION: Final = slice(18, 19)
 
 _LOG_HEADER = struct.Struct(">4I8s8s")  # magic, version, size of a page, number of the checkpoint, salts, checksum
+_LOG_MAGICS: Final = (0x377F0682, 0x377F0683)  # its last bit is the byte order of the checksums
 _FRAME_HEADER = struct.Struct(">2I8s8s")  # page, size of the database after a commit or 0, salts, checksum
 
 
@@ -79,16 +81,18 @@ class SqliteFile:
         run("PRAGMA synchronous=FULL")
         run("PRAGMA secure_delete=OFF")  # on Debian it is on: deleted rows would be overwritten
 
-    def check(self, version: int) -> None:
+    def check(self, version: int, *, has_lost_commits: bool = False) -> None:
         """Look for damage in a file with tables and in its log. Call it after `use_log`, and before the first write.
 
+        Args:
+            has_lost_commits: the owner knows that, as it has had the file open before.
         Raises:
             ValueError: the file is damaged.
         """
         run = self.connection.execute
         if version > 0:
             _, valid_frames, _ = run("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
-            if _has_lost_commits(log_of(self._path), valid_frames):
+            if has_lost_commits or _has_lost_commits(log_of(self._path), valid_frames):
                 # SQLite deletes the log when the file is closed, so the next opening would find nothing wrong.
                 version = _HAS_LOST_COMMITS
                 run(f"PRAGMA user_version={version}")
@@ -107,7 +111,14 @@ class SqliteFile:
 
 
 def open_read_only(path: Path) -> sqlite3.Connection:
-    """A connection to a file that nobody changes meanwhile. It takes no lock, makes no file, and ignores a write-ahead log."""
+    """A connection to a file that nobody changes meanwhile. It takes no lock, makes no file, and ignores a write-ahead log.
+
+    Raises:
+        ValueError: its header would keep SQLite from writing to it, which such a connection does not notice.
+    """
+    with path.open("rb") as file:
+        if file.read(HEADER_BYTES)[_WRITE_VERSION] > b"\2":
+            raise ValueError("its header is broken")
     return sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
 
 
@@ -150,6 +161,34 @@ def committed_headers(log: Path) -> list[bytes] | None:
     return headers if has_commit else None
 
 
+def has_broken_end(log: Path) -> bool:
+    """Whether SQLite would ignore a part of what was last written to a log.
+
+    That is a commit which a crash has interrupted, or a confirmed one which the disk has damaged: they look the same.
+    """
+    try:
+        file = log.open("rb")
+    except FileNotFoundError:
+        return False
+    with file:
+        log_header = file.read(_LOG_HEADER.size)
+        if len(log_header) < _LOG_HEADER.size or not _is_whole(log_header):
+            return bool(log_header)
+        magic, _, page_bytes, _, log_salts, checksum = _LOG_HEADER.unpack(log_header)
+        is_in_commit = False
+        while len(frame := file.read(_FRAME_HEADER.size + page_bytes)) >= _FRAME_HEADER.size:
+            page, pages_after_commit, salts, stored_checksum = _FRAME_HEADER.unpack_from(frame)
+            if page and salts[:4] != log_salts[:4] and salts[4:] != log_salts[4:]:
+                return is_in_commit  # this frame is left over from before the log was reused
+            if salts != log_salts or len(frame) < _FRAME_HEADER.size + page_bytes:
+                return True
+            checksum = _checksum(frame[:8] + frame[_FRAME_HEADER.size :], magic, checksum)
+            if checksum != stored_checksum:
+                return True
+            is_in_commit = not pages_after_commit
+    return is_in_commit or bool(frame)
+
+
 def _has_lost_commits(log: Path, valid_frames: int) -> bool:
     """Whether a log has commits beyond the frames that SQLite has found valid."""
     try:
@@ -161,7 +200,7 @@ def _has_lost_commits(log: Path, valid_frames: int) -> bool:
         if len(log_header) < _LOG_HEADER.size:
             return False
         if not _is_whole(log_header):
-            return True
+            return any(log_header) or bool(file.read(1))  # a power cut may leave zeros, but no frame follows before a sync
         ignored_commits = sum(1 for frame in _frames(file, log_header, first=valid_frames, start_bytes=0) if frame.is_commit)
     return ignored_commits > 1  # one may be the write that a crash has interrupted
 
@@ -191,14 +230,13 @@ def _frames(file: BinaryIO, log_header: bytes, *, first: int, start_bytes: int) 
 
 def _is_whole(log_header: bytes) -> bool:
     magic, *_, checksum = _LOG_HEADER.unpack(log_header)
-    byte_order = ">" if magic & 1 else "<"
-    return bool(_checksum(log_header[: -len(checksum)], byte_order) == checksum)
+    return magic in _LOG_MAGICS and _checksum(log_header[: -len(checksum)], magic) == checksum
 
 
-def _checksum(data: bytes, byte_order: str) -> bytes:
-    """Section 4.2 of the file format."""
-    first = second = 0
-    for even, odd in struct.iter_unpack(f"{byte_order}2I", data):
+def _checksum(data: bytes, magic: int, before: bytes = bytes(8)) -> bytes:
+    """Section 4.2 of the file format. before: the checksum that this one continues."""
+    first, second = struct.unpack(">2I", before)
+    for even, odd in struct.iter_unpack(">2I" if magic & 1 else "<2I", data):
         first = (first + even + second) & 0xFFFFFFFF
         second = (second + odd + first) & 0xFFFFFFFF
     return struct.pack(">2I", first, second)

@@ -260,7 +260,10 @@ async def _print_lines(options: NodeOptions, lines_of: Any) -> None:
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @node_options
 def backup(options: NodeOptions, group: str, file: Path) -> None:
-    """Write all keys of GROUP to FILE, as they are now."""
+    """Write all keys of GROUP to FILE, as they are now.
+
+    The command reads the copy back, and replaces FILE only if it is whole.
+    """
     at = run_stoppable(_write_backup(options, group, str(file)))
     written = file.stat().st_size
     answer = {"file": str(file), "at": at, "bytes": written}
@@ -270,6 +273,7 @@ def backup(options: NodeOptions, group: str, file: Path) -> None:
 async def _write_backup(options: NodeOptions, group: str, file: str) -> int:
     """Returns its revision."""
     from majula.api.sdk.backup_file import backup_file  # noqa: PLC0415  # `--help` loads no client
+    from majula.raft.restore import verify_file  # noqa: PLC0415
 
     async with backup_file(file) as out:
         await out.write(START)
@@ -282,6 +286,7 @@ async def _write_backup(options: NodeOptions, group: str, file: str) -> int:
                     break
                 request = BackupRequest(group, answer.copy, answer.position)
         await out.write(pack_name(group))
+        await out.verify(verify_file)
         await out.commit()
     return answer.at
 

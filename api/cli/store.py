@@ -395,6 +395,8 @@ def backup(options: NodeOptions, name: str, file: str) -> None:
 
     The store runs on. To restore it, stop the node and put FILE at `<data_dir>/stores/NAME.sqlite3`. The dead letters are the
     store NAME-dead, which needs a backup of its own.
+
+    The command checks each message of the copy, and replaces FILE only if it is whole.
     """
 
     async def run() -> object:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -13,7 +15,7 @@ from majula.api.sdk.backup_file import backup_file
 from majula.api.sdk.config_changes import read_and_change
 from majula.api.sdk.requests import ASK_S, Requests
 from majula.api.sdk.store import Store, check_store_name
-from majula.errors import Conflict, InvalidRequest, MajulaError, PermissionDenied
+from majula.errors import Conflict, InvalidRequest, MajulaError, PermissionDenied, Unavailable
 from majula.operations import ConfigChangeAnswer, Operation
 from majula.store import offers
 from majula.store import operations as stores
@@ -143,8 +145,27 @@ async def backup(ask: Ask, name: str, file: str) -> StoreBackup:
     async with backup_file(file) as out:
         async for answer in read_copy(ask, name):
             await out.write(answer.part)
+        if damage := await out.verify(partial(_find_damage, messages=answer.messages)):
+            await report_damage(ask, name, answer.copy)
+            raise Unavailable(
+                f"the store {name} is damaged ({damage}), and {file} is unchanged: "
+                f"`{stores.accept_command(name)}` at its node keeps all that is readable",
+                damage=damage,
+            )
         await out.commit()
     return StoreBackup(file, answer.size, answer.messages)
+
+
+def _find_damage(copy: Path, *, messages: int) -> str:
+    from majula.store.backup import find_damage  # noqa: PLC0415 - else a client needs no SQLite
+
+    return find_damage(copy, messages=messages)
+
+
+async def report_damage(ask: Ask, name: str, copy: int) -> None:
+    """Tell a store that this copy of it is damaged, so that the status of its node says so."""
+    with suppress(MajulaError):  # an older node refuses it; the caller reports the damage in any case
+        await ask(stores.BACKUP, stores.BackupRequest(name, copy, damaged=True))
 
 
 async def read_copy(ask: Ask, name: str) -> AsyncIterator[BackupAnswer]:

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from majula.errors import ConfigError
+from majula.errors import ConfigError, InvalidRequest, Unavailable
 from majula.messages.base import DECODE_ERRORS
 from majula.raft.effects import Write
 from majula.raft.messages import PREDECESSORS_MAX, Members
@@ -26,6 +26,7 @@ from majula.raft.state import Part, Snapshot, Summary, decode_part, encode_part
 from majula.raft.store import FILE, Store, read_state
 from majula.storage import sync_directory
 from majula.system import files
+from majula.wire.backup import read_parts
 
 # The first revision is the time in microseconds since 2025. No group writes a million times a second, so it is above those of all
 # lost writes, also of an earlier restore. Counted from 1970, older nodes would refuse it as the counter of a fencing token.
@@ -105,6 +106,20 @@ def verify_parts(parts: Iterable[bytes]) -> Summary:
     if (rows, ids, checksum) != (summary.rows, summary.ids, summary.hash):
         raise ConfigError("the backup is damaged: its keys have another checksum")
     return summary
+
+
+def verify_file(path: Path) -> Summary:
+    """Check a file that was just written, as `verify_parts` does.
+
+    Raises:
+        Unavailable: it could not be restored.
+        OSError
+    """
+    try:
+        with path.open("rb") as file:
+            return verify_parts(read_parts(file.read))
+    except (ConfigError, InvalidRequest) as error:
+        raise Unavailable(f"the copy could not be restored ({error.message}): try again, or at another member") from error
 
 
 def restore(

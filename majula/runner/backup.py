@@ -6,6 +6,7 @@ Stores and Raft groups are not like that: see `databases`. The command takes no 
 
 from __future__ import annotations
 
+import errno
 import gzip
 import io
 import os
@@ -14,8 +15,9 @@ import shutil
 import stat
 import sys
 import time
+import zlib
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from fnmatch import fnmatchcase
 from functools import partial
@@ -94,6 +96,7 @@ def backup(options: BackupOptions) -> None:
     loaded = _load(file, directory)
     config = loaded.config
     names = {store.name for store in with_dead_letters(config.stores)} | {group.group for group in config.raft}
+    names |= _stored_names(Path(config.data_dir))
     if unknown := sorted(set(options.without) - names):
         raise NodeExit(USAGE, f"--without: {config.node_id} has no store or Raft group {unknown[0]!r}")
     manifest = Manifest(majula=majula.__version__, node_id=config.node_id, made_at=int(time.time()), directory=str(directory))
@@ -180,6 +183,11 @@ def _variables(given: Mapping[str, Any]) -> list[str]:
     return [value for value in values if isinstance(value, str) and value.startswith("env:")]
 
 
+def _stored_names(data_dir: Path) -> set[str]:
+    """The stores that have a file, also if they are not configured any more."""
+    return {path.stem for path in (data_dir / STORES).glob("*.sqlite3")}
+
+
 class _Collector:
     """Puts the parts of a node into an archive, and what it cannot read into `Manifest.missing`."""
 
@@ -259,7 +267,7 @@ class _Collector:
 
     def _add_stores(self, databases: Databases, without: tuple[str, ...]) -> None:
         configured = {store.name: store.engine for store in with_dead_letters(self._config.stores)}
-        stored = {path.stem for path in (self._data_dir / STORES).glob("*.sqlite3")}
+        stored = _stored_names(self._data_dir)
         # A store comes before its dead letters: a message that moves there meanwhile is in both, never in neither.
         for name in sorted(stored | configured.keys()):
             if name in without or (name.removesuffix(DEAD) in without and name in configured):
@@ -270,7 +278,8 @@ class _Collector:
                 self._manifest.missing.append(f"the store {name}: it is on JetStream; {advice}")
             if name in stored or configured[name] == "sqlite":
                 with self._copying(f"the store {name}", f"{archive.DATA}/{STORES}/{name}.sqlite3") as copy:
-                    databases.copy_store(name, copy)
+                    if damage := databases.copy_store(name, copy):
+                        self._manifest.missing.append(f"the store {name}: {damage}")
 
     def _add_groups(self, databases: Databases, without: tuple[str, ...]) -> None:
         for group in self._config.raft:
@@ -278,7 +287,9 @@ class _Collector:
                 self._manifest.left_out.append(f"the Raft group {group.group}")
             elif not group.learner:  # its copy belongs to the backups of the voters
                 with self._copying(f"the Raft group {group.group}", f"{archive.RAFT}/{group.group}") as copy:
-                    self._manifest.voters[group.group] = databases.copy_group(group, copy)
+                    self._manifest.voters[group.group], damage = databases.copy_group(group, copy)
+                    if damage:
+                        self._manifest.missing.append(f"the Raft group {group.group}: {damage}")
 
     @contextmanager
     def _copying(self, what: str, entry: str) -> Iterator[Path]:
@@ -335,17 +346,46 @@ def _to_file(write: _Write, target: Path, manifest: Manifest) -> Path:
         with NewFile(target) as new:
             if files.exposure(new.path, new.out.fileno()):
                 raise NodeExit(USAGE, f"the disk of {shown(target)} lets other users read keys: {files.PRIVATE_DISK_ADVICE}")
-            if target.suffix.lower() in _GZIP_SUFFIXES:
-                with gzip.GzipFile("", "wb", compresslevel=6, fileobj=new.out) as compressed:
-                    write(cast("IO[bytes]", compressed), target.parent)
-            else:
-                write(new.out, target.parent)
-            if manifest.missing and target.exists():  # that may be the last whole one
+            is_compressed = target.suffix.lower() in _GZIP_SUFFIXES
+            with gzip.GzipFile("", "wb", compresslevel=6, fileobj=new.out) if is_compressed else nullcontext(new.out) as out:
+                written = _Checksummed(cast("IO[bytes]", out))
+                write(cast("IO[bytes]", written), target.parent)
+            new.close()
+            if _read_checksum(new.path, is_compressed=is_compressed) != written.checksum:
+                raise OSError(errno.EIO, "its disk returns other bytes than were written")
+            if manifest.missing:  # it must not take the place of a whole one, now or when a script rotates them
                 new.target = target.with_name(f"{target.name}.incomplete")
             new.commit()
     except OSError as error:
         raise NodeExit(CANNOT_WRITE, f"{shown(target)} cannot be written: {error.strerror}; nothing was changed") from error
     return new.target
+
+
+class _Checksummed:
+    """Writes to a stream, and keeps the CRC-32 of all that it has written."""
+
+    def __init__(self, out: IO[bytes]) -> None:
+        self._out = out
+        self.checksum = 0
+
+    def write(self, data: bytes) -> int:
+        self.checksum = zlib.crc32(data, self.checksum)
+        return self._out.write(data)
+
+    def flush(self) -> None:
+        self._out.flush()
+
+
+def _read_checksum(path: Path, *, is_compressed: bool) -> int | None:
+    """The CRC-32 of a file's content; None: it cannot be decompressed."""
+    checksum = 0
+    try:
+        with gzip.open(path) if is_compressed else path.open("rb") as file:
+            while piece := file.read(_IN_MEMORY_BYTES):
+                checksum = zlib.crc32(piece, checksum)
+    except (EOFError, gzip.BadGzipFile, zlib.error):
+        return None
+    return checksum
 
 
 def _report(manifest: Manifest, loaded: LoadedConfig, name: str, out: IO[str]) -> None:

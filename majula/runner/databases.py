@@ -1,6 +1,7 @@
 """Consistent copies of the stores and Raft groups of a node, for `majula backup`. All methods block.
 
 A running node makes them itself. The files of a stopped one are copied first and then opened, so they stay as they are.
+Each copy is read back as a whole.
 """
 
 from __future__ import annotations
@@ -11,36 +12,46 @@ import os
 import shutil
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
-from typing import Any, Final
+from typing import IO, Any, Final, TypeVar
 
 import majula
 from majula import roles
 from majula.api.sdk.client import Client
+from majula.api.sdk.store_operations import STEP_S, read_copy, report_damage
 from majula.config import NodeConfig
 from majula.config.files import file_signature
 from majula.config.schema import RaftGroup
 from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.raft import operations as raft
-from majula.raft.restore import read_member
-from majula.raft.state import decode_part
-from majula.raft.store import FILE
+from majula.raft.restore import read_member, verify_file
+from majula.raft.store import FILE, Damaged
 from majula.runner import background
-from majula.sqlite_file import log_of
+from majula.sqlite_file import has_broken_end, log_of
 from majula.storage import not_stored
-from majula.store.file import FAILURES, StoreFile
+from majula.store.backup import find_damage
+from majula.store.file import FAILURES, StoreFile, foreign_log_of, is_damage
+from majula.store.operations import accept_command
 from majula.system import files
 from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.backup import START, pack_name, pack_part
 
+T = TypeVar("T")
+
 STORES: Final = "stores"
 """Their folder in the data directory."""
+
+_BROKEN_LOG: Final = (
+    "the copy lacks the end of {log}. After a crash that is a write that was never confirmed; else the disk has damaged it. "
+    "The node goes on without it: start it, and back up again"
+)
 
 
 class Databases:
     """Its methods write the file `copy`, may use the folder of that file, and raise a MajulaError that says why they cannot.
-    They raise OSError if the disk of the copy is full.
+    They raise OSError if the disk of the copy is full. A damaged copy is kept, as it may be the last one of all the rest.
 
     Args:
         status: of the node; empty: it does not answer.
@@ -52,68 +63,105 @@ class Databases:
         self._socket = next((address for address in addresses if address.startswith("unix:")), None)
         self._roles = {line["role"] for line in status.get("roles", ())}
 
-    def copy_store(self, name: str, copy: Path) -> None:
-        """copy: has the name of the store's file."""
-        if self._is_running() and (self._socket is None or roles.STORES + name in self._roles):
-            self._ask(lambda client: client.backup_store(name, copy))
-            return
+    def copy_store(self, name: str, copy: Path) -> str:
+        """Returns what is wrong with the copy, and what to do; empty: it is whole. copy: has the name of the store's file."""
         original = self._data_dir / STORES / copy.name
         with _explained(copy.parent, original.parent):
-            _copy_closed(original, copy)
-            file = StoreFile(copy)
-            try:
-                file.open()  # checks it
-                file.freeze()  # applies its write-ahead log
-            except FAILURES as error:
-                raise file.explain(error) from error
-            finally:
-                file.close()
+            damage = None
+            if self._is_running() and (self._socket is None or roles.STORES + name in self._roles):
+                damage = self._ask(lambda client: _copy_running_store(client, name, copy))
+            has_broken_log = False
+            if damage is None:
+                _copy_closed(original, copy)
+                has_broken_log = has_broken_end(log_of(copy))
+                damage = _apply_log(copy) or find_damage(copy)
+        if damage:
+            return (
+                f"{original} is damaged ({damage}), and so is its copy. `{accept_command(name)}` keeps all that is readable, "
+                f"also after a restore; `majula backup --without {name}` saves the rest of the node"
+            )
+        return _BROKEN_LOG.format(log=log_of(original)) if has_broken_log or foreign_log_of(copy).exists() else ""
 
-    def copy_group(self, group: RaftGroup, copy: Path) -> tuple[str, ...]:
-        """Returns its voters."""
+    def copy_group(self, group: RaftGroup, copy: Path) -> tuple[tuple[str, ...], str]:
+        """Returns its voters, and what is wrong as `copy_store` does."""
+        original = Path(group.dbpath, FILE)
         member = Path(mkdtemp(dir=copy.parent))
-        with _explained(member, Path(group.dbpath)), copy.open("wb") as out:
-            voters: set[str] = set()
-
-            def write(part: bytes) -> None:
-                if not out.tell():
-                    voters.update(decode_part(part).summary.members.ids)
-                    out.write(START)
-                out.write(pack_part(part))
-
-            if self._is_running():
-                self._ask(lambda client: _read_group(client, group.group, write))
-            else:
-                _copy_closed(Path(group.dbpath, FILE), member / FILE)
-                for part in read_member(member)[1]:
-                    write(part)
-            out.write(pack_name(group.group))
-        return tuple(sorted(voters or group.peers))  # a member that was just restored has no list yet
+        has_broken_log = False
+        with _explained(member, original.parent):
+            with copy.open("wb") as out:
+                out.write(START)
+                if self._is_running():
+                    self._ask(lambda client: _read_group(client, group.group, out))
+                else:
+                    _copy_closed(original, member / FILE)
+                    has_broken_log = has_broken_end(log_of(member / FILE))
+                    out.writelines(map(pack_part, _read_stopped_group(member, group.group)))
+                out.write(pack_name(group.group))
+            voters = verify_file(copy).members.ids or group.peers  # a member that was just restored has no list yet
+        return tuple(sorted(voters)), _BROKEN_LOG.format(log=log_of(original)) if has_broken_log else ""
 
     def _is_running(self) -> bool:
         return background.pid_of(self._data_dir) is not None
 
-    def _ask(self, use: Callable[[Client], Awaitable[object]]) -> None:
-        async def run(socket: str) -> None:
+    def _ask(self, use: Callable[[Client], Awaitable[T]]) -> T:
+        async def run(socket: str) -> T:
             async with majula.connect(socket, token="", agent=f"{COMMAND_AGENT}{majula.__version__}") as client:
-                await use(client)
+                return await use(client)
 
         advice = "try again, or while the node is stopped"
         if self._socket is None:
             raise Unavailable(f"the node runs, but does not answer at a Unix socket; {advice}")
         try:
-            asyncio.run(run(self._socket))
+            return asyncio.run(run(self._socket))
         except MajulaError as error:
             if (owner := files.owner_of(self._data_dir)) != files.user_id():  # as after `sudo`
                 raise Unavailable(f"the node gives it only to its own user: run this as user {owner}") from error
             raise Unavailable(f"{error.message}; {advice}") from error
 
 
-async def _read_group(client: Client, group: str, write: Callable[[bytes], None]) -> None:
+async def _copy_running_store(client: Client, name: str, copy: Path) -> str | None:
+    """Returns the damage of the copy. None: the store gives no copy, because it has found damage itself and closed its file."""
+    ask = partial(client.ask, timeout_s=STEP_S)
+    try:
+        with copy.open("wb") as out:
+            async for answer in read_copy(ask, name):
+                out.write(answer.part)
+    except Unavailable as error:
+        if "damage" in error.detail:
+            return None
+        raise
+    if damage := await asyncio.to_thread(find_damage, copy, messages=answer.messages):
+        await report_damage(ask, name, answer.copy)
+    return damage
+
+
+def _apply_log(copy: Path) -> str:
+    """Open the copy of a closed store, and apply its write-ahead log. Returns the damage that this finds."""
+    file = StoreFile(copy)
+    try:
+        file.open()
+        file.freeze()
+    except FAILURES as error:
+        if not is_damage(error):
+            raise file.explain(error) from error
+        return str(error)
+    finally:
+        file.close()
+    return ""
+
+
+def _read_stopped_group(member: Path, group: str) -> Iterator[bytes]:
+    try:
+        return read_member(member)[1]
+    except Damaged as error:
+        raise Unavailable(f"{error.message}; `majula backup --without {group}` saves the rest of the node") from error
+
+
+async def _read_group(client: Client, group: str, out: IO[bytes]) -> None:
     request = raft.BackupRequest(group)
     while True:
         answer: raft.BackupAnswer = await client.ask(raft.BACKUP, request)
-        write(answer.part)
+        out.write(pack_part(answer.part))
         if not answer.more:
             return
         request = raft.BackupRequest(group, answer.copy, answer.position)

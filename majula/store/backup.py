@@ -48,7 +48,7 @@ def verify_store(path: Path) -> int:
     """Read the whole copy of a store, and return the number of its messages. It writes nothing, and ignores a write-ahead log.
 
     Raises:
-        Corrupt: the structure is broken, a row has another checksum, or rows are missing. The detail `damage` says which.
+        Corrupt: the structure is broken, a row has another checksum, or rows are missing.
         Unavailable: the file cannot be read, or has a newer format.
     """
     try:
@@ -58,15 +58,29 @@ def verify_store(path: Path) -> int:
                 raise Unavailable(f"{path} has format {version}, and this version of Majula reads {FORMAT}: update Majula")
             if version < 1:
                 raise ValueError("the last writes are lost" if version else "it is not the file of a store")
-            check_structure(connection)
-            return _verify_rows(connection, version)
+            return verify_tables(connection, version)
     except FAILURES as error:
         if is_damage(error):
             raise Corrupt(f"{path} is damaged ({error})", damage=str(error)) from error
         raise Unavailable(f"{path} cannot be read: {error.strerror if isinstance(error, OSError) else error}") from error
 
 
-def _verify_rows(connection: sqlite3.Connection, version: int) -> int:
+def find_damage(path: Path, *, messages: int | None = None) -> str:
+    """What `verify_store` finds wrong with a copy; empty: nothing. It raises the other errors of that function.
+
+    Args:
+        messages: how many the running store had when the copy began.
+    """
+    try:
+        found = verify_store(path)
+    except Corrupt as error:
+        return str(error.detail["damage"])
+    return "" if messages in (None, found) else f"it has {found:,} of {messages:,} messages"
+
+
+def verify_tables(connection: sqlite3.Connection, version: int = FORMAT) -> int:
+    """Read all pages and rows of an open file, and return the number of its messages. Raises one of `FAILURES`."""
+    check_structure(connection)
     run = connection.execute
     about = {name: checked_row(name, 0, data, crc) for name, data, crc in run("SELECT name, data, crc FROM about")}
     totals = msgspec.msgpack.decode(about.pop(TOTALS, b""), type=Totals)

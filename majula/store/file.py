@@ -73,7 +73,7 @@ class Damaged(Unavailable):
 
 
 class Corrupt(Damaged):
-    """The content of the file is invalid. `salvage` may find a part of it."""
+    """The content of the file is invalid. `salvage` may find a part of it. The detail `damage` says what is wrong."""
 
 
 class Totals(msgspec.Struct, array_like=True):
@@ -132,6 +132,7 @@ class StoreFile:
         self._reserve = path.with_suffix(".reserve")
         self._inode = 0
         self._open: tuple[sqlite3.Connection, Counter] | None = None
+        self._last_counter: Counter | None = None  # it outlasts `close`
         self._descriptor = -1  # to close any descriptor of a file ends the locks of the process, so this one lasts as they do
         self._closing = ExitStack()
         self._is_frozen = False
@@ -209,6 +210,7 @@ class StoreFile:
             self.is_full = not (self._reserve.exists() or self._make_reserve())
             self._closing = on_failure.pop_all()
         self._open = (connection, counter)
+        self._last_counter = counter
         self._descriptor = descriptor
         self._changes = connection.total_changes
         return connection
@@ -217,7 +219,7 @@ class StoreFile:
         """SQLite would apply the log to this file, although it is of another one: see `lineage`."""
         log = log_of(self.path)
         if is_foreign(log, header):
-            files.replace(log, log.with_name(f"{log.name}.foreign"))
+            files.replace(log, foreign_log_of(self.path))
 
     def close(self) -> None:
         """An open transaction is rolled back."""
@@ -230,7 +232,8 @@ class StoreFile:
         if version == 0:
             raise ValueError("it is not the file of a store")
         database.use_log(limit_bytes=_WAL_BYTES)
-        database.check(version)
+        has_gone_back = self._last_counter is not None and self._last_counter.has_gone_back(database.connection)
+        database.check(version, has_lost_commits=has_gone_back)
         database.record_log()
         return version
 
@@ -241,6 +244,7 @@ class StoreFile:
         if connection.total_changes != self._changes:
             counter.step()
         connection.execute("COMMIT")
+        counter.note_commit()
         self._changes = connection.total_changes
         self._room_bytes = None
         if self.path.stat().st_ino != self._inode:
@@ -341,9 +345,15 @@ class StoreFile:
             return self.no_room()
         if is_damage(error):
             command = accept_command(self.path.stem)
-            return Corrupt(f"{self.path} is damaged ({error}): `{command}` keeps all that is readable; or put a backup there")
+            advice = f"`{command}` keeps all that is readable; or put a backup there"
+            return Corrupt(f"{self.path} is damaged ({error}): {advice}", damage=str(error))
         reason = error.strerror if isinstance(error, OSError) else error
         return Unavailable(f"{self.path} cannot be used: {reason}", retry_after_s=1.0)
+
+
+def foreign_log_of(path: Path) -> Path:
+    """Where `StoreFile.open` puts a write-ahead log that does not continue the file."""
+    return Path(f"{log_of(path)}.foreign")
 
 
 def is_damage(error: Exception) -> bool:

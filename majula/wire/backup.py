@@ -9,7 +9,7 @@ The name stands last, where versions that write none do not look.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from zlib import crc32
 
 from majula.errors import InvalidRequest
@@ -35,26 +35,35 @@ def read_backup(data: bytes) -> tuple[str, list[bytes]]:
     Raises:
         InvalidRequest: it is no backup, or damaged.
     """
-    records = list(_records(data))
+    at = 0
+
+    def read(size: int) -> bytes:
+        nonlocal at
+        at += size
+        return bytes(data[at - size : at])
+
+    records = list(_records(read))
     if records and records[-1].startswith(_GROUP):
         return records[-1].removeprefix(_GROUP).decode(errors="replace"), records[:-1]
     return "", records
 
 
-def _records(data: bytes) -> Iterator[bytes]:
-    if data[: len(START)] != START:
+def read_parts(read: Callable[[int], bytes]) -> Iterator[bytes]:
+    """The parts one by one, by the `read` of an open file. Raises as `read_backup`."""
+    return (record for record in _records(read) if not record.startswith(_GROUP))
+
+
+def _records(read: Callable[[int], bytes]) -> Iterator[bytes]:
+    if read(len(START)) != START:
         raise InvalidRequest(
             "this file is no backup of a Raft group: give the file that `majula raft backup` wrote, uncompressed, or the "
             "directory of a stopped member"
         )
-    at = len(START)
-    while at < len(data):
-        if at + _PREFIX.size > len(data):
+    while prefix := read(_PREFIX.size):
+        if len(prefix) < _PREFIX.size:
             raise InvalidRequest("this backup is truncated")
-        length, checksum = _PREFIX.unpack_from(data, at)
-        at += _PREFIX.size
-        part = bytes(data[at : at + length])
+        length, checksum = _PREFIX.unpack(prefix)
+        part = read(length)
         if len(part) < length or crc32(part) != checksum:
             raise InvalidRequest("this backup is damaged or truncated")
         yield part
-        at += length

@@ -1,14 +1,19 @@
 """The first revision, the predecessors and the duties of a restored group."""
 
-from contextlib import closing
+from contextlib import closing, nullcontext
+from types import SimpleNamespace
 
 import msgspec
 import pytest
+from click.testing import CliRunner
 
+import majula
+from majula.api.cli.main import main
 from majula.errors import ConfigError
 from majula.raft.commands import Check, Command, Put, encode_command
 from majula.raft.messages import COMMAND, PREDECESSORS_MAX, Entry, Members
-from majula.raft.restore import first_revision, lineage, restore
+from majula.raft.operations import BackupAnswer
+from majula.raft.restore import first_revision, lineage, restore, verify_parts
 from majula.raft.state import APPLIED, CONFLICT, OFF_DUTY, PART_BYTES, State, encode_part
 from majula.raft.store import Store, read_state
 from majula.wire.headers import MSGPACK
@@ -65,3 +70,47 @@ def test_restore_ends_each_duty_and_keeps_its_timeout(tmp_path, counter):
     assert apply(state, Put("elect/job", duty, MSGPACK, expected=1)).result == CONFLICT
     assert [state.get(key) for key in ("job", "elect/notes")] == [old.get(key) for key in ("job", "elect/notes")]
     assert msgspec.msgpack.decode(state.get("elect/job").value) == {"holder": "", "counter": -1, "overtime_ms": 9_000}
+
+
+@pytest.fixture
+def parts():
+    state = State()
+    for key in "abc":
+        apply(state, Put(key, key.encode() * PART_BYTES))
+    return [encode_part(state.copy().part_at(position)) for position in range(4)]
+
+
+@pytest.mark.parametrize(
+    ("harm", "named"),
+    [
+        (lambda parts: [], "not complete"),
+        (lambda parts: parts[:-1], "not complete"),
+        (lambda parts: [parts[1], parts[0], *parts[2:]], "out of order"),
+        (lambda parts: [*parts, parts[-1]], "out of order"),
+        (lambda parts: [parts[0][:-9], *parts[1:]], "malformed"),
+        (lambda parts: [part.replace(b"bbbb", b"bbcb", 1) for part in parts], "another checksum"),
+        (lambda parts: [parts[0], encode_part(State().copy().part_at(0))], "different copies"),
+    ],
+)
+def test_parts_that_are_not_one_whole_copy_are_refused(parts, tmp_path, harm, named):
+    assert verify_parts(parts).rows == 3
+    with pytest.raises(ConfigError, match=named):
+        verify_parts(harm(parts))
+    with pytest.raises(ConfigError, match=named):
+        restore(harm(parts), tmp_path, group="g", wall_clock_s=NOW)
+
+
+@pytest.mark.parametrize("is_whole", [True, False])
+def test_command_replaces_its_file_only_by_a_copy_that_can_be_restored(parts, tmp_path, monkeypatch, is_whole):
+    if not is_whole:
+        parts[1] = parts[1].replace(b"bbbb", b"bbcb", 1)
+
+    async def ask(operation, request, timeout_s):
+        return BackupAnswer(1, 3, parts[request.position], request.position + 1, request.position < 3)
+
+    monkeypatch.setattr(majula, "connect", lambda *given, **named: nullcontext(SimpleNamespace(ask=ask)))
+    file = tmp_path / "copy"
+    file.write_bytes(b"older")
+    result = CliRunner().invoke(main, ["raft", "backup", "g", str(file)])
+    assert (result.exit_code == 0, file.read_bytes() != b"older", list(tmp_path.iterdir())) == (is_whole, is_whole, [file])
+    assert ("another checksum" in result.output) != is_whole

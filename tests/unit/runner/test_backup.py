@@ -37,6 +37,7 @@ from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLET
 from majula.runner.left_to_do import left_to_do
 from majula.runner.restore import RestoreOptions, place_files
 from majula.signaling.forward_proxy import ProxyVariables
+from majula.system import files
 from tests.named import REPOSITORY
 from tests.small_disk import mounted
 
@@ -270,6 +271,48 @@ def test_incomplete_archive_is_no_success_and_replaces_no_former_one(data: Path,
     assert Path("a.tar").read_bytes() == WHOLE
     enter("bob")
     assert named in "".join(place_files(RestoreOptions("a.tar.incomplete"))[0].missing)
+
+
+def flip_a_bit_of_the_job(store: Path) -> None:
+    store.write_bytes(store.read_bytes().replace(b"photos.resize", b"photos.resizd"))
+
+
+def test_archive_with_a_damaged_store_never_gets_the_usual_name_and_keeps_that_file(data: Path, enter: Enter) -> None:
+    flip_a_bit_of_the_job(data / "stores/jobs.sqlite3")
+    refused = refusal(backup, BackupOptions("a.tar"))
+    for words in ("row 1 has another checksum", "`majula store accept-loss jobs`", "--without jobs"):
+        assert words in refused.reason
+    assert (refused.code, Path("a.tar").exists()) == (INCOMPLETE, False)
+    backup(BackupOptions("a.tar", without=("jobs",)))
+    enter("bob")
+    assert "accept-loss jobs" in "".join(place_files(RestoreOptions("a.tar.incomplete"))[0].missing)
+    assert messages_in(folders.data_dir()) == 1
+
+
+def test_damaged_file_of_a_former_store_can_be_left_out(data: Path) -> None:
+    (data / "stores/old.sqlite3").write_bytes(b"x" * 5_000)
+    assert "--without old" in refusal(backup, BackupOptions("a.tar")).reason
+    backup(BackupOptions("a.tar", without=("old",)))
+
+
+@pytest.mark.parametrize(("name", "at"), [("jobs.sqlite3-wal", -1), ("jobs.sqlite3", 68)], ids=["last commit", "counter"])
+def test_backup_without_the_end_of_a_killed_stores_log_is_incomplete(data: Path, name: str, at: int) -> None:
+    for path in (REPOSITORY / "tests/stored/store2").glob("jobs.*"):
+        shutil.copy(path, data / "stores")
+    content = bytearray((data / "stores" / name).read_bytes())
+    content[at] ^= 1
+    (data / "stores" / name).write_bytes(content)
+    assert f"lacks the end of {data}/stores/jobs.sqlite3-wal" in refusal(backup, BackupOptions("a.tar")).reason
+
+
+@pytest.mark.parametrize("name", ["a.tar", "a.tar.gz"])
+def test_archive_that_its_disk_has_changed_replaces_no_former_one(data: Path, monkeypatch, name: str) -> None:
+    Path("out").mkdir()
+    Path("out", name).write_text("former")
+    monkeypatch.setattr(files, "sync", lambda descriptor: os.pwrite(descriptor, b"other bytes", 2_000))
+    refused = refusal(backup, BackupOptions(f"out/{name}"))
+    assert (refused.code, "other bytes than were written" in refused.reason) == (CANNOT_WRITE, True)
+    assert [path.read_text() for path in Path("out").iterdir()] == ["former"]
 
 
 def test_other_user_than_that_of_a_running_node_is_told_so(data: Path, monkeypatch) -> None:

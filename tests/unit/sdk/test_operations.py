@@ -90,7 +90,7 @@ def test_what_a_method_takes_has_the_names_of_the_declaration() -> None:
             "register": {"parameters", "results"},
             "call": {"wait"},
             "retry_dead_letters": {"start", "last"},
-            "backup_store": {"copy", "position"},
+            "backup_store": {"copy", "position", "damaged"},
         }.get(operation.sdk, set())
         if operation.sdk in {"register", "unregister"}:
             renamed["function"] = "name"

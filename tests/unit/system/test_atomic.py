@@ -2,6 +2,7 @@
 
 import errno
 import os
+from contextlib import suppress
 
 import pytest
 
@@ -99,9 +100,11 @@ async def test_backup_replaces_no_file_of_a_node(node, name):
     assert (contents(node), GROUP_FILE) == (before, FILE)
 
 
-@pytest.mark.skipif(os.name == "nt", reason="a link needs a privilege")
 async def test_backup_follows_no_link_into_or_out_of_a_node(node, target):
-    (node / "to_file").symlink_to(node / "db" / FILE)
+    with suppress(OSError):
+        (node / "to_file").symlink_to(node / "db" / FILE)
+    if not (node / "to_file").is_symlink():
+        pytest.skip("this system makes no symbolic link for this user")
     (node / "to_folder").symlink_to(node / "data/stores")
     (node / "data/stores/far.sqlite3").symlink_to(target)
     for name in ("to_file", "to_folder/jobs.sqlite3", "data/stores/far.sqlite3", "to_folder/far.sqlite3"):
