@@ -320,6 +320,8 @@ def _checked(path: Path, data: bytes, copied: bytes = b"") -> tuple[bytes, bool]
     """The content of a stored file, and whether it had a checksum. Raises ValueError if it is damaged."""
     if not data:
         raise ValueError("it is empty")
+    if not any(data):
+        raise ValueError("it has only zero bytes")
     if path.suffix == ".jsonl":
         return _checked_log(data), True
     if path.suffix == ".json" and data.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):

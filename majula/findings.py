@@ -385,7 +385,7 @@ STORE_FAILING: Final = _declare(
 STORE_LOSS: Final = _declare(
     "store_loss",
     "problem",
-    "The stream of a store was deleted or has gone back, or its file was deleted while it ran.",
+    "The stream of a store was deleted or has gone back, or its file was deleted while it ran, or a backup found it damaged.",
     "Append the messages again if you can, then run `majula store accept-loss NAME`.",
 )
 MESSAGES_HIDDEN: Final = _declare(

@@ -69,6 +69,7 @@ class StoreActor(MajulaActor):
         self._conflict = self._unmeasured = self._reported = ""
         self._not_offered = "it is not offered yet"
         self._is_connected = False
+        self._has_damaged_copy = False
         self._retrying = asyncio.Lock()
         self._started_at = self.loop.time()
         self._unread_reported = 0
@@ -233,6 +234,7 @@ class StoreActor(MajulaActor):
     @serves(declared.ACCEPT_LOSS, bound=Bound(4, "the store is already dealing with its loss"))
     async def accept_loss(self, request: AcceptLossRequest, caller: Caller) -> AcceptLossAnswer:
         loss = await self._engine.accept_loss() or await self._other_engine.accept()
+        self._has_damaged_copy = False
         if loss:
             self.event("store.loss_accepted", store=self._store.name, loss=loss)
             await self._measure()
@@ -266,6 +268,9 @@ class StoreActor(MajulaActor):
 
     @serves(declared.BACKUP, bound=_REPAIRS)
     async def backup(self, request: declared.BackupRequest, caller: Caller) -> declared.BackupAnswer:
+        if request.damaged:
+            self._has_damaged_copy = True
+            return declared.BackupAnswer(request.copy, b"", 0, 0)
         answer = await self._engine.backup(request.copy, request.position)
         if not request.copy:
             self._audit(declared.BACKUP, caller, name=request.name, messages=answer.messages)
@@ -285,6 +290,10 @@ class StoreActor(MajulaActor):
             yield findings.STORE_LOSS(f"{loss}: acknowledge that by `{declared.accept_command(self._store.name)}`")
         if hidden := self._other_engine.problem:
             yield findings.MESSAGES_HIDDEN(hidden)
+        if self._has_damaged_copy:
+            command = declared.accept_command(self._store.name)
+            text = f"a backup has found its file damaged: `{command}` checks it, and keeps all that is readable"
+            yield findings.STORE_LOSS(text, subject="backup")
         if self._conflict:
             yield findings.STORE_CONFLICT(self._conflict)
         problem = self._engine.problem or self._unmeasured

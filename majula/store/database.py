@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from majula.errors import DiskFull, MajulaError, NotFound
-from majula.store.backup import Copy
+from majula.store.backup import Copy, verify_tables
 from majula.store.file import FAILURES, TOTALS, Corrupt, Damaged, StoreFile, Totals, about_row
 from majula.store.operations import BackupAnswer
 from majula.store.salvage import salvage
@@ -77,7 +77,8 @@ class Database:
         Raises:
             MajulaError: the store stays as it is.
         """
-        self.commit([], now, wall)  # somebody may have replaced the file
+        self.close()  # somebody may have replaced the file, and SQLite's cache may hide damage
+        self.commit([self._verify], now, wall)
         if not isinstance(self._failure, Corrupt):
             if self._failure is not None:
                 raise self._failure.with_traceback(None)
@@ -110,6 +111,11 @@ class Database:
             self._fail(failure := self._file.explain(error))
             raise failure from None
         return answer
+
+    def _verify(self, _: Tables) -> None:
+        """A request that reads every row. Others find damage only in the rows that they use."""
+        assert self._open is not None
+        verify_tables(self._open[0])
 
     def _end_copy(self) -> None:
         self._copy = None

@@ -51,9 +51,19 @@ class Counter:
         self._number = _random()
         # Until the checkpoint, the log looks foreign. It has this commit alone, so a crash now loses nothing.
         self.step()
+        self._first = self._committed = self._number
         connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
 
     def step(self) -> None:
         """Within each transaction that writes."""
         self._number = (self._number + 1) % _NUMBERS
         self._connection.execute(f"PRAGMA application_id={self._number}")
+
+    def note_commit(self) -> None:
+        """The last step is on the disk."""
+        self._committed = self._number
+
+    def has_gone_back(self, reopened: sqlite3.Connection) -> bool:
+        """Whether the file, opened anew, has a number that a later commit has replaced. A backup has a random one."""
+        number: int = reopened.execute("PRAGMA application_id").fetchone()[0]
+        return (number - self._first) % _NUMBERS < (self._committed - self._first) % _NUMBERS

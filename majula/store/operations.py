@@ -289,12 +289,14 @@ class PurgeAnswer(msgspec.Struct, frozen=True):
     messages: int
 
 
-class BackupRequest(msgspec.Struct, frozen=True):
-    """name: of the store. copy: its number, from the first answer; 0: begin a new one. position: the bytes read so far."""
+class BackupRequest(msgspec.Struct, frozen=True, omit_defaults=True):
+    """name: of the store. copy: its number, from the first answer; 0: begin a new one. position: the bytes read so far. damaged:
+    report that this copy has failed its check; the answer is empty, and the node's status names the damage."""
 
     name: Name
     copy: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
     position: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
+    damaged: bool = False
     wait_s: ClassVar[float] = WHOLE_STORE_S
 
 

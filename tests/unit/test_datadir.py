@@ -79,6 +79,12 @@ def test_all_files_of_a_data_directory_are_checked_and_have_copies(written: Path
     assert find_damage(written) == ()
 
 
+def test_zeroed_text_file_does_not_pass_for_an_edited_one(tmp_path: Path) -> None:
+    store_file(tmp_path / "boot_epoch", b"7\n")
+    (tmp_path / "boot_epoch").write_bytes(bytes(276))
+    assert "only zero bytes" in "".join(find_damage(tmp_path))
+
+
 def test_damaged_cache_does_not_keep_the_node_from_starting(tmp_path: Path) -> None:
     (tmp_path / "last_seen.json").write_bytes(b"{")
     assert damaged_files(tmp_path, "ann") == ()
