@@ -353,7 +353,7 @@ def _to_file(write: _Write, target: Path, manifest: Manifest) -> Path:
             new.close()
             if _read_checksum(new.path, is_compressed=is_compressed) != written.checksum:
                 raise OSError(errno.EIO, "its disk returns other bytes than were written")
-            if manifest.missing:  # it must not take the place of a whole one, now or when a script rotates them
+            if manifest.missing and target.exists():  # that may be the last whole one
                 new.target = target.with_name(f"{target.name}.incomplete")
             new.commit()
     except OSError as error:

@@ -108,7 +108,7 @@ def test_group_that_lost_all_members_waits_for_the_commands_that_restore_prints(
     for home in (a, b):
         home.await_status("no member has the keys")
     assert "the Raft group orders: " in a.run("majula backup without.tar", code=INCOMPLETE)
-    with tarfile.open(a.folder / "without.tar.incomplete") as incomplete:
+    with tarfile.open(a.folder / "without.tar") as incomplete:
         assert "data/identity.key" in incomplete.getnames()
     b.run(said[1].splitlines()[-1])
     assert c.run("until majula raft get orders early 2>/dev/null; do sleep 0.1; done") == "1\n"

@@ -104,11 +104,12 @@ def restored(home: Home, without: tuple[str, ...] = ()) -> dict | None:
     """All that a node has after a backup and a restore. None: the backup has failed."""
     with TemporaryDirectory(dir=home.folder) as folder:
         archive = Path(folder, "a.tar")
+        archive.write_text("former")
         try:
             with as_user(home.folder):
                 backup(BackupOptions(str(archive), without=without))
         except NodeExit as failure:
-            assert (failure.code, archive.exists()) == (INCOMPLETE, False), failure.reason
+            assert (failure.code, archive.read_text()) == (INCOMPLETE, "former"), failure.reason
             return None
         with as_user(Path(folder)):
             config = place_files(RestoreOptions(str(archive)))[1]
@@ -221,4 +222,4 @@ def test_backup_of_a_running_node_fails_or_restores_all_whichever_file_of_a_stor
                 )
         # The last store has found its damage itself, and gives no copy. Its file is saved all the same.
         assert "the last writes are lost" in home.run("majula backup a.tar", code=INCOMPLETE)
-        assert f"data/stores/{name}.sqlite3" in home.run("tar tf a.tar.incomplete")
+        assert f"data/stores/{name}.sqlite3" in home.run("tar tf a.tar")

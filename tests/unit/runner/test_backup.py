@@ -277,12 +277,13 @@ def flip_a_bit_of_the_job(store: Path) -> None:
     store.write_bytes(store.read_bytes().replace(b"photos.resize", b"photos.resizd"))
 
 
-def test_archive_with_a_damaged_store_never_gets_the_usual_name_and_keeps_that_file(data: Path, enter: Enter) -> None:
+def test_archive_with_a_damaged_store_replaces_no_former_one_and_keeps_that_file(data: Path, enter: Enter) -> None:
+    Path("a.tar").write_text("former")
     flip_a_bit_of_the_job(data / "stores/jobs.sqlite3")
     refused = refusal(backup, BackupOptions("a.tar"))
     for words in ("row 1 has another checksum", "`majula store accept-loss jobs`", "--without jobs"):
         assert words in refused.reason
-    assert (refused.code, Path("a.tar").exists()) == (INCOMPLETE, False)
+    assert (refused.code, Path("a.tar").read_text()) == (INCOMPLETE, "former")
     backup(BackupOptions("a.tar", without=("jobs",)))
     enter("bob")
     assert "accept-loss jobs" in "".join(place_files(RestoreOptions("a.tar.incomplete"))[0].missing)
