@@ -16,7 +16,7 @@ import stat
 import sys
 import time
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from fnmatch import fnmatchcase
@@ -164,7 +164,7 @@ def _working_directory(file: Path) -> Path:
 def _load(file: Path, directory: Path) -> LoadedConfig:
     text = read_file(file)
     # The node has its environment, and this command may have another one.
-    stand_ins = dict.fromkeys(_variables(given_values(text)), secrets.token_hex(32))
+    stand_ins = dict.fromkeys(archive.secret_variables(given_values(text)), secrets.token_hex(32))
     loaded = read_node_config(text, shown(file), replace(Surroundings.own(directory=directory), secrets=stand_ins))
     data_dir, in_use = Path(loaded.config.data_dir), background.data_dir_in_use(file)
     if isinstance(loaded.config, ServerNode):
@@ -174,13 +174,6 @@ def _load(file: Path, directory: Path) -> LoadedConfig:
     if not os.path.isdir(data_dir):
         raise NodeExit(BAD_CONFIG, f"there is no {shown(data_dir)}: run this as the node's user, and in its working directory")
     return loaded
-
-
-def _variables(given: Mapping[str, Any]) -> list[str]:
-    """The secrets that are `env:NAME`."""
-    nats = given.get("nats")
-    values = (given.get("token"), nats.get("password") if isinstance(nats, dict) else None)
-    return [value for value in values if isinstance(value, str) and value.startswith("env:")]
 
 
 def _stored_names(data_dir: Path) -> set[str]:
@@ -394,7 +387,7 @@ def _report(manifest: Manifest, loaded: LoadedConfig, name: str, out: IO[str]) -
         raise NodeExit(INCOMPLETE, "\n  ".join(lines))
     stores = [Path(entry).stem for entry in manifest.sha256 if fnmatchcase(entry, f"{archive.DATA}/{STORES}/*.sqlite3")]
     elsewhere = [f"the shared folder {shown(Path(share.path))}" for share in loaded.config.files]
-    elsewhere += [f"the secret {variable}" for variable in _variables(loaded.given)]
+    elsewhere += [f"the secret {variable}" for variable in archive.secret_variables(loaded.given)]
     say = partial(print, file=out)
     say(f"{manifest.node_id} is backed up to {name}")
     for label, names in (("stores", stores), ("groups", manifest.voters), ("without", manifest.left_out + elsewhere)):
