@@ -8,6 +8,8 @@ A stored file (`store_file`, `load_file`) carries a checksum, and a copy of it l
 The checksum is the CRC-32 of the rest of the file (in a log, of the line) as eight hexadecimal digits. A file without one is
 valid: a former version has written it, or somebody has changed it by hand. It gets its checksum, and replaces its
 copy, only after its content was found valid.
+
+A file that has vanished reads as one that never existed, but `majula.inventory` keeps that as a loss.
 """
 
 from __future__ import annotations
@@ -15,8 +17,8 @@ from __future__ import annotations
 import codecs
 import os
 import re
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -25,6 +27,8 @@ from zlib import crc32
 import msgspec
 
 from majula.errors import ConfigError
+from majula.inventory import FOLDER as INVENTORY
+from majula.inventory import file_entry
 from majula.storage import make_file, read_file, sync_directory, write_beside, write_file, write_synced
 from majula.system import files
 
@@ -131,6 +135,11 @@ def copy_of(path: Path) -> Path:
     return path.with_name(path.name + COPY)
 
 
+def effect_of_loss(path: Path) -> str:
+    """What follows if a stored file is removed."""
+    return next((effect for pattern, effect in FILES.items() if path.match(pattern)), "its content is lost")
+
+
 def with_checksum(content: bytes) -> bytes:
     """The content as it is stored: a JSON object with a member more, any other text with a line more."""
     if content.startswith(b"{"):
@@ -169,7 +178,9 @@ def store_file(path: Path, content: bytes) -> None:
 
 def replace_stored_file(path: Path, content: bytes) -> None:
     """As `store_file`, but the folder is not synced yet: after a power cut the old file may be there."""
-    _replace(path, with_checksum(content))
+    data = with_checksum(content)
+    with _inventoried(path, data):
+        _replace(path, data)
 
 
 def store_new_file(path: Path, content: bytes) -> bool:
@@ -179,8 +190,9 @@ def store_new_file(path: Path, content: bytes) -> bool:
         OSError: the file could not be written.
     """
     data = with_checksum(content)
-    if not make_file(path, data):
-        return False
+    with _inventoried(path, data):
+        if not make_file(path, data):
+            return False
     with suppress(OSError):  # `load_file` makes it later
         write_file(copy_of(path), data)
     return True
@@ -199,10 +211,14 @@ def load_file(
         ConfigError: the file is damaged or of a newer version. The message names it and says what to do.
         OSError: it cannot be read.
     """
+    entry = file_entry(path)
+    was_there = entry is not None and entry.exists()  # first: another process may be making the file
     copied = _read_copy(path)
     try:
         data = files.read_bytes(path)
     except FileNotFoundError:
+        if entry is not None and was_there:
+            entry.note_missing()
         return None
     try:
         content, has_checksum = _checked(path, data, copied)
@@ -214,6 +230,8 @@ def load_file(
         if on_copy is not None:
             on_copy(f"the last good copy of {path.name} is used, as the file is damaged: {error}")
         return decode(good)
+    if entry is not None:
+        entry.note_read(data)
     if not (has_checksum and copied == data):
         with suppress(OSError):  # a disk that is full or read-only does not keep the node from reading
             if files.owner_of(path) == files.user_id():  # else root would take the file away from the node's user
@@ -247,7 +265,7 @@ def find_damage(
 
 def remove_unfinished(data_dir: Path) -> None:
     """Remove new files whose writers were killed before they renamed them. Needs the lock of the directory."""
-    for pattern in map(Path, (*FILES, *CACHES)):
+    for pattern in map(Path, (*FILES, *CACHES, f"{INVENTORY}/*")):
         for path in data_dir.glob(str(pattern.with_name(f".{pattern.name}.*"))):
             with suppress(OSError):  # they only take room
                 path.unlink()
@@ -382,6 +400,19 @@ def _substitute(path: Path, damaged: bytes, copied: bytes, decode: Callable[[byt
     return None if is_of_another_write else _good(path, copied, decode)
 
 
+@contextmanager
+def _inventoried(path: Path, data: bytes) -> Iterator[None]:
+    """Tell the inventory of the write that the block makes."""
+    entry = file_entry(path)
+    if entry is not None:
+        entry.note_writing(data)
+    yield
+    if entry is not None and not entry.exists():
+        with suppress(OSError):  # the writer's own sync reports that
+            sync_directory(path.parent)  # after a power cut, no entry is without its file
+            entry.add()
+
+
 def _replace(path: Path, data: bytes) -> None:
     """Replace a file and its copy. The copy first, so that it is never older than the file."""
     copy = copy_of(path)
@@ -406,6 +437,5 @@ def _unusable(path: Path, error: ValueError, *, has_copy: bool) -> ConfigError:
     if has_copy:
         repair = f"`{files.command_for('copy', copy_of(path), path)}` restores its last good copy"
     else:
-        loss = next((loss for pattern, loss in FILES.items() if path.match(pattern)), "its content is lost")
-        repair = f"restore it from a backup, or remove it: then {loss}"
+        repair = f"restore it from a backup, or remove it: then {effect_of_loss(path)}"
     return ConfigError(f"{path} is damaged ({error}): {repair}")

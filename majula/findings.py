@@ -142,10 +142,16 @@ KEY_READABLE: Final = _declare(
 FILE_DAMAGED: Final = _declare(
     "file_damaged",
     "problem",
-    "A file of the data directory is damaged, or a key or certificate was deleted. Without a good copy, the next start may fail "
-    "or change the node.",
+    "A file of the data directory is damaged. Without a good copy, the next start may fail.",
     "Restore it as the text says, before the node restarts.",
     announced="a stored file is damaged: see `majula status` there",
+)
+FILE_LOST: Final = _declare(
+    "file_lost",
+    "problem",
+    "A file with keys, certificates, tokens, removals or proxies has vanished from the data directory. Backups are incomplete.",
+    "Stop the node and put the file back, or go on without it by `majula node accept-loss FILE`.",
+    announced="a stored file is lost: see `majula status` there",
 )
 AUDIT_NOT_STORED: Final = _declare(
     "audit_not_stored",
@@ -385,8 +391,8 @@ STORE_FAILING: Final = _declare(
 STORE_LOSS: Final = _declare(
     "store_loss",
     "problem",
-    "The stream of a store was deleted or has gone back, or its file was deleted while it ran, or a backup found it damaged.",
-    "Append the messages again if you can, then run `majula store accept-loss NAME`.",
+    "The file or stream of a store has vanished, its stream has gone back, or a backup has found its file damaged.",
+    "Put a backup in the file's place, or append the messages again if you can and run `majula store accept-loss NAME`.",
 )
 MESSAGES_HIDDEN: Final = _declare(
     "messages_hidden",

@@ -13,11 +13,12 @@ from typing import Final, NamedTuple
 import majula
 from majula import findings
 from majula.api.local_sockets import LOCK
-from majula.datadir import FILES, copy_of
+from majula.datadir import copy_of
 from majula.findings import Finding
+from majula.inventory import find_losses
 from majula.messages.config import WatchedPaths
 from majula.runner.control import NAME as CONTROL_SOCKET
-from majula.runner.stored_files import damaged_files
+from majula.runner.stored_files import damaged_files, describe_loss
 from majula.system import files
 
 # A disk is low if it is below both limits: the share suits small disks, the size large ones.
@@ -26,7 +27,6 @@ _LOW_SHARE, _LOW_BYTES = 0.1, 5 << 30
 _LOW_INODES: Final = 0.01
 
 _OWN_KEYS: Final = ("identity.key", "authority/authority.key")
-_IRREPLACEABLE: Final = ("identity.key", "identity/*.crt", "authority/authority.key", "authority/register.json")
 _ACME_KEYS: Final = ("acme/*/account.key", "acme/*/*.pem")
 _VERSION: Final = re.compile(r'^__version__ = "(.{1,64})"', re.MULTILINE)
 
@@ -89,15 +89,10 @@ def keys(data_dir: Path, paths: WatchedPaths) -> Iterator[Finding]:
                 yield findings.KEY_READABLE(f"other users can read or change the key {path} {exposure}", subject=path)
 
 
-def lost_files(data_dir: Path, seen: dict[Path, str]) -> Iterator[Finding]:
-    """Files of the node's identity that were there and are gone. seen: the caller keeps it for the next call."""
-    with suppress(OSError):  # `directories` names that, and the loss of the whole directory
-        if (data_dir / LOCK).exists():
-            seen.update((path, FILES[pattern]) for pattern in _IRREPLACEABLE for path in data_dir.glob(pattern))
-            for path, loss in seen.items():
-                if not path.exists():
-                    text = f"{path} is gone: put it back before the node restarts; without it, {loss}"
-                    yield findings.FILE_DAMAGED(text, subject=str(path))
+def lost_files(data_dir: Path) -> Iterator[Finding]:
+    """Files of the data directory that the node has had, and has no more."""
+    for loss in find_losses(data_dir):
+        yield findings.FILE_LOST(describe_loss(data_dir, loss), subject=str(data_dir / loss.name))
 
 
 def shares(paths: WatchedPaths, mounted: set[str]) -> Iterator[Finding]:

@@ -45,7 +45,6 @@ class MachineWatch:
         self._running = checks.installation()._replace(version=majula.__version__)
         self._next_start = StartCheck(partial(try_imports, sys.executable, modules), installed_paths())
         self._send = report
-        self._seen_files: dict[Path, str] = {}
         self._mounted: set[str] = set()
         self._ticking: asyncio.TimerHandle | None = None
         # Apart, so that a share on a network mount that hangs hides no full disk.
@@ -72,7 +71,7 @@ class MachineWatch:
         yield from checks.directories(self._data_dir, self._run_dir)
         yield from checks.disks(self.paths.disks)
         yield from checks.keys(self._data_dir, self.paths)
-        yield from checks.lost_files(self._data_dir, self._seen_files)
+        yield from checks.lost_files(self._data_dir)
         if not self._next_start.problem:  # else the advice to restart would keep the node down
             yield from checks.version(self._running, checks.installation())
 

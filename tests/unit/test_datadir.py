@@ -75,6 +75,7 @@ def file(written: Path, tmp_path: Path, request: pytest.FixtureRequest) -> Path:
 def test_all_files_of_a_data_directory_are_checked_and_have_copies(written: Path) -> None:
     checked = {path for pattern in (*FILES, *CACHES) for path in written.glob(pattern)}
     with_content = {path for path in written.rglob("*") if path.is_file() and not path.match("authority/stamp-*")}
+    with_content -= set(written.glob("inventory/*"))
     assert with_content == checked | {copy_of(path) for path in checked}
     assert find_damage(written) == ()
 

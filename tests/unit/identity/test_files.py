@@ -45,7 +45,7 @@ def test_key_is_made_once_for_its_owner_only(tmp_path: Path) -> None:
 def test_processes_that_start_at_once_get_one_key(tmp_path: Path) -> None:
     with ThreadPoolExecutor(8) as pool:
         found = list(pool.map(lambda _: load_keys(tmp_path, secrets.token_bytes).public, range(32)))
-    assert len(set(found)) == 1 and set(os.listdir(tmp_path)) == {KEY, f"{KEY}.bak"}
+    assert len(set(found)) == 1 and set(os.listdir(tmp_path)) == {KEY, f"{KEY}.bak", "inventory"}
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620])
@@ -134,7 +134,7 @@ def test_register_of_a_newer_version_is_refused(tmp_path: Path) -> None:
 def test_files_of_the_authority_are_for_its_owner_only(tmp_path: Path) -> None:
     init_authority(tmp_path, "ann", secrets.token_bytes, NOW)
     modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in tmp_path.rglob("*")}
-    assert modes.pop("authority") == modes.pop("identity") == 0o700
+    assert modes.pop("authority") == modes.pop("identity") == modes.pop("inventory") == 0o700
     assert set(modes.values()) == {0o600}
 
 

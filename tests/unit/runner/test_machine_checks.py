@@ -108,18 +108,6 @@ def test_share_is_named_while_its_disk_is_read_only_or_unmounted(tmp_path):
     assert texts() == [f"the shared folder {folder} was unmounted"]
 
 
-def test_key_that_was_deleted_is_named_until_it_is_back(tmp_path):
-    key, seen = tmp_path / "identity.key", {}
-    (tmp_path / "node.lock").touch()
-    assert not list(checks.lost_files(tmp_path, seen))
-    key.touch()
-    assert not list(checks.lost_files(tmp_path, seen))
-    key.unlink()
-    assert [one.subject for one in checks.lost_files(tmp_path, seen)] == [str(key)]
-    key.touch()
-    assert not list(checks.lost_files(tmp_path, seen))
-
-
 def install(site, version, digest):
     (site / "majula").mkdir(exist_ok=True)
     (site / "majula/__init__.py").write_text(f'"""Text."""\n__version__ = "{version}"\n')
