@@ -30,6 +30,7 @@ from majula.api.sdk.provider import Refusal
 from majula.api.sdk.state import State
 from majula.errors import Conflict, InvalidRequest, MajulaError, Unavailable
 from majula.findings import Finding
+from majula.inventory import store_entry
 from majula.messages.base import Address, Message
 from majula.messages.config import CountWaiting
 from majula.messages.operations import Caller
@@ -89,7 +90,8 @@ class StoreActor(MajulaActor):
         folder = Path(self._config.data_dir, "stores")
         if self._store.engine == "nats":
             return JetStreamEngine(self._store, self._connect_nats(), folder / f"{self._store.name}.stream.json")
-        engine = SqliteEngine(folder / f"{self._store.name}.sqlite3", self._store)
+        entry = store_entry(Path(self._config.data_dir), self._store.name)
+        engine = SqliteEngine(folder / f"{self._store.name}.sqlite3", self._store, entry)
         self.spawn(engine.run(), name="store.sqlite")
         if self._store.forward:
             self._forwarder = Forwarder(self._store, engine, self._connect_nats(), self._bury_forwarded)
@@ -287,7 +289,8 @@ class StoreActor(MajulaActor):
     def _faults(self) -> Iterator[Finding]:
         """Where the store does not work as configured."""
         if loss := self._engine.loss:
-            yield findings.STORE_LOSS(f"{loss}: acknowledge that by `{declared.accept_command(self._store.name)}`")
+            repair = "put a backup in its place, or " if self._store.engine == "sqlite" else ""
+            yield findings.STORE_LOSS(f"{loss}: {repair}acknowledge that by `{declared.accept_command(self._store.name)}`")
         if hidden := self._other_engine.problem:
             yield findings.MESSAGES_HIDDEN(hidden)
         if self._has_damaged_copy:

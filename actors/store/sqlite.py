@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
 from majula.errors import MajulaError, Overloaded, Unavailable
+from majula.inventory import Entry
 from majula.store.database import Database, Request
 from majula.store.engine import Contents, Delivery, Record, Settling
 from majula.store.operations import BackupAnswer, Start
@@ -47,12 +48,12 @@ async def _until(deadline: float, event: asyncio.Event | None) -> AsyncIterator[
 
 
 class SqliteEngine:
-    """See `Engine`. It works while `run` does."""
+    """See `Engine`. It works while `run` does. The arguments are those of `Database`."""
 
-    def __init__(self, path: Path, settings: StoreSettings) -> None:
+    def __init__(self, path: Path, settings: StoreSettings, entry: Entry | None = None) -> None:
         self._path = path
         self._loop = asyncio.get_running_loop()
-        self._database = Database(path, settings)
+        self._database = Database(path, settings, entry)
         self._thread = ThreadPoolExecutor(1, f"store:{settings.name}")
         self._waiting: list[tuple[Request, asyncio.Future[Any]]] = []
         self._waiting_bytes = 0

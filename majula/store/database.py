@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from majula.errors import DiskFull, MajulaError, NotFound
+from majula.inventory import Entry
 from majula.store.backup import Copy, verify_tables
-from majula.store.file import FAILURES, TOTALS, Corrupt, Damaged, StoreFile, Totals, about_row
+from majula.store.file import FAILURES, TOTALS, Corrupt, Damaged, StoreFile, Totals, about_row, describe_loss, unaccepted_loss
 from majula.store.operations import BackupAnswer
 from majula.store.salvage import salvage
 from majula.store.settings import StoreSettings
@@ -25,10 +26,15 @@ Request = Callable[[Tables], Any]
 
 
 class Database:
-    """Opens the file when it is needed, also after a failure, and commits requests together."""
+    """Opens the file when it is needed, also after a failure, and commits requests together.
 
-    def __init__(self, path: Path, settings: StoreSettings) -> None:
+    Args:
+        entry: of the store in the node's inventory; None: a file that is missing at the start counts as a new store.
+    """
+
+    def __init__(self, path: Path, settings: StoreSettings, entry: Entry | None = None) -> None:
         self._file, self._settings = StoreFile(path), settings
+        self._entry = entry
         self._open: tuple[sqlite3.Connection, Tables] | None = None
         self._failure: MajulaError | None = None
         self._stamp: tuple[int, int] | None = None
@@ -36,10 +42,14 @@ class Database:
         self._saved_at: tuple[str, float] | None = None  # the file that `_ahead_s` is for, and its time
         self._copy: Copy | None = None
         self._messages = 0  # at the last commit
+        self._lost: int | None = 0  # `Totals.lost` at the last commit
         self.writes = 0
         """How many commits have changed messages or consumers."""
-        self.loss = ""
-        """The file was deleted with its messages while the store ran, and nobody has accepted that; empty: it was not."""
+
+    @property
+    def loss(self) -> str:
+        """The file has vanished with its messages, and nobody has accepted that; empty: it has not. Any thread may ask."""
+        return describe_loss(self._file.path, self._lost)
 
     @property
     def problem(self) -> str:
@@ -80,15 +90,18 @@ class Database:
         self.close()  # somebody may have replaced the file, and SQLite's cache may hide damage
         self.commit([self._verify], now, wall)
         if not isinstance(self._failure, Corrupt):
+            lost = self.loss
+            if lost and self._failure is None:
+                self.commit([Tables.accept_loss], now, wall)
             if self._failure is not None:
                 raise self._failure.with_traceback(None)
-            lost, self.loss = self.loss, ""
             return lost
         try:
             lost = salvage(self._file, self._settings.kind, wall)
         except FAILURES as error:
             raise self._file.explain(error) from None
         self._failure = None
+        self._lost = 0
         return lost
 
     def backup(self, copy: int, position: int, now: float, wall: float) -> BackupAnswer:
@@ -97,6 +110,8 @@ class Database:
             self.commit([], now, wall)
             if self._failure is not None:
                 raise self._failure.with_traceback(None)
+            if self.loss:
+                raise unaccepted_loss(self._file.path, self.loss)
         try:
             if not copy:
                 self._copy = Copy(self._file, self._messages, now)
@@ -161,17 +176,17 @@ class Database:
         self._saved_at = tables.totals.file_id, tables.totals.clock
         self.writes += has_written
         self._messages = tables.totals.messages
+        self._lost = tables.totals.lost
         return results
 
     def _open_file(self, now: float, wall: float) -> tuple[sqlite3.Connection, Tables]:
         if not self._file.path.exists():
-            if self._messages and not isinstance(self._failure, Damaged):  # a damaged file may be moved away
-                self.loss = f"{self._file.path} was deleted with {self._messages:,} messages, and the store has begun anew"
-            self._messages = 0
-            totals = Totals(os.urandom(8).hex(), self._settings.kind)
+            totals = Totals(os.urandom(8).hex(), self._settings.kind, lost=self._count_lost())
             with self._file.building() as new:
                 new.execute("INSERT INTO about VALUES (?, ?, ?)", about_row(TOTALS, totals))
             self._file.install()
+        if self._entry is not None:
+            self._entry.add()  # also for a damaged file
         was_full = self._file.is_full
         connection = self._file.open()
         try:
@@ -186,3 +201,9 @@ class Database:
             self._ahead_s = tables.totals.time_at_start(wall) - now
         self._open = connection, tables
         return self._open
+
+    def _count_lost(self) -> int | None:
+        """The messages that are lost because there is no file; None: their number is unknown."""
+        if self._saved_at is not None and not isinstance(self._failure, Damaged):  # it was deleted while the store used it
+            return None if self._lost is None else self._lost + self._messages
+        return None if self._entry is not None and self._entry.exists() else 0

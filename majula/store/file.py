@@ -103,6 +103,8 @@ class Totals(msgspec.Struct, array_like=True):
     """What the wall clock was ahead of `clock`."""
     highest_offset_s: float = 0.0
     """Higher than `offset_s` while the wall clock is in doubt, because it was behind at a start."""
+    lost: int | None = 0
+    """The messages of the vanished file that this one replaces, until that loss is accepted; None: their number is unknown."""
 
     def note_time(self, now: float, offset_s: float) -> None:
         self.clock = now
@@ -361,6 +363,26 @@ def is_damage(error: Exception) -> bool:
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     # Without a code: the module itself refuses a value, such as text that is not UTF-8.
     return code in DAMAGE_CODES or (not code and not isinstance(error, OSError))
+
+
+def describe_loss(path: Path, messages: int | None) -> str:
+    """For people: `Totals.lost` of the file at this path; empty: nothing is lost."""
+    if messages is None:
+        return f"{path} has vanished, and the store has begun anew"
+    return f"{path} was deleted with {messages:,} messages, and the store has begun anew" if messages else ""
+
+
+def unaccepted_loss(path: Path, loss: str) -> Unavailable:
+    """The refusal of a backup, which would take the place of one that has the lost messages."""
+    return Unavailable(f"{loss}: put a backup in its place, or accept the loss by `{accept_command(path.stem)}`")
+
+
+def check_no_loss(copy: Path, original: Path) -> None:
+    """Raise Unavailable if a closed, checked copy of a store's file has a loss that nobody has accepted."""
+    with closing(sqlite3.connect(copy)) as connection:
+        (data,) = connection.execute("SELECT data FROM about WHERE name = ?", (TOTALS,)).fetchone()
+    if loss := describe_loss(original, msgspec.msgpack.decode(data, type=Totals).lost):
+        raise unaccepted_loss(original, loss)
 
 
 def about_row(name: str, value: Totals | Progress) -> tuple[str, bytes, int]:

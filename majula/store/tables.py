@@ -487,6 +487,11 @@ class Tables:
             self.totals.unread += len(unread)
             self.totals.unread_at = self._now
 
+    def accept_loss(self) -> None:
+        """Forget that this file replaces a vanished one."""
+        self.totals.lost = 0
+        self._changed.add(TOTALS)
+
     def save(self) -> bool:
         """Write the totals and the consumers, if requests have changed any."""
         if not self._changed:

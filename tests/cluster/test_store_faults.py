@@ -93,6 +93,7 @@ async def test_damaged_file_is_named_in_status_and_errors_and_other_stores_go_on
         await node.until_said("store.problem", "store:jobs")
         path.rename(tmp_path / "kept")
         await client.store("jobs").append("t", 1)
+        assert "has vanished" in (await client.accept_store_loss("jobs")).loss
         await node.until_said("store.recovered", "store:jobs")
 
 

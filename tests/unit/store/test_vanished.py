@@ -1,0 +1,81 @@
+"""A store whose file has vanished begins anew, and reports that until a backup is in place or the loss is accepted."""
+
+import shutil
+import time
+from contextlib import closing
+
+import pytest
+
+from majula.errors import Unavailable
+from majula.inventory import store_entry
+from majula.store.database import Database
+from majula.store.settings import StoreSettings
+
+
+@pytest.fixture
+def path(tmp_path):
+    return tmp_path / "stores" / "jobs.sqlite3"
+
+
+@pytest.fixture
+def start(tmp_path, path):
+    def start():
+        database = Database(path, StoreSettings(name="jobs"), store_entry(tmp_path, "jobs"))
+        database.commit([], 0.0, time.time())
+        return closing(database)
+
+    return start
+
+
+@pytest.fixture
+def saved(start, path):
+    """The file, which has vanished since."""
+    with start() as database:
+        assert not database.loss
+    content = path.read_bytes()
+    shutil.rmtree(path.parent)
+    return content
+
+
+def test_loss_outlasts_restarts_and_refuses_backups(start, saved):
+    for _ in range(2):
+        with start() as database:
+            assert "has vanished" in database.loss and not database.problem
+            with pytest.raises(Unavailable, match="`majula store accept-loss jobs`"):
+                database.backup(0, 0, 0.0, time.time())
+
+
+def test_backup_in_the_place_of_the_new_file_ends_the_loss(start, path, saved):
+    with start() as database:
+        assert database.loss
+    path.write_bytes(saved)
+    with start() as database:
+        assert not database.loss
+
+
+def test_accepted_loss_does_not_return(start, saved):
+    with start() as database:
+        assert "has vanished" in database.salvage(0.0, time.time())
+    with start() as database:
+        assert not database.loss and database.backup(0, 0, 0.0, time.time()).size
+
+
+def test_file_without_an_entry_is_no_loss_and_gets_one(tmp_path, start, path):
+    with start():
+        store_entry(tmp_path, "jobs").remove()  # as after a crash, or of a former version
+    with start() as database:
+        assert not database.loss
+    path.unlink()
+    with start() as database:
+        assert database.loss
+
+
+def test_file_that_is_cut_to_nothing_is_damaged_and_lost_once_it_is_moved_away(start, path):
+    with start():
+        pass
+    path.write_bytes(b"")
+    with start() as database:
+        assert "it is empty" in database.problem
+        path.unlink()
+        database.commit([], 0.0, time.time())
+        assert database.loss and not database.problem
