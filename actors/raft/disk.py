@@ -15,9 +15,12 @@ from weakref import WeakValueDictionary
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import freeze
+from majula.errors import ConfigError
+from majula.inventory import Entry
 from majula.raft.settings import RaftGroupSettings
 from majula.raft.state import State
-from majula.raft.store import FILE, Store, read_state
+from majula.raft.store import FILE, Damaged, Store, read_state
+from majula.system.terminal import shell_word
 
 T = TypeVar("T")
 
@@ -30,11 +33,17 @@ _in_use: WeakValueDictionary[Path, Lock] = WeakValueDictionary()
 
 
 class RaftDisk:
-    """The file of one member."""
+    """The file of one member.
 
-    def __init__(self, actor: MajulaActor, settings: RaftGroupSettings) -> None:
+    Args:
+        entry: of the group in the node's inventory; None: a missing file always counts as that of a new member.
+    """
+
+    def __init__(self, actor: MajulaActor, settings: RaftGroupSettings, entry: Entry | None = None) -> None:
         self._actor, self._settings = actor, settings
         self._path = Path(settings.path)
+        self._entry = entry
+        self._voters: tuple[str, ...] = ()
         # A ThreadPoolExecutor would cost a quarter of a write: each of its futures has a lock and a condition.
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._store: Store | None = None
@@ -45,13 +54,28 @@ class RaftDisk:
         """The size of the files, as last measured."""
         Thread(target=self._work, name=actor.role, daemon=True).start()
 
-    async def open(self) -> tuple[Store, State]:
+    async def open(self, *, is_sole: bool = False) -> tuple[Store, State]:
         """Open the file and read everything.
 
+        A sole voter whose file has vanished gets no new one. An empty group would deny its keys, grant locks that are held, and
+        use fencing tokens again; its learners, which may have the last copy, would be told to give that up.
+
+        Args:
+            is_sole: `peers` has only this node.
         Raises:
-            ConfigError, DiskFull: see `Store`.
+            ConfigError, DiskFull: see `Store`; or the file has vanished. The message names the repair.
         """
-        return await self._result(self._open)
+        return await self._result(partial(self._open, is_sole=is_sole))
+
+    def note_voters(self, voters: tuple[str, ...]) -> None:
+        """Keep the group in the node's inventory while no other voter has a copy.
+
+        Args:
+            voters: as the group has committed them; empty: it is not founded yet.
+        """
+        if voters and voters != self._voters:
+            self._voters = voters
+            self._jobs.put(partial(self._set_inventoried, voters == (self._settings.node_id,)))
 
     def run(self, job: Callable[[Store], T], done: Callable[[T | Exception], None]) -> None:
         """Do a job in the thread, after all others. `done` gets its result or error in the loop."""
@@ -105,17 +129,50 @@ class RaftDisk:
             outcome = error
         self._actor.loop.call_soon_threadsafe(done, outcome)
 
-    def _open(self) -> tuple[Store, State]:
+    def _open(self, *, is_sole: bool) -> tuple[Store, State]:
         settings = self._settings
         self._lock = self._path_lock
         self._lock.acquire()
         try:
+            if is_sole and self._has_vanished():
+                raise ConfigError(f"{self._path / FILE} has vanished or is empty. {self._repair_of_sole_voter()}")
             store = self._store = Store(self._path, group=settings.group)
             self._measure()
             return store, _frozen_state(store)
+        except Damaged as error:
+            self._close()
+            if not is_sole:
+                raise Damaged(f"{error.message}: move it away, and this member gets a copy from the others") from error
+            self._set_inventoried(True)  # it may be damaged since before the node had an inventory
+            raise Damaged(f"{error.message}. {self._repair_of_sole_voter()}") from error
         except BaseException:
             self._close()
             raise
+
+    def _has_vanished(self) -> bool:
+        if self._entry is None or not self._entry.exists():
+            return False
+        try:
+            return not (self._path / FILE).stat().st_size  # SQLite would take an empty file for a new one
+        except OSError as error:
+            return isinstance(error, FileNotFoundError)  # `Store` explains the others
+
+    def _repair_of_sole_voter(self) -> str:
+        group = shell_word(self._settings.group)
+        return (
+            f"This node is the group's only voter. Put the file back, or mount its disk; or stop the node, move {self._path} away"
+            f" if it exists, and run `majula raft restore {group} BACKUP CONFIG`. To give up the keys, run"
+            f" `majula raft destroy {group}`, and create the group again"
+        )
+
+    def _set_inventoried(self, is_sole: bool) -> None:
+        if self._entry is None:
+            return
+        if is_sole:
+            self._entry.add()
+        else:
+            with suppress(OSError):  # the entry counts only while `peers` has no other node
+                self._entry.remove()
 
     def _measure(self) -> None:
         with suppress(OSError):  # the next write reports a disk that fails

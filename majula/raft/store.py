@@ -61,7 +61,7 @@ T = TypeVar("T")
 
 
 class Damaged(ConfigError):
-    """The file of a group is damaged."""
+    """The file of a group is damaged. The message names no repair, as that depends on the other voters."""
 
 
 class _File(msgspec.Struct, frozen=True, array_like=True):
@@ -460,7 +460,7 @@ class Store:
         return DiskFull(f"the disk of {self.path} is full; nothing was changed")
 
     def _damaged(self, cause: str) -> Damaged:
-        return Damaged(f"{self.path} is damaged ({cause}): move it away, and this member gets a copy from the others")
+        return Damaged(f"{self.path} is damaged ({cause})")
 
 
 def read_state(store: Store) -> State:

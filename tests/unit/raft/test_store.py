@@ -345,7 +345,7 @@ def test_lost_commits_in_the_write_ahead_log_are_found_also_at_the_next_start(di
         damaged = killed(crashed, tmp_path / "damaged")
         flipped(damaged / f"{FILE}-wal", at)
         for _ in range(2):
-            with pytest.raises(Damaged, match="move it away"):
+            with pytest.raises(Damaged, match="is damaged"):
                 content(damaged)
 
 
