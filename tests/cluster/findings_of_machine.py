@@ -25,6 +25,7 @@ from tests.cluster.findings_rig import (
     STARTED,
     Expected,
     eventually,
+    run_named_command,
     scene,
     start_again,
 )
@@ -201,6 +202,25 @@ async def disk_is_nearly_full(stage):
     (disk / "filler").write_bytes(bytes(30 << 20))
     yield
     (disk / "filler").unlink()
+
+
+@scene(
+    Expected(findings.FILE_LOST, "runner", "tokens.json has vanished"),
+    Expected(findings.STORE_LOSS, "store:jobs", "jobs.sqlite3 has vanished"),
+    without={STARTED: "a node that has restarted numbers its events anew"},
+)
+async def files_vanish_while_the_node_is_down(stage):
+    node = await stage.start(stage.node(stores=[{"name": "jobs", "attempts": 0}]))
+    await (await node.connect()).create_token(["publish:a"])
+    yield
+    await node.stop()
+    for folder in ("auth", "stores"):
+        shutil.rmtree(node.data_dir / folder)
+    await start_again(node)
+    await node.until(lambda: {"file_lost", "store_loss"} <= {line["code"] for line in node.said(STARTED)})
+    yield
+    await run_named_command(node, findings.FILE_LOST)
+    await run_named_command(node, findings.STORE_LOSS)
 
 
 @scene(Expected(findings.DATA_DIR_UNUSABLE, "runner", "data is gone"))
