@@ -26,6 +26,7 @@ from msgspec.structs import asdict, replace
 from majula import findings, roles
 from majula.actors.config.disk import ConfigDisk
 from majula.actors.config.engines import StoreCounter
+from majula.actors.config.losses import Losses
 from majula.actors.config.temporary import TemporaryPorts, audit_notes
 from majula.actors.config.tokens import TokenWriter
 from majula.actors.config.withdrawals import WithdrawalSender
@@ -119,6 +120,8 @@ class ConfigActor(MajulaActor):
         self._prepared = 0
         self._stores = StoreCounter(self)
         self._live = await asyncio.to_thread(self._open, config)
+        self._losses = Losses(Path(config.data_dir))
+        await self._losses.follow(self._live.config)
         self._tokens = TokenWriter(self, token_store, self._unstored.revocations, self._hand_over_unstored)
         folders = [Path(config.data_dir), *([Path(config.file).parent] if config.file else [])]
         self._disk = ConfigDisk(self, self._live, folders=folders, changing=self._changing, on_stored=self._hand_over_unstored)
@@ -387,6 +390,10 @@ class ConfigActor(MajulaActor):
         change = partial(self._live.rollback, request.revision, is_dry=request.dry_run)
         return await self._change(operations.ROLLBACK, caller.who, change, is_dry=request.dry_run)
 
+    @serves(operations.ACCEPT_FILE_LOSS, bound=CHANGING)
+    async def accept_loss(self, request: operations.AcceptFileLossRequest, caller: Caller) -> operations.AcceptFileLossAnswer:
+        return operations.AcceptFileLossAnswer(await self._losses.accept(request.file))
+
     @serves(operations.RELOAD, bound=CHANGING)
     async def reload(self, request: operations.ReloadRequest, caller: Caller) -> ConfigChangeAnswer:
         return await self._reload(caller.who, "api", is_dry=request.dry_run)
@@ -424,6 +431,7 @@ class ConfigActor(MajulaActor):
                 silent |= await self._withdrawals.send()  # before the gateways admit requests by it
             if not is_dry:
                 silent |= await self._apply(outcome.settings, before)
+                await self._losses.follow(self._live.config)
                 self._temporary.report_since(temporary)
                 if outcome.is_new:
                     self.event("config.changed", **outcome.event_fields(who))

@@ -13,6 +13,7 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import suppress
 from math import inf
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -29,6 +30,7 @@ from majula.actorsystem.serving import Bound, Later, serves
 from majula.auth.remote_policy import RemotePolicy
 from majula.errors import ConfigError, Conflict, DiskFull, MajulaError, NotFound, Unavailable
 from majula.findings import Finding
+from majula.inventory import group_entry
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import OtherMembers, Voters
 from majula.messages.operations import Caller, OperationResponse
@@ -105,16 +107,17 @@ class RaftGroupActor(MajulaActor):
             deadline=lambda: self._member.next_deadline() if self._member is not None else inf,
         )
         self._table = self._transport.tables.publish(MEMBERS, to=roles.RPC_BROKER)
+        self._disk = RaftDisk(self, config, group_entry(Path(config.data_dir), config.group) if config.data_dir else None)
         self.spawn(self._keep_open(), name="raft.file")
 
     async def _keep_open(self) -> None:
         """Open the file, and close it when the actor ends, which in a shared process is not the end of the process."""
         config = self.settings
-        disk = RaftDisk(self, config)
+        disk = self._disk
         try:
             while self._member is None:
                 try:
-                    store, state = await disk.open()
+                    store, state = await disk.open(is_sole=self.settings.peers == (self.node_id,))
                 except (ConfigError, DiskFull) as error:
                     if error.message != self._file_problem:
                         self._file_problem = error.message
@@ -337,6 +340,7 @@ class RaftGroupActor(MajulaActor):
         config = self.settings
         voters = self._member.core.committed_peers
         if voters != self._voters:
+            self._disk.note_voters(voters)
             if self.send_role(roles.CONFIG, Voters(config.group, config.path, voters)):
                 self._voters = voters
             else:

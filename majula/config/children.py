@@ -465,6 +465,7 @@ def _raft_group(group: RaftGroup, config: NodeConfig, boot_epoch: int) -> RaftGr
         group=group.group,
         peers=group.peers,
         path=group.dbpath,
+        data_dir=config.data_dir,
         is_learner=group.learner,
         heartbeat_s=group.heartbeat_s,
         election_s=group.election_s,

@@ -20,6 +20,18 @@ Connections = Annotated[int, msgspec.Meta(ge=1, le=16)]
 """Number of connections to one peer."""
 
 
+class AcceptFileLossRequest(msgspec.Struct, frozen=True):
+    """file: as the finding `file_lost` names it, such as `auth/tokens.json`."""
+
+    file: Annotated[str, msgspec.Meta(max_length=64)]
+
+
+class AcceptFileLossAnswer(msgspec.Struct, frozen=True):
+    """was_lost: false if the node knows of no loss of that file; then nothing was changed."""
+
+    was_lost: bool
+
+
 class ConfigShowRequest(msgspec.Struct, frozen=True):
     """defaults: include every default. revision: an earlier one; 0: the current one."""
 
@@ -300,6 +312,19 @@ ROLLBACK = Operation(
     role=roles.CONFIG,
 )
 
+ACCEPT_FILE_LOSS = Operation(
+    name="config.accept_loss",
+    summary="Let the node go on without a file that has vanished.",
+    request=AcceptFileLossRequest,
+    answer=AcceptFileLossAnswer,
+    idempotent=True,
+    errors=(DiskFull,),
+    sdk="accept_file_loss",
+    cli="node accept-loss",
+    role=roles.CONFIG,
+    audit_fields=("file",),
+)
+
 REVISIONS = Operation(
     name="config.revisions",
     summary="List the stored revisions of the configuration.",
@@ -413,6 +438,7 @@ OPERATIONS = (
     CHANGE,
     RELOAD,
     ROLLBACK,
+    ACCEPT_FILE_LOSS,
     REVISIONS,
     CHANNELS,
     ADD_CHANNEL,

@@ -15,6 +15,7 @@ class RaftGroupSettings(msgspec.Struct, frozen=True, kw_only=True):
     node_id, boot_epoch: of this node. group: its name; the role is `raft_group:<name>`.
     peers: node ids of the voting members.
     path: directory of its database.
+    data_dir: of the node, for its inventory; empty: none is kept.
     is_learner: this node gets all entries, but never votes.
     heartbeat_s: between two heartbeats of a leader.
     election_s: silence of the leader after which a member starts an election: between this and twice as long.
@@ -28,6 +29,7 @@ class RaftGroupSettings(msgspec.Struct, frozen=True, kw_only=True):
     group: str
     peers: tuple[str, ...]
     path: str
+    data_dir: str = ""
     is_learner: bool = False
     heartbeat_s: float = 0.3
     election_s: float = 1.0

@@ -39,12 +39,14 @@ from majula.config.plain import given_values
 from majula.config.signaling_server import ServerNode
 from majula.config.stores import with_dead_letters
 from majula.errors import DiskFull, MajulaError
+from majula.inventory import group_entry, store_entry
 from majula.runner import archive, background
 from majula.runner.archive import ArchiveWriter, Manifest, NamedFile
 from majula.runner.databases import STORES, Databases
 from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
-from majula.runner.stored_files import damaged_files
+from majula.runner.stored_files import damaged_files, missing_files
 from majula.storage import not_stored
+from majula.store.file import check_no_loss
 from majula.store.operations import DEAD
 from majula.system import files
 from majula.system.files.atomic import NewFile
@@ -195,7 +197,12 @@ class _Collector:
         self._add_named_files()
         # Run directory and groups may lie in the data directory, under any name.
         others = (str(self._file), self._config.run_dir, *(group.dbpath for group in self._config.raft))
+        # A restored node does not miss what is left out on purpose.
+        entries = [store_entry(self._data_dir, name + suffix) for name in without for suffix in ("", DEAD)]
+        entries += [group_entry(self._data_dir, name) for name in without]
+        others += tuple(str(entry.path) for entry in entries)
         self._add_folder(self._data_dir, "", {os.path.realpath(path) for path in others})
+        self._manifest.missing += missing_files(self._data_dir)
         self._manifest.missing += damaged_files(self._data_dir, self._config.node_id)
         for finding in background.findings_of(status):
             is_revocation = (finding.code, finding.subject) == (findings.AUDIT_NOT_STORED.name, findings.REVOCATIONS)
@@ -273,6 +280,8 @@ class _Collector:
                 with self._copying(f"the store {name}", f"{archive.DATA}/{STORES}/{name}.sqlite3") as copy:
                     if damage := databases.copy_store(name, copy):
                         self._manifest.missing.append(f"the store {name}: {damage}")
+                    elif configured.get(name) == "sqlite":
+                        check_no_loss(copy, self._data_dir / STORES / copy.name)
 
     def _add_groups(self, databases: Databases, without: tuple[str, ...]) -> None:
         for group in self._config.raft:

@@ -116,6 +116,8 @@ class Databases:
         except MajulaError as error:
             if (owner := files.owner_of(self._data_dir)) != files.user_id():  # as after `sudo`
                 raise Unavailable(f"the node gives it only to its own user: run this as user {owner}") from error
+            if "loss" in error.detail:  # it names its repair
+                raise
             raise Unavailable(f"{error.message}; {advice}") from error
 
 

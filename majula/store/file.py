@@ -374,7 +374,7 @@ def describe_loss(path: Path, messages: int | None) -> str:
 
 def unaccepted_loss(path: Path, loss: str) -> Unavailable:
     """The refusal of a backup, which would take the place of one that has the lost messages."""
-    return Unavailable(f"{loss}: put a backup in its place, or accept the loss by `{accept_command(path.stem)}`")
+    return Unavailable(f"{loss}: put a backup in its place, or accept the loss by `{accept_command(path.stem)}`", loss=loss)
 
 
 def check_no_loss(copy: Path, original: Path) -> None:

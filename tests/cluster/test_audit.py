@@ -113,6 +113,7 @@ async def test_each_declared_change_gets_one_entry_that_names_it(nodes: dict[str
     await change("tokens.revoke", made.token.id, token=made.token.id)
     await change("config.change", "drain_s", change={"drain_s": 3})
     await change("config.rollback", "drain_s")
+    await change("config.accept_loss", "proxies.json", file="proxies.json")
     with open((await ask(client, "config.show")).file, "a") as file:
         file.write("\ntransfer: {give_up_s: 99}\n")
     await change("config.reload", "give_up_s")

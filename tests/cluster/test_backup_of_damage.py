@@ -65,7 +65,8 @@ def truncate(path: Path, random: Random) -> None:
 
 
 HARMS = (flip_a_bit, zero_a_block, truncate)
-"""A further kind of damage needs only its place here."""
+UNNOTICED = ("*-wal", "auth/audit.jsonl", "config/*.revision", "boot_epoch")
+"""A node goes on without these files when they vanish, as the guide says."""
 
 
 def write(home: Home, confirmed: dict, count: int, stores: tuple[str, ...] = STORES) -> None:
@@ -175,6 +176,11 @@ def test_backup_of_a_node_that_has_ended_fails_or_restores_all_whichever_file_is
         for harm in HARMS if path.name.partition(".sqlite3")[0] in (*STORES, "raft") else [random.choice(HARMS)]:
             harm(path, random)
             assert lost(whole, restored(home)) == [], f"MAJULA_SEED={SEED}: {harm.__name__} of {path}"
+            path.write_bytes(content)
+        if not any(map(path.match, UNNOTICED)):
+            path.unlink()
+            assert lost(whole, restored(home)) == [], f"removal of {path}"
+            path.touch(0o600)
             path.write_bytes(content)
 
 

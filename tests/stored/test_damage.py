@@ -19,6 +19,7 @@ async def test_damaged_file_stops_no_traffic_and_only_without_a_copy_the_next_st
         await client.revoke_token(token)
         await client.change_config({"drain_s": 1})
         stored = {path for path in node.data_dir.rglob("*") if path.is_file()} - {node.data_dir / "node.lock"}
+        stored -= set(node.data_dir.glob("inventory/*"))
         listed = {path for pattern in FILES for path in node.data_dir.glob(pattern)}
         assert stored == listed | {copy_of(path) for path in listed}, "a new kind of file must be in FILES"
         assert not (await node.status())["damaged"]
