@@ -42,6 +42,7 @@ DECLARED = {
     "metrics": "telemetry:METRICS",
     "nats": "nats:SHOW",
     "netcheck": "signaling:NETCHECK",
+    "node accept-loss": "config:ACCEPT_FILE_LOSS",
     "node forget": "identity:FORGET",
     "node identity": "identity:IDENTITY",
     "node join": "identity:JOIN",

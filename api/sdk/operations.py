@@ -11,7 +11,7 @@ from majula.api.sdk.requests import ASK_S, Requests
 from majula.auth import operations as auth_operations
 from majula.auth.operations import RevokedToken, TokenCreateAnswer, TokenLine, TokensAnswer
 from majula.config import operations as config_operations
-from majula.config.operations import ConfigDocument, OffersAnswer
+from majula.config.operations import AcceptFileLossAnswer, ConfigDocument, OffersAnswer
 from majula.election import operations as election_operations
 from majula.election.operations import ElectionsAnswer
 from majula.identity import operations as identity_operations
@@ -551,6 +551,21 @@ class Operations(Requests):
             config_operations.RollbackRequest(revision=revision, dry_run=dry_run),
             node=node,
             timeout_s=timeout_s,
+        )
+        return found
+
+    async def accept_file_loss(self, file: str, *, node: str = "", timeout_s: float = ASK_S) -> AcceptFileLossAnswer:
+        """Let the node go on without a file that has vanished.
+
+        Args:
+            file: as the finding `file_lost` names it, such as `auth/tokens.json`.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+        """
+        found: AcceptFileLossAnswer = await self.ask(
+            config_operations.ACCEPT_FILE_LOSS, config_operations.AcceptFileLossRequest(file=file), node=node, timeout_s=timeout_s
         )
         return found
 

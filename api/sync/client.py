@@ -200,7 +200,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         return self._thread.wait(self._async.retry_dead_letters(name, sequences, node=node, timeout_s=timeout_s))
 
     def backup_store(self, name: str, file: str | os.PathLike[str], *, node: str = "", timeout_s: float = STEP_S) -> StoreBackup:
-        """Write a copy of a running store on SQLite to a file of this machine. After an error, that file is unchanged.
+        """Write a copy of a running store on SQLite to a file of this machine, and verify it. After an error, that file is
+        unchanged.
 
         Args:
             name: of the store; its dead letters are another store.
@@ -208,7 +209,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its requests.
         Raises:
-            InvalidRequest: the file cannot be written or is that of a running store, or the store is on JetStream.
+            InvalidRequest: the file cannot be written or lies among a node's own, or the store is on JetStream.
+            Unavailable: the store is damaged, if the detail has `damage`.
             NotFound: the node has no such store, or this backup has ended, as when another has begun.
         """
         return self._thread.wait(self._async.backup_store(name, file, node=node, timeout_s=timeout_s))

@@ -10,7 +10,7 @@ from typing import Any, Literal
 from majula.api.sdk.requests import ASK_S
 from majula.api.sync.requests import Requests
 from majula.auth.operations import RevokedToken, TokenCreateAnswer, TokenLine, TokensAnswer
-from majula.config.operations import ConfigDocument, OffersAnswer
+from majula.config.operations import AcceptFileLossAnswer, ConfigDocument, OffersAnswer
 from majula.election.operations import ElectionsAnswer
 from majula.identity.operations import ConfirmAnswer, IdentityAnswer, InviteAnswer, InviteLine, InvitesAnswer, RemoveNodeAnswer
 from majula.nats.operations import NatsAnswer
@@ -438,6 +438,18 @@ class Operations(Requests):
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
         """
         return self._thread.wait(self._async.rollback_config(revision, dry_run=dry_run, node=node, timeout_s=timeout_s))
+
+    def accept_file_loss(self, file: str, *, node: str = "", timeout_s: float = ASK_S) -> AcceptFileLossAnswer:
+        """Let the node go on without a file that has vanished.
+
+        Args:
+            file: as the finding `file_lost` names it, such as `auth/tokens.json`.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Raises:
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+        """
+        return self._thread.wait(self._async.accept_file_loss(file, node=node, timeout_s=timeout_s))
 
     def add_channel(
         self,

@@ -154,6 +154,7 @@ def ended(tmp_path_factory: pytest.TempPathFactory) -> tuple[Home, dict]:
     home.data_dir.rename(home.folder / "stopped")
     for state in ("killed", "stopped"):
         shutil.copy(REPOSITORY / "tests/stored/proxies1/proxies.json", home.folder / state)
+        load_file(home.folder / state / "proxies.json", bytes)  # as the node would, so that its inventory has the file
     return home, confirmed
 
 

@@ -32,14 +32,14 @@ def home(tmp_path_factory):
 
 @asynccontextmanager
 async def backed_up(home):
-    """A line of a, b and c. The archive `a.tar` has the group `g` with a as its only voter, and does not know c."""
+    """A line of a, b and c. The archive `a.tar` has the group `g` with a as its only voter, and knows no other node."""
     async with Mesh(["a", "b", "c"], extra=SETTINGS) as mesh:
         a = mesh.nodes["a"]
         group = (await a.connect()).raft("g")
         await group.create(["a"])
         await group.put("price", "old")
         await a.stop()
-        for known in (*a.data_dir.glob("last_seen.json*"), *a.data_dir.glob("identity/known.json*")):
+        for known in (*a.data_dir.glob("last_seen.json*"), *a.data_dir.rglob("*known.json*")):
             known.unlink()
         await run(home, f"grep -v ^run_dir: {a.config} >a.yaml && majula backup a.tar --config a.yaml")
         await start(a)

@@ -392,6 +392,14 @@ interface Operations {
     };
     readonly answer: ConfigChangeAnswer;
   };
+  /** Let the node go on without a file that has vanished. Needs the scope `admin:config`. */
+  readonly "config.accept_loss": {
+    readonly request: {
+      /** As the finding `file_lost` names it, such as `auth/tokens.json`. */
+      readonly file: string;
+    };
+    readonly answer: AcceptFileLossAnswer;
+  };
   /** List the stored revisions of the configuration. Needs the scope `admin:config`. */
   readonly "config.revisions": {
     readonly request: Record<string, never>;
@@ -1062,6 +1070,17 @@ interface Operations {
     };
     readonly answer: MembersAnswer;
   };
+  /**
+   * Let a Raft group of `majula restore` serve, although nodes that may have a successor were not seen. Needs the
+   * scope `admin:raft`.
+   */
+  readonly "raft.confirm": {
+    readonly request: {
+      /** Name of the group. Without a node, the member at the client's node answers, else the leader, else any. */
+      readonly group: string;
+    };
+    readonly answer: RaftStatusAnswer;
+  };
   /** List the candidates of election groups at all reachable nodes. Needs the scope `observe:elections`. */
   readonly "elections.list": {
     readonly request: {
@@ -1190,6 +1209,8 @@ interface Operations {
       readonly copy?: number;
       /** The bytes read so far. */
       readonly position?: number;
+      /** Report that this copy has failed its check; the answer is empty, and the node's status names the damage. */
+      readonly damaged?: boolean;
     };
     readonly answer: StoreBackupAnswer;
   };
@@ -1281,6 +1302,10 @@ interface Operations {
     };
     readonly answer: TapAnswer;
   };
+}
+interface AcceptFileLossAnswer {
+  /** False if the node knows of no loss of that file; then nothing was changed. */
+  readonly was_lost: boolean;
 }
 interface AcceptLossAnswer {
   /** What was lost, for people; empty: the store knows of no loss, and nothing was changed. */
