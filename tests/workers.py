@@ -31,6 +31,8 @@ LONG_FILES = (
     "tests/cluster/test_store_events.py",
     "tests/netns/test_machines.py",
     "tests/cluster/test_raft_restore.py",
+    "tests/cluster/test_restored_group.py",
+    "tests/cluster/test_backup_of_damage.py",
     "tests/cluster/test_raft_faults.py",
     "tests/conformance/clients/test_generated.py",
     "tests/documents/test_guides.py",

@@ -142,9 +142,9 @@ def restore(
         ConfigError: there is a file already, or parts are missing or malformed. DiskFull. Nothing was changed.
     """
     path = directory / FILE
-    for old in (path, directory / f"{FILE}-wal"):  # SQLite would apply an old write-ahead log to the new file
-        if old.exists():
-            raise ConfigError(f"{old} exists already: stop its node and move the whole directory away first")
+    for former in (path, directory / f"{FILE}-wal"):  # SQLite would apply an old write-ahead log to the new file
+        if former.exists():
+            raise ConfigError(f"{former} exists already: stop its node and move the whole directory away first")
     parts = list(parts)
     old = verify_parts(parts)
     revision = first_revision(old.revision, wall_clock_s=wall_clock_s, above=above)
