@@ -135,7 +135,7 @@ class RaftGroupActor(MajulaActor):
                     on_applied=self._on_applied,
                 )
                 self._splits.lasting = store.claim
-                if self._member.core.unverified and not self._member.core.founding.group and self.settings.has_links:
+                if self._member.core.lineage.unverified and not self._member.core.founding.group and self.settings.has_links:
                     self._begin_search()
                 self._judge(self._member)
                 for node, (life, _) in self._paths.items():
@@ -251,9 +251,8 @@ class RaftGroupActor(MajulaActor):
         self._search = SuccessorSearch(
             self,
             self._requests,
-            announced=lambda: {node: member for node, member in self._splits.announced.items() if not self._is_denied(node)},
+            announced=lambda: self._splits.announced,
             is_reachable=self._transport.has_path,
-            is_denied=self._is_denied,
             on_change=self._judge_soon,
         )
 
@@ -330,7 +329,8 @@ class RaftGroupActor(MajulaActor):
             identity=founding.group,
             predecessors=founding.predecessors,
             is_split=self._splits.claim is not None,
-            unverified=core.unverified,
+            unverified=core.lineage.unverified,
+            restored_at=core.lineage.restored_at,
         )
 
     def _tell_voters(self) -> None:
@@ -416,7 +416,7 @@ class RaftGroupActor(MajulaActor):
         if self._member.core.has_diverged:
             raise NotLeader(f"the keys at {self.node_id} differ from those of the group")
         if self._member.core.is_split:
-            raise NotLeader(f"the member at {self.node_id} yields to another group of this name")
+            raise NotLeader(f"the member at {self.node_id} serves nothing, as another group may have this name")
         return self._member
 
     def _local(self) -> tuple[RaftMember, float]:
@@ -502,7 +502,7 @@ class RaftGroupActor(MajulaActor):
         member = self._member
         if member is None:
             raise NotLeader(self._file_problem)
-        if not member.core.unverified:
+        if not member.core.lineage.unverified:
             raise Conflict(f"the group at {self.node_id} is not of `majula restore`: run this at the restored machine")
         self._splits.confirm()
         self._judge(member)

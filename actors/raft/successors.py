@@ -35,7 +35,6 @@ class SuccessorSearch:
     Args:
         announced: the members of this name at other nodes.
         is_reachable: whether a path leads to a node.
-        is_denied: whether `mesh.remote_policy` keeps a node's member from counting.
         on_change: called when `problem` may have changed.
     """
 
@@ -46,11 +45,10 @@ class SuccessorSearch:
         *,
         announced: Callable[[], Mapping[str, Member]],
         is_reachable: Callable[[str], bool],
-        is_denied: Callable[[str], bool],
         on_change: Callable[[], None],
     ) -> None:
         self._actor, self._requests = actor, requests
-        self._announced, self._is_reachable, self._is_denied = announced, is_reachable, is_denied
+        self._announced, self._is_reachable = announced, is_reachable
         self._survey = Survey(actor.node_id, actor.role.removeprefix(roles.RAFT_GROUPS), actor.loop.time())
         self._witnesses: set[str] = set()
         self._turns = asyncio.Semaphore(_AT_ONCE)
@@ -92,7 +90,7 @@ class SuccessorSearch:
                 if node not in self._witnesses and len(self._witnesses) < _WITNESSES:
                     knows = await self._known_at(node)
                     self._witnesses.add(node)
-                has_member = not self._is_denied(node) and any(line.role == self._actor.role for line in status.roles)
+                has_member = any(line.role == self._actor.role for line in status.roles)
                 self._survey.seen(node, knows=knows, has_member=has_member, announced=self._announced().get(node))
 
     async def _known_at(self, node: str) -> set[str]:

@@ -178,9 +178,9 @@ class RaftCore:
         return self._member.roster.last if self._member.is_founded else Members()
 
     @property
-    def unverified(self) -> int:
-        """As in `Members`, and also before the founding."""
-        return self.founding.unverified if self._member.is_founded else self._member.unverified
+    def lineage(self) -> Members:
+        """The same as `founding`, but before the founding it has what a restore has left."""
+        return self.founding if self._member.is_founded else self._member.lineage
 
     @property
     def syncs(self) -> Syncs:
@@ -496,7 +496,7 @@ class RaftCore:
         member, index = self._member, self._member.applied
         if self._leader is not None and node:
             self._leader.snapshot_begins(node)
-        members = member.roster.settled if member.is_bound else Members(predecessors=member.predecessors)
+        members = member.roster.settled if member.is_bound else Members(predecessors=member.lineage.predecessors)
         return SnapshotHeader(member.group, member.id, member.term, index, member.log.term_at(index) or 0, members)
 
     def accepts(self, node: str, snapshot: SnapshotHeader, now: float) -> bool:

@@ -20,10 +20,12 @@ from __future__ import annotations
 
 from random import Random
 
+from msgspec.structs import replace
+
 from majula.raft.effects import Timing
 from majula.raft.elections import Elections
 from majula.raft.member import Member
-from majula.raft.messages import VERSION, Hello, HelloAnswer, Members
+from majula.raft.messages import VERSION, Hello, HelloAnswer
 
 # Answers are repeated with each `Hello`. An older one may be of a member that has been restored since.
 ANSWER_S = 2.0
@@ -98,8 +100,8 @@ class Founding:
             ids = {member.me: member.id} | {node: message.member for node, message in answers.items()}
             term = 1 + max([member.term, *(message.term for message in answers.values())])
             self._answers.clear()
-            identity = 1 + self._random.getrandbits(60)
-            self._elections.found(Members(identity, ids, version, member.predecessors, member.unverified), term, now)
+            members = replace(member.lineage, group=1 + self._random.getrandbits(60), ids=ids, version=version)
+            self._elections.found(members, term, now)
 
     def _agrees(self, message: HelloAnswer) -> bool:
         return not message.group and (message.version == 1 or set(message.peers) == set(self._member.peers))

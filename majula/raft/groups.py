@@ -86,13 +86,15 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
     """It has stopped, because another group of this name lists its node as a voter, or outranks its own."""
     unverified: int = 0
     """The predecessor that may live on, as in `Members`; it is announced before the founding too."""
+    restored_at: int = 0
+    """The first revision after `majula restore`, as in `Members`."""
 
     def outranks(self, other: Member) -> bool:
-        """Whether `majula restore` has made the other's group from an earlier state of this one's, or of a predecessor."""
+        """Whether `other` is a `majula restore` of an archive that this member's group continues."""
         if not other.unverified or self.identity in (0, other.identity):
             return False
-        if self.unverified == other.unverified:  # both were restored with a machine
-            return self.identity in other.predecessors
+        if self.unverified == other.unverified:  # both were restored with a machine, and the first one has lived on
+            return self.restored_at < other.restored_at
         return other.unverified in (self.identity, *self.predecessors)
 
 

@@ -22,10 +22,8 @@ class Member:
         self.me = me
         self.id = id
         self.configured = peers
-        self.predecessors = stored.members.predecessors
-        """Of the group that it would found."""
-        self.unverified = stored.members.unverified
-        """The one of `predecessors` that may live on; 0: none."""
+        self.lineage = stored.members
+        """The group that it would found gets the `predecessors`, `unverified` and `restored_at` of these."""
         self.is_returning = False
         """Its machine was restored without the keys of the group, so an empty group would have lost them."""
         self.syncs = syncs
@@ -107,8 +105,7 @@ class Member:
         """The state on disk is a snapshot, and the log goes on after it."""
         self.log = Log(snapshot.index, snapshot.index_term, ())
         self.roster = Roster(snapshot.members, snapshot.index)
-        self.predecessors = snapshot.members.predecessors
-        self.unverified = snapshot.members.unverified
+        self.lineage = snapshot.members
         self.commit = self.applied = snapshot.index
 
     def commit_to(self, index: int) -> None:

@@ -48,6 +48,7 @@ class Members(Struct, frozen=True, array_like=True):
     version: all members have been of this `VERSION`.
     predecessors: the foundings from whose backups this one was restored, the latest first.
     unverified: the predecessor that may live on, because only `majula restore` has left it; 0: none. See `successors`.
+    restored_at: the first revision after that restore, which grows with its time.
     """
 
     group: Count = 0
@@ -55,6 +56,7 @@ class Members(Struct, frozen=True, array_like=True):
     version: Count = 1
     predecessors: Annotated[tuple[Count, ...], Meta(max_length=PREDECESSORS_MAX)] = ()
     unverified: Count = 0
+    restored_at: Count = 0
 
 
 class Message(Struct, frozen=True, array_like=True, gc=False):

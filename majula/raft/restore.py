@@ -148,9 +148,10 @@ def restore(
     parts = list(parts)
     old = verify_parts(parts)
     revision = first_revision(old.revision, wall_clock_s=wall_clock_s, above=above)
-    predecessors = lineage(old.members)
-    unverified = (old.members.unverified or next(iter(predecessors), 0)) if may_live_on else 0
-    new = replace(old, revision=revision, members=Members(predecessors=predecessors, unverified=unverified))
+    members = Members(predecessors=lineage(old.members))
+    if may_live_on and members.predecessors:
+        members = replace(members, unverified=old.members.unverified or members.predecessors[0], restored_at=revision)
+    new = replace(old, revision=revision, members=members)
     unfinished = directory / ".restore"
     shutil.rmtree(unfinished, ignore_errors=True)
     try:

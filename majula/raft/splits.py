@@ -172,14 +172,21 @@ class Splits:
 
     def _outranked_text(self, claim: Claim, path: str) -> str:
         group, node = shell_word(self._group), shell_word(self._node_id)
-        own_writes = f" Writes that it took since the restore are only in {path}." if claim.own else ""
-        step = f"`majula raft members add {group} {node}`" if self.lasting else f"follow `majula raft status {group}`"
+        restored = f"{self._group} was restored with its machine, and {self._node_id} serves nothing of that copy"
+        if claim.own:
+            restored += f", whose writes since the restore are only in {path}"
+        other = f"{listed(claim.voters)} ({identity(claim.other)})"
+        keep_own = f"run `majula raft destroy {group} --node NODE` for each of its members, and `majula raft confirm {group}`"
+        if self.lasting is None:
+            return (
+                f"{restored}: a group of its name at {other} has no leader, and may have later writes. Start its members, or follow"
+                f" `majula raft status {group} --node NODE` for one of them. Only if it is left over from before the backup,"
+                f" {keep_own} at {self._node_id}"
+            )
         return (
-            f"{self._group} was restored with its machine, but the group lives on at {listed(claim.voters)}"
-            f" ({identity(claim.other)}), so {self._node_id} serves nothing of its own copy.{own_writes} Run"
-            f" `majula raft destroy {group} --node {node}`, which puts that copy aside, and then {step} at a member of the"
-            f" living group. Only to give up all writes of that group, run `majula raft destroy {group} --node NODE` for each"
-            f" of its members, and then `majula raft confirm {group}` at {self._node_id}"
+            f"{restored}: a group of its name lives on at {other}. Run `majula raft destroy {group} --node {node}`, which puts the"
+            f" copy aside, and then `majula raft members add {group} {node}` at a member of the living group. Only to give up all"
+            f" writes of that group, {keep_own} at {self._node_id}"
         )
 
     def describe(self, other: OtherGroup, own: Member) -> str:

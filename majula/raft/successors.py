@@ -3,6 +3,8 @@
 The archive says that its node was the only voter. The group may have got other voters since, and live on there as its
 *successor*. So the restored member founds nothing until each known node was seen without a voter of this name, or until the
 operator confirms that no successor is left. `splits` stops the group if a successor appears after that.
+
+A voter counts here whatever its rights are, because the `mesh.remote_policy` of the archive is old too.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from majula.wire.backup import read_backup
 from tests import stored
 from tests.unit.raft.test_splits import Sight
 
-RESTORED = Member("g", 1, True, peers=("a",), identity=2, predecessors=(1, 9), unverified=1)
+RESTORED = Member("g", 1, True, peers=("a",), identity=2, predecessors=(1, 9), unverified=1, restored_at=20)
 WAITING = Member("g", peers=("a",), problem="it waits", unverified=1)
 STOPPED = {"is_leader": False, "is_split": True, "problem": "it has stopped"}
 LEARNER = Member("g", is_learner=True, peers=("a",), identity=1)
@@ -101,7 +101,8 @@ def test_group_stays_stopped_for_a_successor_until_that_is_gone_and_the_owner_co
     [
         ({"identity": 3, "predecessors": (1, 9)}, True),
         ({"identity": 3, "predecessors": (2, 1, 9)}, True),
-        ({"identity": 3, "predecessors": (2, 1, 9), "unverified": 1}, False),
+        ({"identity": 3, "predecessors": (2, 1, 9), "unverified": 1, "restored_at": 30}, False),
+        ({"identity": 3, "predecessors": (1, 9), "unverified": 1, "restored_at": 10}, True),
         ({"identity": 9}, False),
         ({"identity": 7}, False),
     ],
@@ -109,6 +110,7 @@ def test_group_stays_stopped_for_a_successor_until_that_is_gone_and_the_owner_co
         "raft restore of the original",
         "raft restore of this one",
         "majula restore of this one",
+        "earlier restore of the archive",
         "given up before",
         "unrelated",
     ],
@@ -119,13 +121,15 @@ def test_only_a_group_that_continues_the_archive_stops_one_that_serves_but_any_k
 
 
 def test_second_restore_stops_for_the_first_and_for_the_original():
-    again = replace(RESTORED, identity=3, predecessors=(2, 1, 9))
-    assert restored(again).sees("b", "b", leader="b", identity=2, predecessors=(1, 9), unverified=1)
+    again = replace(RESTORED, identity=3, predecessors=(2, 1, 9), restored_at=30)
+    assert restored(again).sees("b", "b", leader="b", identity=2, predecessors=(1, 9), unverified=1, restored_at=20)
     assert restored(again).sees("b", "b", leader="b", identity=1)
 
 
-def test_successor_without_a_leader_stops_a_group_of_one():
-    assert restored().sees("b", "ab")
+def test_successor_without_a_leader_stops_only_a_group_of_one_and_is_not_called_alive():
+    sight = restored()
+    assert sight.sees("b", "ab") and "has no leader" in sight.splits.problem("db").text
+    assert not restored(replace(RESTORED, peers=("a", "x", "y"))).sees("b", "ab")
 
 
 def test_successor_goes_on_and_misses_the_vote_of_the_restored_node():
@@ -194,6 +198,6 @@ def test_archive_of_a_restored_group_keeps_what_may_live_on_until_a_raft_restore
     first = members_after(
         read_backup((Path(stored.__file__).with_name("mesh1") / "orders.backup").read_bytes())[1], "first", may_live_on=True
     )
-    assert (first.unverified,) == first.predecessors
-    assert members_after(read_member(tmp_path / "first")[1], "second", may_live_on=True) == first
-    assert members_after(read_member(tmp_path / "first")[1], "third") == replace(first, unverified=0)
+    second = members_after(read_member(tmp_path / "first")[1], "second", may_live_on=True)
+    assert (first.unverified,) == first.predecessors == (second.unverified,) and second.restored_at > first.restored_at
+    assert members_after(read_member(tmp_path / "first")[1], "third") == replace(first, unverified=0, restored_at=0)
