@@ -218,7 +218,7 @@ def load_file(
         data = files.read_bytes(path)
     except FileNotFoundError:
         if entry is not None and was_there:
-            entry.note_missing()
+            entry.note_missing(copied)
         return None
     try:
         content, has_checksum = _checked(path, data, copied)

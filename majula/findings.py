@@ -149,8 +149,8 @@ FILE_DAMAGED: Final = _declare(
 FILE_LOST: Final = _declare(
     "file_lost",
     "problem",
-    "A file with keys, certificates, tokens, removals or proxies has vanished from the data directory. Backups are incomplete.",
-    "Stop the node and put the file back, or go on without it by `majula node accept-loss FILE`.",
+    "A file with keys, certificates, tokens, removals or proxies has vanished, or that of a running Raft member.",
+    "Put it back as the text says, or go on without it by `majula node accept-loss FILE`.",
     announced="a stored file is lost: see `majula status` there",
 )
 AUDIT_NOT_STORED: Final = _declare(
@@ -392,7 +392,7 @@ STORE_LOSS: Final = _declare(
     "store_loss",
     "problem",
     "The file or stream of a store has vanished, its stream has gone back, or a backup has found its file damaged.",
-    "Put a backup in the file's place, or append the messages again if you can and run `majula store accept-loss NAME`.",
+    "Stop the node and put a backup in the file's place; or append the messages again, and run `majula store accept-loss NAME`.",
 )
 MESSAGES_HIDDEN: Final = _declare(
     "messages_hidden",

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from zlib import crc32
 
-from majula.storage import read_file, sync_directory, write_file, write_synced
+from majula.storage import make_file, read_file, sync_directory, write_file, write_synced
 from majula.system import files
 
 FOLDER: Final = "inventory"
@@ -97,17 +97,29 @@ class FileEntry(Entry):
         super().__init__(data_dir, name.replace("/", "-"))
         self._name = name
         self._file = data_dir / name
+        self.rescued = data_dir / f"{name}.lost"
+        """Where the last good copy stays while the file is lost."""
 
-    def note_missing(self) -> None:
-        """A reader has found the entry but no file, and goes on without its content."""
-        if self._name not in _REISSUED and not self._marks():
-            self._append(_LOST)
+    def note_missing(self, copy: bytes) -> None:
+        """A reader has found the entry but no file, and goes on without its content.
+
+        Args:
+            copy: the file's last good copy, which the next write replaces; empty: it is gone too.
+        """
+        if self._name in _REISSUED or self._marks():
+            return
+        with suppress(OSError):  # as in `_write`
+            if copy and files.owner_of(self.path) == files.user_id():
+                make_file(self.rescued, copy)
+        self._append(_LOST)
 
     def note_read(self, data: bytes) -> None:
         """A reader has taken these stored bytes."""
         marks = self._marks()
         if marks and _mark_of(data) not in marks:
             self._write(b"")
+            with suppress(OSError):  # it only takes room
+                files.remove(self.rescued)
         self.add()
 
     def note_writing(self, data: bytes) -> None:
@@ -134,6 +146,7 @@ class FileEntry(Entry):
         """End the loss, and return whether there was one. A file that the node has begun anew stays protected. Raises OSError."""
         if self.loss() is None:
             return False
+        files.remove(self.rescued)
         if self._file.exists():
             write_file(self.path, b"")
         else:

@@ -23,7 +23,7 @@ import struct
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from itertools import count
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import BinaryIO, Final, NamedTuple
 from zlib import crc32
 
@@ -85,7 +85,7 @@ class SqliteFile:
         """Look for damage in a file with tables and in its log. Call it after `use_log`, and before the first write.
 
         Args:
-            has_lost_commits: the owner knows that, as it has had the file open before.
+            has_lost_commits: the caller has seen commits that the file now lacks.
         Raises:
             ValueError: the file is damaged.
         """
@@ -119,7 +119,13 @@ def open_read_only(path: Path) -> sqlite3.Connection:
     with path.open("rb") as file:
         if file.read(HEADER_BYTES)[_WRITE_VERSION] > b"\2":
             raise ValueError("its header is broken")
-    return sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
+    return sqlite3.connect(f"{uri_of(path.absolute())}?mode=ro&immutable=1", uri=True)
+
+
+def uri_of(path: PurePath) -> str:
+    """The URI of an absolute path. SQLite accepts no host, so the server of a Windows share becomes a part of the path."""
+    uri = path.as_uri()
+    return uri if uri.startswith("file:///") else uri.replace("file://", "file:////", 1)
 
 
 def check_structure(connection: sqlite3.Connection) -> None:

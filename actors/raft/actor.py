@@ -45,6 +45,7 @@ from majula.raft.state import Snapshot
 from majula.raft.status import peers_warning
 from majula.raft.store import Damaged
 from majula.rates import EventThrottle
+from majula.system.terminal import shell_word
 
 # After this time, a file that could not be opened for a reason outside of it is tried again.
 _AGAIN_S = 5.0
@@ -396,6 +397,10 @@ class RaftGroupActor(MajulaActor):
             yield findings.RAFT_NO_LEADER(f"{self.role} has no leader")
         if member is not None:
             yield from self._missing_voters(member.missing_voters())
+        if self._disk.is_unlinked:
+            backup = f"majula raft backup {shell_word(self.settings.group)} FILE"
+            text = f"the file of {self.role} in {self.settings.path} has vanished, and a restart loses this copy: run `{backup}`"
+            yield findings.FILE_LOST(f"{text}. Then restart the node; a sole voter is restored from that backup")
         yield from self._other_groups()
         if warning := self._warning():
             yield findings.RAFT_PEERS_BEHIND(warning)

@@ -52,6 +52,9 @@ class RaftDisk:
         """Held while the file is open."""
         self.file_bytes = 0
         """The size of the files, as last measured."""
+        self.is_unlinked = False
+        """The open file was deleted or replaced, so the next start will not find what is written to it."""
+        self._inode = 0
         Thread(target=self._work, name=actor.role, daemon=True).start()
 
     async def open(self, *, is_sole: bool = False) -> tuple[Store, State]:
@@ -83,7 +86,7 @@ class RaftDisk:
         self._jobs.put(partial(self._do, partial(job, self._store), done))
 
     def measure(self) -> None:
-        """Update `file_bytes`, unless other jobs wait. On a disk that hangs, even stat() would block the loop."""
+        """Update `file_bytes` and `is_unlinked`, unless other jobs wait. On a disk that hangs, stat() would block the loop."""
         if self._jobs.empty():
             self._jobs.put(self._measure)
 
@@ -137,6 +140,7 @@ class RaftDisk:
             if is_sole and self._has_vanished():
                 raise ConfigError(f"{self._path / FILE} has vanished or is empty. {self._repair_of_sole_voter()}")
             store = self._store = Store(self._path, group=settings.group)
+            self._inode = store.path.stat().st_ino
             self._measure()
             return store, _frozen_state(store)
         except Damaged as error:
@@ -175,6 +179,8 @@ class RaftDisk:
                 self._entry.remove()
 
     def _measure(self) -> None:
+        stamp = self._stamp()
+        self.is_unlinked = stamp is None or stamp[0] != self._inode
         with suppress(OSError):  # the next write reports a disk that fails
             self.file_bytes = sum(path.stat().st_size for path in self._path.glob(f"{FILE}*"))
 

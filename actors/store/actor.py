@@ -289,7 +289,7 @@ class StoreActor(MajulaActor):
     def _faults(self) -> Iterator[Finding]:
         """Where the store does not work as configured."""
         if loss := self._engine.loss:
-            repair = "put a backup in its place, or " if self._store.engine == "sqlite" else ""
+            repair = "stop the node and put a backup in its place, or " if self._store.engine == "sqlite" else ""
             yield findings.STORE_LOSS(f"{loss}: {repair}acknowledge that by `{declared.accept_command(self._store.name)}`")
         if hidden := self._other_engine.problem:
             yield findings.MESSAGES_HIDDEN(hidden)

@@ -198,6 +198,8 @@ def _permission_hint(error: PermissionDenied) -> str:
     scope = printable(str(error.detail.get("scope") or ""))
     if not scope or scope.startswith("publish:$SYS"):  # no token may publish to $SYS topics
         return ""
+    if scope.startswith("-"):
+        return f"Use a token without the denial {scope}."
     return f"Make a token with --scope {QUOTE}{scope}{QUOTE}."
 
 

@@ -107,7 +107,14 @@ def confirm(options: NodeOptions, group: str) -> None:
     It waits for nodes at which it may live on with later writes. Run this only if you know that it does not. If such a
     successor appears later, the restored group stops.
     """
-    _change(options, group, lambda raft: raft.confirm(node=options.node, timeout_s=options.timeout_s))
+
+    async def run() -> Membership:
+        async with connect(options) as client:
+            raft: RaftGroup = client.raft(group)
+            return await raft.confirm(node=options.node, timeout_s=options.timeout_s)
+
+    answer = asyncio.run(run())
+    print_answer(options, answer, partial(_print_membership, node=answer.states[0].node))
 
 
 @click.command(cls=Command, context_settings=_PATIENT)

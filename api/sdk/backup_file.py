@@ -21,13 +21,16 @@ from majula.api.sdk.pool import Pool
 from majula.errors import InvalidRequest
 from majula.system import files
 from majula.system.files.atomic import NewFile
+from majula.wire.backup import START
 
 T = TypeVar("T")
 
 GROUP_FILE: Final = "raft.sqlite3"
-"""The database of a Raft member, in its `dbpath`."""
+"""The database of a Raft member, in its `dbpath`. A client does not import `raft.store`, which needs SQLite."""
 
 _PEM_START: Final = b"-----BEGIN "
+# The backup of a Raft group, that of a store, and an archive without and with compression.
+_BACKUP_STARTS: Final = (START, b"SQLite format 3\0", b"format\0", b"\x1f\x8b")
 
 
 class BackupFile:
@@ -91,28 +94,31 @@ async def backup_file(name: str) -> AsyncIterator[BackupFile]:
 def _check_target(name: str) -> None:
     if name == "-" or (os.path.exists(name or ".") and not os.path.isfile(name)):  # renaming would replace a device or a pipe
         raise InvalidRequest(f"{name} is not a regular file; give the name of one")
-    if reason := _why_of_a_node(Path(name)):
+    if reason := why_of_a_node(Path(name)):
         raise InvalidRequest(f"{name} {reason}; give another file")
 
 
-def _why_of_a_node(path: Path) -> str:
-    """A client does not know the configurations of this machine's nodes, so it goes by what lies on the disk."""
+def why_of_a_node(path: Path) -> str:
+    """Why a backup at this path could harm a node; empty: it could not.
+
+    A client does not know the configurations of this machine's nodes, so it goes by what lies on the disk.
+    """
     target = Path(os.path.realpath(path))
     if os.path.exists(f"{str(target).removesuffix('-wal')}-wal"):  # an open database always has this log beside it
         return "belongs to a database that is in use"
+    start = _start_of(target)
+    is_free = not os.path.lexists(target) or start.startswith(_BACKUP_STARTS)
     # A file or folder of a node may itself be a link to another disk, so the places of the links count too.
     for place in (target, Path(os.path.realpath(path.parent), path.name), Path(os.path.abspath(path))):
         if os.path.lexists(place.parent / GROUP_FILE):
             return f"would lie among the files of a Raft member in {place.parent}"
         for folder in place.parents:
-            if os.path.exists(folder / LOCK) or _is_same(folder, folders.node_file().parent):
+            is_of_node = os.path.exists(folder / LOCK) or _is_same(folder, folders.node_file().parent)
+            if is_of_node and (not is_free or _is_same(place.parent, folder / "stores")):
                 return f"would lie among a node's own files in {folder}"
-    if target.is_file():
-        if _is_same(target, target.with_name(folders.FILE_NAME)):
-            return "is the configuration of a node"
-        if os.access(target, os.R_OK) and _start_of(target) == _PEM_START:
-            return "has a key or a certificate"
-    return ""
+    if _is_same(target, target.parent / folders.FILE_NAME):
+        return "is the configuration of a node"
+    return "has a key or a certificate" if start.startswith(_PEM_START) else ""
 
 
 def _is_same(one: Path, other: Path) -> bool:
@@ -120,5 +126,9 @@ def _is_same(one: Path, other: Path) -> bool:
 
 
 def _start_of(path: Path) -> bytes:
-    with path.open("rb") as file:
-        return file.read(len(_PEM_START))
+    """The first bytes of a file; empty: it does not exist, or cannot be read."""
+    try:
+        with path.open("rb") as file:
+            return file.read(max(map(len, _BACKUP_STARTS)))
+    except OSError:
+        return b""

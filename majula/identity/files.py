@@ -29,7 +29,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from majula.datadir import Edited, load_file, replace_stored_file, store_file, store_new_file
+from majula.datadir import Edited, load_file, replace_stored_file, store_file, store_new_file, without_checksum
 from majula.errors import ConfigError
 from majula.identity.addresses import AddressBook
 from majula.identity.certificate import (
@@ -92,7 +92,7 @@ def load_identity(settings: IdentitySettings, random_bytes: RandomBytes) -> Iden
         if own.key != keys.public or own.node_id != settings.node_id:
             raise ConfigError(
                 f"{data_dir / NODE_CERTIFICATE} is that of {own.node_id} with another key, or this node is called"
-                f" {settings.node_id} now: join again"
+                f" {settings.node_id} now: put the former {KEY} back, or join again"
             )
     trust = Trust(
         node_id=settings.node_id,
@@ -273,6 +273,16 @@ def check_identity_file(path: Path, content: bytes) -> None:
         RemovalList(b"", content)
     elif path.match(REGISTER):
         decode_register(content)
+
+
+def has_foreign_certificate(data_dir: Path) -> bool:
+    """Whether the node's certificate is of another key than its own. Changes nothing; other checks name damaged files."""
+    try:
+        key, stored = (without_checksum(read_file(data_dir / name))[0] for name in (KEY, NODE_CERTIFICATE))
+        certificate = read_certificate(_decode_certificate(data_dir / NODE_CERTIFICATE, stored))
+        return certificate.key != NodeKeys.from_pem(key).public
+    except (OSError, ValueError):
+        return False
 
 
 def _certificate(path: Path) -> bytes:

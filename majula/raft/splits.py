@@ -179,14 +179,14 @@ class Splits:
         keep_own = f"run `majula raft destroy {group} --node NODE` for each of its members, and `majula raft confirm {group}`"
         if self.lasting is None:
             return (
-                f"{restored}: a group of its name at {other} has no leader, and may have later writes. Start its members, or follow"
-                f" `majula raft status {group} --node NODE` for one of them. Only if it is left over from before the backup,"
+                f"{restored}: a group of its name at {other} has no leader, and may have later writes. Start its members, or"
+                f" follow `majula raft status {group} --node NODE` for one of them. Only if it is left over from before the backup,"
                 f" {keep_own} at {self._node_id}"
             )
         return (
-            f"{restored}: a group of its name lives on at {other}. Run `majula raft destroy {group} --node {node}`, which puts the"
-            f" copy aside, and then `majula raft members add {group} {node}` at a member of the living group. Only to give up all"
-            f" writes of that group, {keep_own} at {self._node_id}"
+            f"{restored}: a group of its name lives on at {other}. Run `majula raft destroy {group} --node {node}`, which puts"
+            f" the copy aside, and then `majula raft members add {group} {node}` at a member of the living group. Only to give up"
+            f" all writes of that group, {keep_own} at {self._node_id}"
         )
 
     def describe(self, other: OtherGroup, own: Member) -> str:

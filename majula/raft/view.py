@@ -239,10 +239,12 @@ class GroupView:
     def problem(self) -> str:
         """Names the other groups of this name and the way out; empty: there are none."""
         groups: dict[int, list[str]] = {}
-        for node, member in self._strangers().items():
-            groups.setdefault(member.identity, []).append(node)
-        if not groups:
-            return ""
+        strangers = self._strangers()
+        for node, member in strangers.items():
+            if not (member.unverified and member.is_split):
+                groups.setdefault(member.identity, []).append(node)
+        if not groups:  # a restored member that has stopped says itself which group is the wrong one
+            return next((member.problem for member in strangers.values()), "")
         others = " and ".join(_named(number, nodes) for number, nodes in groups.items())
         name = shell_word(next(iter(self.announced.values())).group)
         way_out = f"`majula raft destroy {name} --node NODE` for each member of the wrong one"

@@ -292,6 +292,6 @@ def _check_end(tar: tarfile.TarFile) -> None:
     assert tar.fileobj is not None
     while piece := tar.fileobj.read(tarfile.RECORDSIZE):
         if any(piece):
-            raise BadArchive("its end is damaged")
+            raise BadArchive("its end is damaged, or something was appended to it")
     if tar.fileobj.tell() % tarfile.RECORDSIZE:
         raise BadArchive("its end is cut off")

@@ -1,6 +1,6 @@
 """Unpack an archive of `majula backup` and verify its parts, for `majula restore` and its `--check`. All functions block.
 
-The manifest only proves that the archive is as it was written. Earlier versions copied a damaged store without noticing, so each
+The manifest only proves that the archive is as it was written. An archive of 0.3.0 may hold a damaged store, so each
 store and Raft group is read too. A damaged one makes the archive incomplete, and the rest can still be restored.
 """
 

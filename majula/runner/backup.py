@@ -32,6 +32,7 @@ import majula
 from majula import findings
 from majula.api import folders
 from majula.api.local_sockets import LOCK
+from majula.api.sdk.backup_file import why_of_a_node
 from majula.config.compare import NAMED_BY, entry_name
 from majula.config.files import shown
 from majula.config.load import LoadedConfig, Surroundings, read_file, read_node_config
@@ -39,6 +40,7 @@ from majula.config.plain import given_values
 from majula.config.signaling_server import ServerNode
 from majula.config.stores import with_dead_letters
 from majula.errors import DiskFull, MajulaError
+from majula.identity.files import KEY, has_foreign_certificate
 from majula.inventory import group_entry, store_entry
 from majula.runner import archive, background
 from majula.runner.archive import ArchiveWriter, Manifest, NamedFile
@@ -204,6 +206,8 @@ class _Collector:
         self._add_folder(self._data_dir, "", {os.path.realpath(path) for path in others})
         self._manifest.missing += missing_files(self._data_dir)
         self._manifest.missing += damaged_files(self._data_dir, self._config.node_id)
+        if has_foreign_certificate(self._data_dir):
+            self._manifest.missing.append(f"its key: the certificate is of another key. Put the former {KEY} back, or join again")
         for finding in background.findings_of(status):
             is_revocation = (finding.code, finding.subject) == (findings.AUDIT_NOT_STORED.name, findings.REVOCATIONS)
             if is_revocation or finding.code == findings.REMOVALS_NOT_STORED.name:
@@ -323,6 +327,8 @@ def _target(given: str, file: Path, loaded: LoadedConfig) -> Path:
     for own in (str(file), *loaded.own_paths):
         if target.is_relative_to(os.path.realpath(own)):
             raise NodeExit(USAGE, f"{shown(target)} would lie among the node's own files: give another place")
+    if reason := why_of_a_node(Path(given)):
+        raise NodeExit(USAGE, f"{shown(target)} {reason}: give another place")
     return target
 
 

@@ -135,8 +135,7 @@ def _group(group: RaftGroup, manifest: Manifest, archive_name: str, *, has_links
         if not has_links:
             return text
         return (
-            f"{text}. It serves once it has seen that it lives on at no other node: `majula raft status {quoted(name)}` names"
-            " those that it waits for"
+            f"{text}. It serves only if it lives on at none of the nodes that it knows: see `majula raft status {quoted(name)}`"
         )
     if not others:
         return f"the archive lacks the Raft group {name}, so it does not begin: `majula raft status {quoted(name)}` says more"

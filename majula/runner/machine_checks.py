@@ -18,7 +18,7 @@ from majula.findings import Finding
 from majula.inventory import find_losses
 from majula.messages.config import WatchedPaths
 from majula.runner.control import NAME as CONTROL_SOCKET
-from majula.runner.stored_files import damaged_files, describe_loss
+from majula.runner.stored_files import damaged_files, describe_lost_file
 from majula.system import files
 
 # A disk is low if it is below both limits: the share suits small disks, the size large ones.
@@ -92,7 +92,7 @@ def keys(data_dir: Path, paths: WatchedPaths) -> Iterator[Finding]:
 def lost_files(data_dir: Path) -> Iterator[Finding]:
     """Files of the data directory that the node has had, and has no more."""
     for loss in find_losses(data_dir):
-        yield findings.FILE_LOST(describe_loss(data_dir, loss), subject=str(data_dir / loss.name))
+        yield findings.FILE_LOST(describe_lost_file(data_dir, loss), subject=str(data_dir / loss.name))
 
 
 def shares(paths: WatchedPaths, mounted: set[str]) -> Iterator[Finding]:

@@ -163,7 +163,7 @@ def _prepare_authority(data: Path, node_id: str) -> None:
 
 
 def _without_damage(contents: Contents) -> Manifest:
-    """The manifest in which damaged parts are missing. A damaged store is put in place all the same, for its repair."""
+    """A manifest that lists damaged parts as missing. A damaged store is put in place all the same, for its repair."""
     manifest = contents.manifest
     voters = {name: voters for name, voters in manifest.voters.items() if contents.groups[name] is not None}
     return msgspec.structs.replace(manifest, voters=voters, missing=[*manifest.missing, *contents.damage])

@@ -10,7 +10,7 @@ from pathlib import Path
 from majula.auth.registry import decode_registry
 from majula.config.revisions import decode_revision
 from majula.datadir import Edited, copy_of, effect_of_loss, find_damage
-from majula.inventory import Loss, find_losses
+from majula.inventory import FileEntry, Loss, find_losses
 from majula.proxy.entries import decode_entries
 from majula.runner.exits import unusable
 from majula.storage import DISK_FAULTS, write_beside
@@ -39,21 +39,29 @@ def _check(node_id: str, path: Path, content: bytes) -> None:
 
 def missing_files(data_dir: Path) -> tuple[str, ...]:
     """A sentence for each file that a copy of the directory would lack, because it has vanished."""
-    return tuple(describe_loss(data_dir, loss) for loss in find_losses(data_dir) if not loss.is_back)
+    return tuple(describe_lost_file(data_dir, loss) for loss in find_losses(data_dir) if not loss.is_back)
 
 
-def describe_loss(data_dir: Path, loss: Loss) -> str:
+def describe_lost_file(data_dir: Path, loss: Loss) -> str:
     """The file, what follows without it, and what to do."""
     path = data_dir / loss.name
     if loss.is_back:
         return f"{path} is back, but the node runs without it and may overwrite it: restart the node"
-    repair = "put it back from a backup"
-    if os.path.exists(copy_of(path)) and not os.path.exists(path):
-        repair = f"put its last copy back by `{files.command_for('copy', copy_of(path), path)}`"
     return (
-        f"{path} has vanished; without it, {effect_of_loss(path)}. Stop the node and {repair}, or accept the loss by"
-        f" `majula node accept-loss {loss.name}`"
+        f"{path} has vanished; without it, {effect_of_loss(path)}. Stop the node and {repair_of(data_dir, loss.name)}, or accept"
+        f" the loss by `majula node accept-loss {loss.name}`"
     )
+
+
+def repair_of(data_dir: Path, name: str) -> str:
+    """How a file that has vanished is put back, as the end of a sentence."""
+    path = data_dir / name
+    copy = FileEntry(data_dir, name).rescued
+    if not os.path.exists(copy) and not os.path.exists(path):
+        copy = copy_of(path)
+    if os.path.exists(copy):
+        return f"put its last copy back by `{files.command_for('copy', copy, path)}`"
+    return "put it back from a backup"
 
 
 def open_to_others(data_dir: Path) -> str:

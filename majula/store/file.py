@@ -23,7 +23,16 @@ from typing import Final
 import msgspec
 
 from majula.errors import DiskFull, MajulaError, Unavailable
-from majula.sqlite_file import DAMAGE_CODES, FULL_SYNCS, HEADER_BYTES, PAGE_BYTES, SqliteFile, log_of, placed_crc
+from majula.sqlite_file import (
+    DAMAGE_CODES,
+    FULL_SYNCS,
+    HEADER_BYTES,
+    PAGE_BYTES,
+    SqliteFile,
+    committed_headers,
+    log_of,
+    placed_crc,
+)
 from majula.storage import not_stored, other_case_of, sync_directory
 from majula.store.lineage import Counter, is_foreign
 from majula.store.operations import Kind, accept_command
@@ -137,7 +146,7 @@ class StoreFile:
         self._last_counter: Counter | None = None  # it outlasts `close`
         self._descriptor = -1  # to close any descriptor of a file ends the locks of the process, so this one lasts as they do
         self._closing = ExitStack()
-        self._is_frozen = False
+        self._is_frozen = self._is_empty = False
         self._changes = 0
         self._reserve_bytes = _RESERVE_BYTES
         self._room_bytes: float | None = None  # within a transaction
@@ -160,7 +169,10 @@ class StoreFile:
 
     def install(self) -> None:
         """Put the file of `building` in place."""
-        files.remove(log_of(self.path))
+        log = log_of(self.path)
+        if not self.path.exists() and committed_headers(log):  # the former file may come back
+            files.replace(log, foreign_log_of(self.path))
+        files.remove(log)
         files.replace(self._new, self.path)
         sync_directory(self.path.parent)
         sync_directory(self.path.parent.parent)
@@ -189,14 +201,15 @@ class StoreFile:
         """A connection that has the file for itself, and syncs each commit."""
         self.check_place()
         status = self.path.stat()
-        if not status.st_size:
+        self._is_empty = not status.st_size
+        if self._is_empty:
             raise ValueError("it is empty")
         self._inode = status.st_ino
         self._room_bytes = None
         with ExitStack() as on_failure:
             descriptor = files.open_to_read(self.path)
             on_failure.callback(close_file, descriptor)
-            self._set_foreign_log_aside(files.read_at(descriptor, HEADER_BYTES, 0))
+            self._choose_log(files.read_at(descriptor, HEADER_BYTES, 0))
             database = on_failure.enter_context(closing(SqliteFile(self.path)))
             version = self._check(database)
             connection = database.connection
@@ -217,11 +230,13 @@ class StoreFile:
         self._changes = connection.total_changes
         return connection
 
-    def _set_foreign_log_aside(self, header: bytes) -> None:
-        """SQLite would apply the log to this file, although it is of another one: see `lineage`."""
-        log = log_of(self.path)
-        if is_foreign(log, header):
-            files.replace(log, foreign_log_of(self.path))
+    def _choose_log(self, header: bytes) -> None:
+        """Let SQLite find no log of another file (see `lineage`), and the file's own if that was put aside in its absence."""
+        log, aside = log_of(self.path), foreign_log_of(self.path)
+        if committed_headers(aside) and not is_foreign(aside, header):
+            files.replace(aside, log)
+        elif is_foreign(log, header):
+            files.replace(log, aside)
 
     def close(self) -> None:
         """An open transaction is rolled back."""
@@ -348,6 +363,8 @@ class StoreFile:
         if is_damage(error):
             command = accept_command(self.path.stem)
             advice = f"`{command}` keeps all that is readable; or put a backup there"
+            if self._is_empty:
+                advice = f"put a backup there; or move the file away, and run `{command}`"
             return Corrupt(f"{self.path} is damaged ({error}): {advice}", damage=str(error))
         reason = error.strerror if isinstance(error, OSError) else error
         return Unavailable(f"{self.path} cannot be used: {reason}", retry_after_s=1.0)
@@ -374,7 +391,9 @@ def describe_loss(path: Path, messages: int | None) -> str:
 
 def unaccepted_loss(path: Path, loss: str) -> Unavailable:
     """The refusal of a backup, which would take the place of one that has the lost messages."""
-    return Unavailable(f"{loss}: put a backup in its place, or accept the loss by `{accept_command(path.stem)}`", loss=loss)
+    return Unavailable(
+        f"{loss}: stop the node and put a backup in its place, or accept the loss by `{accept_command(path.stem)}`", loss=loss
+    )
 
 
 def check_no_loss(copy: Path, original: Path) -> None:

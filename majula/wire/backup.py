@@ -57,7 +57,7 @@ def _records(read: Callable[[int], bytes]) -> Iterator[bytes]:
     if read(len(START)) != START:
         raise InvalidRequest(
             "this file is no backup of a Raft group: give the file that `majula raft backup` wrote, uncompressed, or the "
-            "directory of a stopped member"
+            "directory of a stopped member; `tar -xf ARCHIVE raft/GROUP` takes one out of an archive"
         )
     while prefix := read(_PREFIX.size):
         if len(prefix) < _PREFIX.size:

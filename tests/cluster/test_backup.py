@@ -64,7 +64,8 @@ async def test_store_and_group_come_back_as_they_were_at_one_moment_of_their_wri
     assert "data/stores/jobs-dead.sqlite3\nraft/orders\n" in old.run("tar tf a.tar")
 
     said = new.run(f"cat {old.folder}/a.tar | majula restore - --port $PORT")
-    assert "a is up" in said and "other voters" not in said  # without a mesh it waits for nobody
+    assert "a is up" in said
+    assert "unconfirmed" not in new.run("cat state/majula/node.log")  # without a mesh it waits for nobody
     async with majula.connect(f"ws://127.0.0.1:{new.port}") as client:
         jobs: list[int] = []
         while messages := await client.store("jobs").peek(len(jobs) + 1):

@@ -116,7 +116,7 @@ async def test_confirmed_group_stops_and_keeps_its_files_when_a_successor_that_h
         with pytest.raises(Unavailable, match="raft confirm g"):
             await (await b.connect()).raft("g").get("price")
 
-        assert "a is leader" in await run(home, "majula raft confirm g")
+        assert "state    a is leader" in await run(home, "majula raft confirm g")
         assert await price(b) == "old"
         assert "raft.confirm" in await run(home, "majula raft put g own 1 && majula audit")
 
@@ -132,6 +132,17 @@ async def test_confirmed_group_stops_and_keeps_its_files_when_a_successor_that_h
         await run(home, "majula down")
         kept = shutil.copytree(home.data_dir / "raft/g", home.folder / "kept")
         assert {row.key for part in read_member(kept)[1] for row in decode_part(part).rows} == {"price", "own"}
+
+
+async def test_group_waits_for_a_node_of_the_archive_that_is_off(home):
+    async with Mesh(["a", "b"], extra=SETTINGS) as mesh:
+        a, b = mesh.nodes.values()
+        await (await a.connect()).raft("g").create(["a"])
+        await a.until_said("node.key_seen")
+        await asyncio.gather(a.stop(), b.stop())
+        await run(home, f"grep -v ^run_dir: {a.config} >a.yaml && majula backup a.tar --config a.yaml && majula restore a.tar")
+        await finding(home, "waits to see b ")
+        await asyncio.to_thread(home.close)
 
 
 async def test_group_serves_by_itself_once_each_node_that_a_peer_knows_was_seen_without_a_voter(home):

@@ -70,11 +70,12 @@ async def test_sole_voter_founds_no_empty_group_and_is_told_the_repair_that_work
         dbpath, saved = tmp_path / "orders", tmp_path / "orders.backup"
         node = await stage.start(stage.node(raft=[{"group": "orders", "peers": ["a"], "dbpath": dbpath}]))
         await eventually((await node.connect()).raft("orders").put, "k", 1)
+        shutil.rmtree(dbpath)
+        await eventually(has_findings, node, "`majula raft backup orders FILE`")
         await run("raft", "backup", "orders", saved, "--address", node.address())
         good = saved.read_bytes()
 
         await node.stop()
-        shutil.rmtree(dbpath)
         dbpath.mkdir(0o700)
         (dbpath / "raft.sqlite3").write_bytes(b"damage" * 1_000)
         await start_again(node)

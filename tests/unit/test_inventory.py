@@ -39,6 +39,28 @@ def test_file_is_missed_only_if_the_node_has_had_it(tmp_path, name):
     assert str(copy_of(tmp_path / name)) in text and f"`majula node accept-loss {name}`" in text
 
 
+@pytest.mark.parametrize("is_accepted", [False, True])
+def test_last_copy_outlasts_the_new_file_until_the_loss_ends(tmp_path, tokens, is_accepted):
+    saved, entry = tokens.read_bytes(), FileEntry(tmp_path, TOKENS)
+    tokens.unlink()
+    assert load_file(tokens, bytes) is None
+    store_file(tokens, b'{"version":1,"of":"after"}')
+    assert entry.rescued.read_bytes() == saved and str(entry.rescued) in "".join(missing_files(tmp_path))
+    if is_accepted:
+        entry.accept()
+    else:
+        shutil.copy(entry.rescued, tokens)
+        load_file(tokens, bytes)
+    assert not entry.rescued.exists() and not list(find_losses(tmp_path))
+
+
+def test_command_of_another_user_makes_no_entry(tmp_path, tokens, monkeypatch):
+    shutil.rmtree(tmp_path / "inventory")
+    monkeypatch.setattr("majula.system.files.user_id", object)
+    load_file(tokens, bytes)
+    assert not FileEntry(tmp_path, TOKENS).exists()
+
+
 def test_loss_outlasts_new_files_and_restarts(tmp_path, tokens, monkeypatch):
     monkeypatch.setattr("majula.inventory._MOST_MARKS", 3)
     begin_anew(tokens)

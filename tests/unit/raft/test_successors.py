@@ -1,17 +1,22 @@
 """A group of `majula restore` and the group that has lived on. The archive is of the identity 1, and was restored at a."""
 
+import asyncio
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
+from majula.actors.raft.successors import SuccessorSearch
 from majula.raft.groups import Member
 from majula.raft.member_operations import BEING_READ
 from majula.raft.restore import read_member, restore
 from majula.raft.store import Store
 from majula.raft.successors import LISTEN_S, Survey
 from majula.raft.view import GroupView
+from majula.routing.operations import NodeLine, NodesAnswer
+from majula.telemetry.operations import STATUS, RoleLine, StatusAnswer
 from majula.wire.backup import read_backup
 from tests import stored
 from tests.unit.raft.test_splits import Sight
@@ -168,6 +173,7 @@ def test_gateway_leaves_the_restored_group_for_its_successor(node, voters, first
     view = GroupView(node)
     leader_with(view, a=first)
     assert leader_with(view, a=replace(first, **STOPPED), **living("bc", voters, "b")) == "b"
+    assert view.problem() == STOPPED["problem"]
 
 
 def test_gateway_stays_while_a_voter_is_in_sight_and_returns_to_the_group_that_it_left():
@@ -201,3 +207,30 @@ def test_archive_of_a_restored_group_keeps_what_may_live_on_until_a_raft_restore
     second = members_after(read_member(tmp_path / "first")[1], "second", may_live_on=True)
     assert (first.unverified,) == first.predecessors == (second.unverified,) and second.restored_at > first.restored_at
     assert members_after(read_member(tmp_path / "first")[1], "third") == replace(first, unverified=0, restored_at=0)
+
+
+# --- the questions
+
+
+@pytest.mark.parametrize(
+    ("state", "role", "awaited"),
+    [("serving", "router", "c"), ("starting", "router", "b"), ("serving", "raft_group:g", "b, c")],
+    ids=["without a member", "starting", "with a member that is not announced"],
+)
+async def test_node_counts_by_its_own_list_of_roles_once_that_is_whole(state, role, awaited):
+    rounds = asyncio.Queue()
+
+    async def ask(node, operation, request):
+        if operation is STATUS:
+            return StatusAnswer(node, "", state, 0.0, (RoleLine(role, "running", 1, 0),))
+        return NodesAnswer(tuple(NodeLine(known, False, "", 0) for known in ("abc" if node else "ab")))
+
+    actor = SimpleNamespace(node_id="a", role="raft_group:g", loop=asyncio.get_running_loop(), spawn=asyncio.create_task)
+    search = SuccessorSearch(
+        actor, SimpleNamespace(ask=ask), announced=dict, is_reachable="b".__eq__, on_change=lambda: rounds.put_nowait(None)
+    )
+    for _ in range(2):
+        await rounds.get()
+    assert f"see {awaited} without" in search.problem().text
+    search.end()
+    assert search.problem() is None

@@ -26,9 +26,10 @@ from majula.actors.io import proxy_file
 from majula.api import folders
 from majula.config import NodeConfig, load_node_config
 from majula.config.editing import edited
-from majula.datadir import CACHES, FILES, with_checksum, without_checksum
+from majula.datadir import CACHES, FILES, store_file, with_checksum, without_checksum
 from majula.errors import Unavailable
 from majula.identity.files import load_authority
+from majula.identity.keys import SEED_BYTES, NodeKeys
 from majula.raft.store import RETURNING, Store, read_state
 from majula.runner import archive, background, restore
 from majula.runner.backup import LEFT_OUT, BackupOptions, backup, named_files
@@ -288,6 +289,17 @@ def test_archive_with_a_damaged_store_replaces_no_former_one_and_keeps_that_file
     enter("bob")
     assert "accept-loss jobs" in "".join(place_files(RestoreOptions("a.tar.incomplete"))[0].missing)
     assert messages_in(folders.data_dir()) == 1
+
+
+def test_archive_replaces_no_file_of_another_node(data: Path) -> None:
+    other = shutil.copytree(data, "other")
+    Path(other, "node.lock").touch()
+    assert "among a node's own files" in refusal(backup, BackupOptions("other/auth/tokens.json")).reason
+
+
+def test_archive_whose_certificate_is_of_another_key_is_incomplete(data: Path) -> None:
+    store_file(data / "identity.key", NodeKeys.from_bytes(bytes(SEED_BYTES)).to_pem())
+    assert "is of another key" in refusal(backup, BackupOptions("a.tar")).reason
 
 
 def test_damaged_file_of_a_former_store_can_be_left_out(data: Path) -> None:

@@ -9,7 +9,9 @@ import pytest
 from majula.errors import Unavailable
 from majula.inventory import store_entry
 from majula.store.database import Database
+from majula.store.engine import Record
 from majula.store.settings import StoreSettings
+from majula.wire.headers import RAW
 
 
 @pytest.fixture
@@ -79,3 +81,16 @@ def test_file_that_is_cut_to_nothing_is_damaged_and_lost_once_it_is_moved_away(s
         path.unlink()
         database.commit([], 0.0, time.time())
         assert database.loss and not database.problem
+
+
+def test_file_of_a_killed_store_that_comes_back_gets_its_log_again(start, path, tmp_path):
+    with start() as database:
+        database.commit([lambda tables: tables.append([Record("job", RAW, b"1")])], 0.0, time.time())
+        killed = shutil.copytree(path.parent, tmp_path / "killed")
+    shutil.rmtree(path.parent)
+    shutil.copytree(killed, path.parent, ignore=shutil.ignore_patterns(path.name))
+    with start() as database:
+        assert database.loss
+    shutil.copy(killed / path.name, path)
+    with start() as database:
+        assert database.backup(0, 0, 0.0, time.time()).messages == 1

@@ -6,13 +6,13 @@ import os
 import shutil
 import sqlite3
 from contextlib import closing
-from pathlib import Path
+from pathlib import Path, PureWindowsPath
 
 import pytest
 
 from majula.api.sdk import store_operations
 from majula.errors import Unavailable
-from majula.sqlite_file import has_broken_end, log_of
+from majula.sqlite_file import has_broken_end, log_of, uri_of
 from majula.store.backup import find_damage, verify_store
 from majula.store.file import Corrupt
 from majula.store.operations import BackupAnswer
@@ -152,3 +152,7 @@ def test_store_whose_log_is_cut_while_it_runs_does_not_go_on_without_those_commi
     with pytest.raises(Corrupt, match="last writes are lost"):
         backup(store)
     assert "messages kept: 3" in store.database.salvage(*store.clocks)
+
+
+def test_copy_on_a_windows_share_has_a_uri_without_a_host():
+    assert uri_of(PureWindowsPath(r"\\nas\backups\jobs 1")) == "file:////nas/backups/jobs%201"

@@ -89,7 +89,7 @@ def node(enter):
 @pytest.mark.parametrize(
     "name",
     [
-        *("data/stores/jobs.sqlite3", "data/new", "db/../data/node.lock", f"db/{FILE}", f"db/{FILE}-wal", "db/returning"),
+        *("data/stores/jobs.sqlite3", "data/stores/new", "db/../data/node.lock", f"db/{FILE}", f"db/{FILE}-wal", "db/returning"),
         *("open/x", "open/x-wal", "majula.yaml", "tls.key", "{token}"),
     ],
 )
@@ -98,6 +98,13 @@ async def test_backup_replaces_no_file_of_a_node(node, name):
     with pytest.raises(InvalidRequest, match="give another file"):
         await back_up(node / name.format(token=folders.node_file().with_name("mesh.token")))
     assert (contents(node), GROUP_FILE) == (before, FILE)
+
+
+async def test_backup_may_lie_in_a_data_directory_and_replace_an_earlier_one_there(node):
+    await back_up(node / "data/new")
+    (node / "data/new").write_bytes(b"SQLite format 3\0")
+    await back_up(node / "data/new")
+    assert (node / "data/new").read_text() == "newer"
 
 
 async def test_backup_follows_no_link_into_or_out_of_a_node(node, target):
