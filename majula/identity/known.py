@@ -14,6 +14,7 @@ import msgspec
 
 from majula.datadir import FORMAT, decode_stored
 from majula.identity.keys import KEY_BYTES, fingerprint, is_node_id
+from majula.messages.base import prepare_for_threads
 
 KNOWN: Final = "known"
 """Table for the links, node id -> key."""
@@ -145,3 +146,6 @@ class KnownKeys:
         self._alarms[which] = now_wall_s
         fields = {"node": node_id, "address": address, "key": fingerprint(key), "known_key": fingerprint(known)}
         return IdentityEvent("node.key_changed", fields)
+
+
+prepare_for_threads(_KnownFile)

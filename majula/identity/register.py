@@ -20,6 +20,7 @@ from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound, Perm
 from majula.identity.invites import is_proven, is_signed
 from majula.identity.keys import KEY_BYTES, NodeKeys, fingerprint
 from majula.identity.operations import InviteLine, JoinRequest
+from majula.messages.base import prepare_for_threads
 from majula.operations import rfc3339
 
 INVITES: Final = 10_000
@@ -293,3 +294,6 @@ def decode_register(data: bytes) -> Register:
         if len(bytes.fromhex(entry.key)) != KEY_BYTES:
             raise ValueError(f"the key of {name!r} does not have {KEY_BYTES} bytes")
     return register
+
+
+prepare_for_threads(Register)

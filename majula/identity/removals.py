@@ -24,7 +24,7 @@ import msgspec
 from majula.datadir import FORMAT, decode_stored
 from majula.identity.keys import NodeKeys, verify
 from majula.identity.operations import Hex32, NodeId
-from majula.messages.base import DECODE_ERRORS
+from majula.messages.base import DECODE_ERRORS, prepare_for_threads
 from majula.operations import END
 
 LISTED: Final = "listed"
@@ -174,3 +174,6 @@ def _decode(value: bytes) -> Removal | None:
         return msgspec.msgpack.decode(value, type=Removal)
     except DECODE_ERRORS:
         return None
+
+
+prepare_for_threads(_RemovalsFile)

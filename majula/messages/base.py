@@ -24,6 +24,15 @@ DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 """What msgspec raises for malformed data. The last two are for text that is not UTF-8, and for too deeply nested values."""
 
 
+def prepare_for_threads(*kinds: type[msgspec.Struct]) -> None:
+    """Call it at import for structs that several threads decode.
+
+    msgspec analyses a struct at its first use. A second thread can find that analysis half done, and crashes the process.
+    """
+    for kind in kinds:
+        msgspec.msgpack.Decoder(kind)
+
+
 class Message(msgspec.Struct, frozen=True, array_like=True):
     """Base of all messages. Declare a subclass as `class X(Message, frozen=True, array_like=True, tag="package.X")`.
 

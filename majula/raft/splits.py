@@ -180,8 +180,8 @@ class Splits:
         if self.lasting is None:
             return (
                 f"{restored}: a group of its name at {other} has no leader, and may have later writes. Start its members, or"
-                f" follow `majula raft status {group} --node NODE` for one of them. Only if it is left over from before the backup,"
-                f" {keep_own} at {self._node_id}"
+                f" follow `majula raft status {group} --node NODE` for one of them. Only if it is left over from before the"
+                f" backup, {keep_own} at {self._node_id}"
             )
         return (
             f"{restored}: a group of its name lives on at {other}. Run `majula raft destroy {group} --node {node}`, which puts"

@@ -29,14 +29,14 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from majula.errors import ConfigError, DiskFull
-from majula.messages.base import DECODE_ERRORS
+from majula.messages.base import DECODE_ERRORS, prepare_for_threads
 from majula.raft.commands import decode_command
 from majula.raft.effects import Stored, Write
 from majula.raft.messages import COMMAND, Entry
 from majula.raft.rows import Row, row_crc
 from majula.raft.splits import SPLIT, Claim
 from majula.raft.sqlite import SPARE_BYTES, LogTable, free_bytes, shrink
-from majula.raft.state import IDS_KEPT, Remembered, State, StateWrite, Summary, Sweep, decode_part
+from majula.raft.state import IDS_KEPT, Outcome, Remembered, State, StateWrite, Summary, Sweep, decode_part
 from majula.sqlite_file import DAMAGE_CODES, SqliteFile, log_of, placed_crc
 from majula.storage import not_stored, read_file, sync_directory, write_file
 from majula.system import files
@@ -485,3 +485,6 @@ def _are_plain(entries: Iterable[Entry]) -> bool:
         return all(decode_command(entry.data).is_plain for entry in entries if entry.kind == COMMAND)
     except DECODE_ERRORS:
         return False  # the member stops when it applies that one
+
+
+prepare_for_threads(_File, _Saved, _Progress, _Write, _Rows, Outcome, Claim)

@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from majula.errors import Conflict, InvalidRequest, LimitReached, TooLarge
+from majula.messages.base import prepare_for_threads
 from majula.sqlite_file import placed_crc
 from majula.store.attempts import WAITING, Attempts
 from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, FROZEN_S, RECONNECT_S, Contents, Delivery, Record, Settling
@@ -507,3 +508,6 @@ class Tables:
         self._changed.clear()
         self._extended.clear()
         return True
+
+
+prepare_for_threads(Totals, Progress)

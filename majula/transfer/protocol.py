@@ -38,7 +38,7 @@ from majula.errors import (
     PermissionDenied,
     ProtocolError,
 )
-from majula.messages.base import DECODE_ERRORS
+from majula.messages.base import DECODE_ERRORS, prepare_for_threads
 from majula.transfer.operations import PathText
 from majula.transfer.settings import shown
 
@@ -354,6 +354,9 @@ def expect_any(pipe: Pipe, *kinds: type[Struct]) -> Any:
         return _decoder(kinds).decode(data)
     except DECODE_ERRORS as error:
         raise ProtocolError(f"a malformed {kinds[0].__name__}: {error}") from None
+
+
+prepare_for_threads(Request, Offer, Entries, Wanted, Block, Unchanged, More, Hole, Dropped, Report, Done)
 
 
 @functools.cache

@@ -19,6 +19,7 @@ import msgspec
 from msgspec import Struct
 
 from majula.errors import Conflict, DiskFull, MajulaError, Overloaded
+from majula.messages.base import prepare_for_threads
 from majula.storage import read_file, write_file
 from majula.system import files
 from majula.system.folders import name_problem, spelling
@@ -203,3 +204,6 @@ class Targets:
             return msgspec.msgpack.decode(read_file(self._idle_file), type=dict[str, _Idle])
         except (OSError, ValueError):
             return {}
+
+
+prepare_for_threads(Target, _Idle)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shutil
 import sqlite3
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -512,3 +514,19 @@ def test_verdict_of_a_comparison_outlasts_a_restart(tmp_path):
         store.set_outvoted(is_outvoted)
         store.close()
     assert found == [False, True, False]
+
+
+OPEN_IN_A_NEW_PROCESS = """
+import sys
+from pathlib import Path
+from majula.raft.store import Store, read_state
+
+sys.setprofile(lambda frame, *_: frame.f_code.co_name == "get_class_annotations" and print(frame.f_locals["obj"]))
+read_state(Store(Path(sys.argv[1]), group="g"))
+"""
+
+
+def test_no_struct_is_analysed_in_the_thread_that_opens_a_file(tmp_path):
+    """See `prepare_for_threads`."""
+    ended = subprocess.run([sys.executable, "-c", OPEN_IN_A_NEW_PROCESS, str(tmp_path)], capture_output=True, check=True)
+    assert ended.stdout == b""
