@@ -209,7 +209,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its requests.
         Raises:
-            InvalidRequest: the file cannot be written or lies among a node's own, or the store is on JetStream.
+            InvalidRequest: the file cannot be written or is one of a node, or the store is on JetStream.
             Unavailable: the store is damaged, if the detail has `damage`.
             NotFound: the node has no such store, or this backup has ended, as when another has begun.
         """
