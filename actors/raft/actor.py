@@ -420,8 +420,8 @@ class RaftGroupActor(MajulaActor):
             raise NotLeader(self._file_problem)
         if self._member.core.has_diverged:
             raise NotLeader(f"the keys at {self.node_id} differ from those of the group")
-        if self._member.core.is_split:
-            raise NotLeader(f"the member at {self.node_id} serves nothing, as another group may have this name")
+        if self._member.core.is_split and (problem := self._problem()):
+            raise NotLeader(problem.text)
         return self._member
 
     def _local(self) -> tuple[RaftMember, float]:
