@@ -1,12 +1,19 @@
 """A stored file that has vanished is a loss, until it is back or its owner gives it up."""
 
+import asyncio
 import shutil
+from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from majula.actors.config.losses import Losses
+from majula.actors.raft.disk import RaftDisk
 from majula.datadir import FILES, copy_of, load_file, store_file, store_new_file, with_checksum
+from majula.errors import InvalidRequest
 from majula.inventory import FOLDER, KEPT, FileEntry, Loss, find_losses, forget_removed, group_entry, store_entry
+from majula.raft.settings import RaftGroupSettings
 from majula.runner.stored_files import missing_files
 from tests.small_disk import fill, mounted
 
@@ -146,3 +153,19 @@ def test_only_removed_stores_and_groups_are_forgotten(tmp_path, tokens):
         entry.add()
     forget_removed(tmp_path, stores={"a"}, groups={"b"})
     assert [entry.exists() for entry in (*entries, FileEntry(tmp_path, TOKENS))] == [True, False, False, True, True]
+
+
+async def test_only_the_loss_of_a_listed_file_can_be_accepted(tmp_path):
+    with pytest.raises(InvalidRequest, match="give one of"):
+        await Losses(tmp_path).accept("store-jobs")
+
+
+async def test_group_is_in_the_inventory_only_while_no_other_voter_has_a_copy(tmp_path):
+    entry = group_entry(tmp_path, "g")
+    settings = RaftGroupSettings(node_id="a", boot_epoch=1, group="g", peers=("a",), path=str(tmp_path / "g"))
+    actor = SimpleNamespace(role="raft_group:g", loop=asyncio.get_running_loop())
+    with closing(RaftDisk(actor, settings, entry)) as disk:
+        for voters in (("a",), ("a", "b")):
+            disk.note_voters(voters)
+            await disk._result(lambda: None)  # its jobs run in order
+            assert entry.exists() == (voters == ("a",))

@@ -186,3 +186,9 @@ def test_restore_of_a_damaged_group_keeps_the_rest_and_founds_no_empty_group(ent
     assert missing.startswith("the Raft group orders: ")
     assert os.listdir(folders.data_dir() / "raft/orders") == [RETURNING]
     assert (folders.data_dir() / "identity.key").exists()
+
+
+def test_keys_are_not_unpacked_where_others_could_read_them(check, monkeypatch):
+    monkeypatch.setattr("majula.system.files.exposure", lambda *_: "(mode 755)")
+    code, said = check(STORED.read_bytes())
+    assert (code, "lets other users read keys" in said) == (CANNOT_WRITE, True)

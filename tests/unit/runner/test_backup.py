@@ -30,6 +30,7 @@ from majula.datadir import CACHES, FILES, store_file, with_checksum, without_che
 from majula.errors import Unavailable
 from majula.identity.files import load_authority
 from majula.identity.keys import SEED_BYTES, NodeKeys
+from majula.raft.effects import Write
 from majula.raft.store import RETURNING, Store, read_state
 from majula.runner import archive, background, restore
 from majula.runner.backup import LEFT_OUT, BackupOptions, backup, named_files
@@ -316,6 +317,15 @@ def test_backup_without_the_end_of_a_killed_stores_log_is_incomplete(data: Path,
     content[at] ^= 1
     (data / "stores" / name).write_bytes(content)
     assert f"lacks the end of {data}/stores/jobs.sqlite3-wal" in refusal(backup, BackupOptions("a.tar")).reason
+
+
+def test_backup_without_the_end_of_a_killed_members_log_is_incomplete(data: Path) -> None:
+    with closing(Store(data / "raft/orders")) as member:
+        member.commit(Write(1, 9, "", ()))
+        killed = {path: path.read_bytes() for path in (data / "raft/orders").iterdir()}
+    for path, content in killed.items():
+        path.write_bytes(content[:-1] if path.name.endswith("-wal") else content)
+    assert "lacks the end of" in refusal(backup, BackupOptions("a.tar")).reason
 
 
 @pytest.mark.parametrize("name", ["a.tar", "a.tar.gz"])
