@@ -24,6 +24,7 @@ from majula.telemetry.operations import STATUS, StatusAnswer, StatusRequest
 _AGAIN_S: Final = 0.5
 # A node in one of these states lists all its roles.
 _STARTED: Final = ("serving", "degraded")
+# So many nodes are asked at the same time.
 _AT_ONCE: Final = 16
 # Only so many nodes are asked which others they know. Each knows nearly all, so asking all would cost the square of their number.
 _WITNESSES: Final = 64
