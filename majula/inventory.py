@@ -132,7 +132,7 @@ class FileEntry(Entry):
             self._append(_mark_of(data))
 
     def loss(self) -> Loss | None:
-        """None: the node has the file, or has never had it. Raises OSError if the file cannot be read."""
+        """The file's loss; None: the node has the file, or has never had it. Raises OSError if it cannot be read."""
         if not self.exists():
             return None
         if not self._file.exists():

@@ -82,7 +82,7 @@ class RaftGroupActor(MajulaActor):
         """Something has changed that `_splits` goes by."""
         self._requests = NodeRequests(self)
         self._search: SuccessorSearch | None = None
-        """Set if this member has started as the founder of a group of `majula restore`."""
+        """The wait for other nodes, if this member has started as the founder of a group of `majula restore`."""
         self._keys = RaftKeys(self.loop, settings=lambda: self.settings, active=self._active, local=self._local)
         self._backups: OrderedDict[int, tuple[Snapshot, float]] = OrderedDict()
         self._published: Member | None = None

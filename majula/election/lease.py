@@ -137,7 +137,7 @@ class Lease:
         return raft.GET, raft.GetRequest(self._raft_group, self._key)
 
     def waits_until(self, *, is_next: bool) -> float:
-        """For a lease without a duty: until when it leaves the key to other candidates; -inf: it knows no reason to."""
+        """Until when a lease without a duty leaves the key to other candidates; -inf: it has no reason to wait."""
         write_at = self._write_at(is_next=is_next or self._is_given)
         return -inf if write_at == inf or self.is_foreign else write_at
 

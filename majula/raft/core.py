@@ -179,7 +179,7 @@ class RaftCore:
 
     @property
     def lineage(self) -> Members:
-        """The same as `founding`, but before the founding it has what a restore has left."""
+        """The group's predecessors and the marks of `majula restore`, also before its founding."""
         return self.founding if self._member.is_founded else self._member.lineage
 
     @property

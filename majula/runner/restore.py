@@ -201,7 +201,7 @@ def _relocate(stage: Path, manifest: Manifest, undo: ExitStack) -> tuple[bytes, 
 
 
 def with_change(text: bytes, change: Change) -> bytes:
-    """As `edited`, but a text that cannot be edited becomes JSON. Its comments are lost then, and stay in the archive."""
+    """Apply a change to a configuration. One that cannot be edited in place becomes JSON, and loses its comments."""
     try:
         return edited(text, change)
     except Conflict:

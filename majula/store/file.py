@@ -383,7 +383,7 @@ def is_damage(error: Exception) -> bool:
 
 
 def describe_loss(path: Path, messages: int | None) -> str:
-    """For people: `Totals.lost` of the file at this path; empty: nothing is lost."""
+    """Describe `Totals.lost` of the file at this path in a sentence; empty: nothing is lost."""
     if messages is None:
         return f"{path} has vanished, and the store has begun anew"
     return f"{path} was deleted with {messages:,} messages, and the store has begun anew" if messages else ""
