@@ -60,14 +60,20 @@ class Survey:
 
     def problem(self, announced: Mapping[str, Member]) -> Problem:
         """Name the nodes that the group waits for, and the way out."""
-        awaited = self.awaited(announced)
+        awaited, group = self.awaited(announced), shell_word(self._group)
         text = f"{self._group} was restored with its machine, and may have got other voters since the backup"
         if not awaited:
             return Problem("unconfirmed", f"{text}: it looks for other nodes")
+        if voters := [node for node, member in announced.items() if not member.is_learner]:
+            return Problem(
+                "unconfirmed",
+                f"{text}: there are voters of this name at {_some(voters)}. See `majula raft status {group}` there, and"
+                f" `mesh.remote_policy` here. Only if they are not its own, run `majula raft confirm {group}` at {self._node_id}",
+            )
         return Problem(
             "unconfirmed",
             f"{text}: it waits to see {_some(awaited)} without a voter of this name. Start those nodes. If the group does not"
-            f" live on at any of them, run `majula raft confirm {shell_word(self._group)}` at {self._node_id}",
+            f" live on at any of them, run `majula raft confirm {group}` at {self._node_id}",
         )
 
 

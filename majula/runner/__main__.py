@@ -32,13 +32,12 @@ with paused_collector():
     from majula.errors import ConfigError, DiskFull, MajulaError
     from majula.identity.boot_epoch import count_boot
     from majula.identity.settings import NODE_CERTIFICATE
-    from majula.inventory import FileEntry
     from majula.runner.examples import prepare_example
     from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, USAGE, NodeExit
     from majula.runner.first_listeners import unbindable
     from majula.runner.plan import Plan, make_plan
     from majula.runner.process import forget_variables
-    from majula.runner.stored_files import damaged_files, open_to_others, repair_of, unfit_for_keys
+    from majula.runner.stored_files import damaged_files, open_to_others, refuse_vanished_certificate, unfit_for_keys
     from majula.system import files, process
 
 _COMMANDS = ("check", "template", "init", "authority", "join", "cluster", "restore", "machine", "archive")
@@ -168,10 +167,7 @@ def _count_start(config: NodeConfig) -> int:
         raise NodeExit(BAD_CONFIG, reason)
     certificate = Path(config.data_dir) / NODE_CERTIFICATE
     if config.mesh.auth == "authority" and has_key and not certificate.exists():
-        if FileEntry(Path(config.data_dir), NODE_CERTIFICATE).exists():
-            raise NodeExit(
-                BAD_CONFIG, f"{certificate} has vanished: {repair_of(Path(config.data_dir), NODE_CERTIFICATE)}, or join again"
-            )
+        refuse_vanished_certificate(Path(config.data_dir))
         raise NodeExit(
             BAD_CONFIG,
             f"mesh.auth is authority, but there is no {certificate}: `majula cluster init` makes this node the authority of a"

@@ -35,6 +35,7 @@ from majula.runner.lock import DirectoryLock
 from majula.runner.login_service import service_of
 from majula.runner.plan import make_plan
 from majula.runner.restart import Restart, Way, check_restart, start, stop
+from majula.runner.stored_files import refuse_vanished_certificate
 from majula.storage import read_file
 from majula.system import files, programs
 from majula.system.terminal import held_interrupts
@@ -82,6 +83,7 @@ class OwnNode:
         """The node's own certificate, and that of its authority; empty: it has none."""
         is_unfinished = unfinished_authority(self.data_dir) is not None
         if is_unfinished and options.public is None:
+            refuse_vanished_certificate(self.data_dir)
             raise NodeExit(USAGE, f"`majula up --public HOST` was interrupted here: run it again. {self.how_to_leave()}")
         self.authority = None if is_unfinished else load_authority(self.data_dir)
         """None: this node is not the authority."""

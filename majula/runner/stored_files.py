@@ -10,9 +10,10 @@ from pathlib import Path
 from majula.auth.registry import decode_registry
 from majula.config.revisions import decode_revision
 from majula.datadir import Edited, copy_of, effect_of_loss, find_damage
+from majula.identity.settings import NODE_CERTIFICATE
 from majula.inventory import FileEntry, Loss, find_losses
 from majula.proxy.entries import decode_entries
-from majula.runner.exits import unusable
+from majula.runner.exits import BAD_CONFIG, NodeExit, unusable
 from majula.storage import DISK_FAULTS, write_beside
 from majula.system import files
 
@@ -48,12 +49,19 @@ def describe_lost_file(data_dir: Path, loss: Loss) -> str:
     if loss.is_back:
         return f"{path} is back, but the node runs without it and may overwrite it: restart the node"
     return (
-        f"{path} has vanished; without it, {effect_of_loss(path)}. Stop the node and {repair_of(data_dir, loss.name)}, or accept"
+        f"{path} has vanished; without it, {effect_of_loss(path)}. Stop the node and {_repair_of(data_dir, loss.name)}, or accept"
         f" the loss by `majula node accept-loss {loss.name}`"
     )
 
 
-def repair_of(data_dir: Path, name: str) -> str:
+def refuse_vanished_certificate(data_dir: Path) -> None:
+    """Raise NodeExit with the repair if the node has had a certificate, and it is gone."""
+    if FileEntry(data_dir, NODE_CERTIFICATE).loss():
+        repair = _repair_of(data_dir, NODE_CERTIFICATE)
+        raise NodeExit(BAD_CONFIG, f"{data_dir / NODE_CERTIFICATE} has vanished: {repair}; a member can also join again")
+
+
+def _repair_of(data_dir: Path, name: str) -> str:
     """How a file that has vanished is put back, as the end of a sentence."""
     path = data_dir / name
     copy = FileEntry(data_dir, name).rescued

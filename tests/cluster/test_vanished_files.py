@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import shutil
 import tarfile
+from contextlib import closing
 from pathlib import Path
 
-from majula.runner.exits import INCOMPLETE
+import pytest
+
+from majula.runner.exits import BAD_CONFIG, INCOMPLETE
 from majula.testing import Node
 from tests.cluster.findings_rig import Stage, eventually, start_again
+from tests.cluster.homes import Home, public_address
 from tests.cluster.terminal import run_majula
 from tests.patience import PATIENCE_S
 
@@ -116,3 +120,12 @@ async def test_what_the_owner_removes_or_leaves_out_is_no_loss(tmp_path: Path) -
         await client.raft("orders").create(["a"], timeout_s=PATIENCE_S)
         await client.store("jobs").append("job", 1, timeout_s=PATIENCE_S)
         await eventually(has_findings, node)
+
+
+def test_start_without_the_certificate_names_its_last_copy(tmp_path_factory: pytest.TempPathFactory) -> None:
+    with closing(Home(tmp_path_factory.mktemp("h"))) as home:
+        home.run(f"majula up --public {public_address()} --name vps --single --port $PORT && majula down")
+        (home.data_dir / "identity/node.crt").unlink()
+        for command in ("majula up", f"majula node run {home.file}"):
+            _, repair, _ = home.run(command, code=BAD_CONFIG).partition("has vanished")[2].split("`")
+        assert "vps is up" in home.run(f"{repair} && majula up")

@@ -63,6 +63,7 @@ def test_node_with_a_member_counts_only_as_a_learner_whose_voters_are_seen_too(s
 def test_voter_that_appears_at_a_seen_node_or_at_an_unknown_one_is_awaited(survey):
     survey.seen("b", knows="", has_member=False, announced=None)
     assert survey.awaited({"b": WAITING, "x": WAITING, "y": LEARNER}) == ["b", "x"]
+    assert "voters of this name at x." in survey.problem({"x": WAITING, "y": LEARNER}).text
 
 
 def test_node_that_knows_nobody_listens_first(survey):
