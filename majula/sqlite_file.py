@@ -17,6 +17,7 @@ The owner of a file decides when checkpoints run, what a file without tables mea
 
 from __future__ import annotations
 
+import io
 import os
 import sqlite3
 import struct
@@ -149,11 +150,7 @@ def log_of(path: Path) -> Path:
 
 def committed_headers(log: Path) -> list[bytes] | None:
     """Each version of the database's header that a log has. None: the log has no commit, or is damaged."""
-    try:
-        file = log.open("rb")
-    except FileNotFoundError:
-        return None
-    with file:
+    with _open_log(log) as file:
         log_header = file.read(_LOG_HEADER.size)
         if len(log_header) < _LOG_HEADER.size or not _is_whole(log_header):
             return None
@@ -172,11 +169,7 @@ def has_broken_end(log: Path) -> bool:
 
     That is a commit which a crash has interrupted, or a confirmed one which the disk has damaged: they look the same.
     """
-    try:
-        file = log.open("rb")
-    except FileNotFoundError:
-        return False
-    with file:
+    with _open_log(log) as file:
         log_header = file.read(_LOG_HEADER.size)
         if len(log_header) < _LOG_HEADER.size or not _is_whole(log_header):
             return bool(log_header)
@@ -195,13 +188,17 @@ def has_broken_end(log: Path) -> bool:
     return is_in_commit or bool(frame)
 
 
+def _open_log(log: Path) -> BinaryIO:
+    """Open a log for reading. One that does not exist reads as an empty one."""
+    try:
+        return log.open("rb")
+    except FileNotFoundError:
+        return io.BytesIO()
+
+
 def _has_lost_commits(log: Path, valid_frames: int) -> bool:
     """Whether a log has commits beyond the frames that SQLite has found valid."""
-    try:
-        file = log.open("rb")
-    except FileNotFoundError:
-        return False
-    with file:
+    with _open_log(log) as file:
         log_header = file.read(_LOG_HEADER.size)
         if len(log_header) < _LOG_HEADER.size:
             return False

@@ -31,6 +31,7 @@ from majula.sqlite_file import (
     SqliteFile,
     committed_headers,
     log_of,
+    open_read_only,
     placed_crc,
 )
 from majula.storage import not_stored, other_case_of, sync_directory
@@ -398,7 +399,7 @@ def unaccepted_loss(path: Path, loss: str) -> Unavailable:
 
 def check_no_loss(copy: Path, original: Path) -> None:
     """Raise Unavailable if a closed, checked copy of a store's file has a loss that nobody has accepted."""
-    with closing(sqlite3.connect(copy)) as connection:
+    with closing(open_read_only(copy)) as connection:
         (data,) = connection.execute("SELECT data FROM about WHERE name = ?", (TOTALS,)).fetchone()
     if loss := describe_loss(original, msgspec.msgpack.decode(data, type=Totals).lost):
         raise unaccepted_loss(original, loss)
