@@ -124,8 +124,8 @@ def restore(check: bool, **options: object) -> NoReturn:
     standard input. The command starts the node as `up` does, and prints what is left to do. A cut or damaged archive changes
     nothing.
 
-    --check works for any user on any machine, and needs room for the unpacked archive in TMPDIR or /var/tmp. It exits with 0 if
-    the archive is whole, with 66 if a part is missing or damaged, and with 65 if its node would not run.
+    --check works for any user on any machine, and needs free space for the unpacked archive in TMPDIR or /var/tmp. It exits
+    with 0 if the archive is whole, with 66 if a part is missing or damaged, and with 65 if its node would not run.
     """
     if check:
         if options["service"] or options["port"] is not None or options["above"] is not None:

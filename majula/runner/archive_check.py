@@ -121,7 +121,7 @@ class _ArchiveSurroundings(Surroundings):
     """Surroundings in which a path of the configuration leads to an unpacked entry, or to nothing."""
 
     entries: Mapping[str, Path] = field(default_factory=dict)
-    """By the path as it is written."""
+    """The unpacked file for each path, as the configuration writes it."""
 
     def path(self, text: str) -> Path:
         # Short enough for a socket, and equal only for equal paths.
