@@ -17,7 +17,6 @@ The owner of a file decides when checkpoints run, what a file without tables mea
 
 from __future__ import annotations
 
-import io
 import os
 import sqlite3
 import struct
@@ -193,7 +192,7 @@ def _open_log(log: Path) -> BinaryIO:
     try:
         return log.open("rb")
     except FileNotFoundError:
-        return io.BytesIO()
+        return open(os.devnull, "rb")
 
 
 def _has_lost_commits(log: Path, valid_frames: int) -> bool:
