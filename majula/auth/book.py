@@ -23,6 +23,9 @@ TOKENS = "tokens"
 LEEWAY_S = 60.0
 """Tolerance for expiry, because the wall clocks of machines differ."""
 
+RANDOM_CHARACTERS = 12
+"""Hexadecimal digits of a client id that the gateway makes."""
+
 
 class TokenEntry(msgspec.Struct, frozen=True, array_like=True):
     """One token in the table. Fields as in `operations.TokenLine`.

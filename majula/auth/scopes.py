@@ -136,3 +136,18 @@ def overlaps(denied: tuple[str, ...], wanted: tuple[str, ...], *, pattern: bool)
         if ours != theirs and "*" not in (ours, theirs):
             return False
     return len(denied) == len(wanted)
+
+
+def intersection(one: Scope, other: Scope) -> str:
+    """The pattern of the names that both scopes match; empty: there are none."""
+    if not overlaps(one.levels, other.levels, pattern=True):
+        return ""
+    if not one.levels or not other.levels:
+        return one.pattern if one.levels else other.pattern
+    levels: list[str] = []
+    for position, (ours, theirs) in enumerate(zip(one.levels, other.levels, strict=False)):
+        if ">" in (ours, theirs):
+            levels += (other if ours == ">" else one).levels[position:]
+            break
+        levels.append(theirs if ours == "*" else ours)
+    return ".".join(levels)

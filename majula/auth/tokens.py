@@ -18,9 +18,19 @@ PREFIX = "mjl_"
 SECRET_BYTES = 32
 TOKEN_CHARACTERS = 47
 
+SIGNED_CHARACTERS = 4_096
+"""The longest signed token. Proxies pass header lines of 8 KiB."""
+
+SIGNED_SHAPE = re.compile(r"(?<![\w-])eyJ[\w-]{8,}+\.eyJ[\w-]*+(?:\.[\w-]*)?", re.ASCII)
+"""Finds a signed token in a text, also one that is cut off. `eyJ` is the beginning of a JSON object in base64."""
+
 _START = 16
 _SHAPE = re.compile(r"mjl_[A-Za-z0-9_-]{43}")
 _ID_LETTERS = "abcdefghjkmnpqrstuvwxyz23456789"  # without i, l, o, 0, 1, which look alike
+
+
+class Unverified(Exception):
+    """A token is of no known origin. The reason is for the node's owner, because it would help a stranger to guess."""
 
 
 class Secret:
@@ -80,14 +90,19 @@ def is_token(text: str) -> bool:
     return len(text) == TOKEN_CHARACTERS and _SHAPE.fullmatch(text) is not None
 
 
+def is_signed(token: str) -> bool:
+    """Whether a token has the three parts of a signed one."""
+    return token.count(".") == 2
+
+
 def has_token(text: str) -> bool:
-    """Whether the text contains something with the form of a token."""
-    return PREFIX in text and _SHAPE.search(text) is not None
+    """Whether the text contains something with the form of a stored or signed token."""
+    return without_tokens(text) != text
 
 
 def without_tokens(text: str) -> str:
-    """The text with every token replaced by `mjl_***`."""
-    return _SHAPE.sub(f"{PREFIX}***", text) if PREFIX in text else text
+    """The text with every token replaced by `mjl_***` or `eyJ***`."""
+    return SIGNED_SHAPE.sub("eyJ***", _SHAPE.sub(f"{PREFIX}***", text))
 
 
 def digest_of(token: str) -> str:

@@ -1,4 +1,4 @@
-"""Operations for clients that have only HTTP: sessions, and calls whose result is fetched later."""
+"""The renewal of a session's token; and for clients that have only HTTP, sessions and calls whose result is fetched later."""
 
 from __future__ import annotations
 
@@ -53,6 +53,43 @@ class PackagesAnswer(msgspec.Struct, frozen=True):
     """taken: the number of accepted packages. Their answers come on the event stream."""
 
     taken: int
+
+
+class SessionRenewRequest(msgspec.Struct, frozen=True):
+    """token: the new token, stored or signed; empty: nothing changes, and the answer describes the present one."""
+
+    token: str = ""
+
+    def __repr__(self) -> str:
+        """Leaves out the token, because a traceback or a log may show this text."""
+        return "SessionRenewRequest(***)"
+
+
+class EndedSubscription(msgspec.Struct, frozen=True):
+    """A subscription that the new token forbids, as SUBSCRIBE has named it. scope: the missing one, or the one that denies."""
+
+    topic: str
+    pattern: bool
+    queue: str
+    scope: str
+
+
+class EndedFunction(msgspec.Struct, frozen=True):
+    """A function that the new token does not allow the client to offer. scope: the missing one, or the one that denies."""
+
+    function: str
+    scope: str
+
+
+class SessionRenewAnswer(msgspec.Struct, frozen=True):
+    """expires_in_s: seconds until the session's token expires, by the node's clock; 0: it has expired; null: it never does.
+
+    ended_subscriptions, ended_functions: those that the gateway has ended, because the new token forbids them.
+    """
+
+    expires_in_s: float | None
+    ended_subscriptions: tuple[EndedSubscription, ...] = ()
+    ended_functions: tuple[EndedFunction, ...] = ()
 
 
 class FetchRequest(msgspec.Struct, frozen=True):
@@ -119,6 +156,15 @@ PACKAGES = Operation(
     frame=None,
 )
 
+RENEW = Operation(
+    name="sessions.renew",
+    summary="Replace the token of the session that sends this request. The session stays open.",
+    request=SessionRenewRequest,
+    answer=SessionRenewAnswer,
+    scope="",
+    path="",
+)
+
 FETCH = Operation(
     name="calls.fetch",
     summary="Show a started call, or wait for its end.",
@@ -143,4 +189,4 @@ CANCEL = Operation(
     frame=None,
 )
 
-OPERATIONS = (OPEN, CLOSE, EVENTS, PACKAGES, FETCH, CANCEL)
+OPERATIONS = (OPEN, CLOSE, EVENTS, PACKAGES, RENEW, FETCH, CANCEL)

@@ -6,6 +6,7 @@ from typing import Literal
 
 import msgspec
 
+from majula.auth.issuers import Issuer
 from majula.auth.remote_policy import RemoteRule
 
 
@@ -74,6 +75,7 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     unused_roles: roles that operations name, but which this configuration does not need.
     stores: the names of this node's stores.
     proxy_ca_file: the authorities for `https` services of mapped paths; empty: those of the system.
+    token_issuers: whose signed tokens it accepts.
     """
 
     port: int
@@ -97,3 +99,4 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     unused_roles: tuple[str, ...] = ()
     stores: tuple[str, ...] = ()
     proxy_ca_file: str = ""
+    token_issuers: tuple[Issuer, ...] = ()

@@ -1,0 +1,98 @@
+"""An issuer of signed tokens, and the scopes that it gives to a user."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from math import inf
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from majula.auth.scopes import EVERYTHING, Scope, covers, intersection, parse_scope, parse_scopes
+from majula.errors import InvalidRequest
+
+Algorithm = Literal["HS256", "RS256", "ES256", "EdDSA"]
+
+USER_VERBS = ("publish", "subscribe", "call", "register", "send")
+"""The verbs of an issuer's scopes. The others start things that outlast a session, and that only a revocation ends."""
+
+SUB = "{sub}"
+"""The level of a pattern that stands for the user."""
+
+
+class Issuer(Struct, frozen=True, kw_only=True):
+    """One entry of `token_issuers`.
+
+    key: the secret itself, or the public key in PEM.
+    connections, messages_per_s, bytes_per_s: limits of each user at one gateway; a rate of 0 is unlimited.
+    """
+
+    name: str
+    algorithm: Algorithm
+    key: str
+    scopes: tuple[str, ...]
+    audience: str = "majula"
+    max_lifetime_s: float = 86_400.0
+    connections: int = 32
+    messages_per_s: float = 0.0
+    bytes_per_s: float = 0.0
+
+    def __repr__(self) -> str:
+        """Leaves out the key, because a traceback or a log may show this text."""
+        return f"Issuer(name={self.name!r}, algorithm={self.algorithm!r})"
+
+    def includes(self, other: Issuer) -> bool:
+        """Whether this entry accepts every token of the other one, and gives it no fewer rights and no lower limits."""
+        if (self.name, self.algorithm, self.key, self.audience) != (other.name, other.algorithm, other.key, other.audience):
+            return False
+        ours, theirs = parse_scopes(self.scopes), parse_scopes(other.scopes)
+        return (
+            all(_is_covered(scope, ours) for scope in theirs if not scope.denies)
+            and all(_is_covered(scope, theirs) for scope in ours if scope.denies)
+            and self.max_lifetime_s >= other.max_lifetime_s
+            and self.connections >= other.connections
+            and (self.messages_per_s or inf) >= (other.messages_per_s or inf)
+            and (self.bytes_per_s or inf) >= (other.bytes_per_s or inf)
+        )
+
+
+def parse_issuer_scope(text: str) -> Scope:
+    """Parse a scope of an issuer's entry. Raises InvalidRequest as `parse_scope`, for another verb, and for a misplaced `{sub}`."""
+    scope = parse_scope(text)
+    if scope.verb not in USER_VERBS:
+        raise InvalidRequest(f"scope {text!r}: the verbs of signed tokens are {', '.join(USER_VERBS)}")
+    check_placeholder(scope)
+    return scope
+
+
+def check_placeholder(scope: Scope) -> None:
+    """Raises InvalidRequest unless each brace belongs to a `{sub}` that is a whole level, and not the first."""
+    if scope.levels[:1] == (SUB,):  # else a user named `orders` would own the topics of another program
+        raise InvalidRequest(
+            f"scope {str(scope)!r}: {SUB} cannot be the first level; put a fixed one before it, as in user.{SUB}"
+        )
+    if any(level != SUB and ("{" in level or "}" in level) for level in scope.levels):
+        raise InvalidRequest(f"scope {str(scope)!r}: the only placeholder is {SUB}, and it is a whole level, as in user.{SUB}.>")
+
+
+def for_user(scopes: Iterable[Scope], level: str) -> list[Scope]:
+    """The scopes with the encoded user in place of `{sub}`."""
+    return [replace(scope, pattern=scope.pattern.replace(SUB, level)) if SUB in scope.pattern else scope for scope in scopes]
+
+
+def narrowed(limit: Sequence[Scope], claimed: Sequence[Scope]) -> list[Scope]:
+    """Scopes that allow only what both lists allow, with the denials of both."""
+    found = [scope for scope in (*limit, *claimed) if scope.denies]
+    for allowed in limit:
+        for wanted in claimed:
+            if allowed.denies or wanted.denies or wanted.verb not in (allowed.verb, EVERYTHING):
+                continue
+            if pattern := intersection(allowed, wanted):
+                found.append(Scope(allowed.verb, pattern))
+    return list(dict.fromkeys(found))
+
+
+def _is_covered(scope: Scope, others: Iterable[Scope]) -> bool:
+    alike = (other for other in others if (other.verb, other.denies) == (scope.verb, scope.denies))
+    return any(covers(other.levels, scope.levels, pattern=True) for other in alike)

@@ -1,0 +1,183 @@
+"""Verify signed tokens (JWT) by the rules of RFC 8725.
+
+This module loads PyJWT, so only a node that has an issuer imports it. PyJWT checks form, signature and audience. The times are
+checked here, by the caller's clock. No header of a token chooses a key, and no error repeats a part of an unverified token.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+import jwt
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
+from cryptography.hazmat.primitives.serialization import load_pem_public_key
+
+from majula.auth.book import LEEWAY_S, RANDOM_CHARACTERS, TokenEntry
+from majula.auth.grants import Grants
+from majula.auth.issuers import Algorithm, Issuer, check_placeholder, for_user, narrowed, parse_issuer_scope
+from majula.auth.scopes import Scope, parse_scopes
+from majula.auth.tokens import SIGNED_CHARACTERS, Unverified
+from majula.errors import InvalidRequest, Unauthorized
+from majula.wire.headers import NAME_BYTES
+from majula.wire.users import encode_user
+
+_SECRET_BYTES = 32  # RFC 7518, 3.2: as long as the hash
+_RSA_BITS = range(2_048, 8_192 + 1)  # RFC 7518, 3.3. With a longer key, each false token would cost milliseconds
+_KEY_KINDS = {
+    "RS256": "an RSA key of 2,048 to 8,192 bits",
+    "ES256": "a key on the curve P-256",
+    "EdDSA": "an Ed25519 or Ed448 key",
+}
+_LATEST_S = 1e18
+_OPTIONS: Any = {
+    "require": ["iss", "aud", "sub", "exp"],
+    **dict.fromkeys(("verify_exp", "verify_nbf", "verify_iat", "verify_sub", "verify_jti"), False),
+}
+
+Key = bytes | rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey | ed448.Ed448PublicKey
+
+
+class Verified(NamedTuple):
+    """A valid token: the entry that has accepted it, its user and limits, and its permissions."""
+
+    issuer: Issuer
+    token: TokenEntry
+    grants: Grants
+
+
+def load_key(algorithm: Algorithm, text: str) -> Key:
+    """The key of an entry. Raises ValueError with the text of the problem, which never contains the key."""
+    data = text.encode("utf-8", "surrogateescape")
+    if algorithm == "HS256":
+        if len(data) < _SECRET_BYTES:
+            raise ValueError(f"a secret for HS256 has at least {_SECRET_BYTES} bytes: make one by `openssl rand -hex 32`")
+        try:
+            jwt.get_algorithm_by_name(algorithm).prepare_key(data)
+        except jwt.InvalidKeyError:
+            raise ValueError("HS256 takes a shared secret, and this is a key of a pair: name its algorithm") from None
+        return data
+    if b"PRIVATE KEY" in data:
+        raise ValueError(
+            "this is a private key, which only the issuer needs: `openssl pkey -in FILE -pubout` prints the public one"
+        )
+    try:
+        key = load_pem_public_key(data)
+    except (ValueError, UnsupportedAlgorithm):
+        raise ValueError(f"{algorithm} takes a public key in PEM, which begins with -----BEGIN PUBLIC KEY-----") from None
+    if algorithm == "RS256" and isinstance(key, rsa.RSAPublicKey) and key.key_size in _RSA_BITS:
+        return key
+    if algorithm == "ES256" and isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1):
+        return key
+    if algorithm == "EdDSA" and isinstance(key, ed25519.Ed25519PublicKey | ed448.Ed448PublicKey):
+        return key
+    raise ValueError(f"{algorithm} takes {_KEY_KINDS[algorithm]}, and this is another one")
+
+
+class Verifier:
+    """Verifies the tokens of these issuers, whose keys and scopes the configuration has checked."""
+
+    def __init__(self, issuers: Iterable[Issuer]) -> None:
+        self._entries = [
+            (issuer, load_key(issuer.algorithm, issuer.key), [parse_issuer_scope(scope) for scope in issuer.scopes])
+            for issuer in issuers
+        ]
+
+    def verify(self, token: str, wall: float) -> Verified:
+        """Verify a token at this time of the wall clock. The first entry that accepts its signature and audience decides.
+
+        Raises:
+            Unverified: no listed issuer has signed it.
+            Unauthorized: an issuer has signed it, but a claim is invalid.
+        """
+        name = _claimed_issuer(token)
+        problem: Unauthorized | Unverified | None = None
+        for issuer, key, scopes in self._entries:
+            if issuer.name != name:
+                continue
+            try:
+                claims = jwt.decode(token, key, [issuer.algorithm], _OPTIONS, audience=issuer.audience, issuer=issuer.name)
+            except jwt.MissingRequiredClaimError as error:
+                problem = _invalid(f"lacks the claim `{error.claim}`")
+            except jwt.InvalidAudienceError:
+                problem = _invalid(f"is for another audience: `aud` must be {issuer.audience!r}")
+            except jwt.PyJWTError:
+                problem = problem or Unverified(f"the token is not signed with the key and algorithm of the issuer {name}")
+            else:
+                return _accept(issuer, scopes, claims, wall)
+        raise problem or Unverified("the claim `iss` of the signed token names no entry of token_issuers")
+
+
+def _claimed_issuer(token: str) -> object:
+    if len(token) > SIGNED_CHARACTERS:
+        raise Unverified(f"the signed token has more than {SIGNED_CHARACTERS} characters")
+    try:
+        return jwt.decode(token, options={"verify_signature": False}).get("iss")
+    except (jwt.PyJWTError, ValueError, RecursionError):
+        raise Unverified("the signed token is malformed") from None
+
+
+def _accept(issuer: Issuer, limit: list[Scope], claims: Mapping[str, object], wall: float) -> Verified:
+    expires_at = _expiry(issuer, claims, wall)
+    level = _user_level(issuer, claims["sub"])
+    scopes = for_user(limit, level)
+    if "scope" in claims:
+        scopes = narrowed(scopes, for_user(_claimed_scopes(claims["scope"]), level))
+    entry = TokenEntry(
+        id=f"user:{issuer.name}.{level}",
+        scopes=tuple(map(str, scopes)),
+        clients=(f"{issuer.name}.{level}.*",),
+        expires_at=expires_at,
+        messages_per_s=issuer.messages_per_s,
+        bytes_per_s=issuer.bytes_per_s,
+    )
+    return Verified(issuer, entry, Grants(scopes))
+
+
+def _expiry(issuer: Issuer, claims: Mapping[str, object], wall: float) -> float:
+    """Check the times of a token, and return its end. The issuer's clock may be a little ahead."""
+    expires_at, begins_at, issued_at = (_time(name, claims.get(name, wall)) for name in ("exp", "nbf", "iat"))
+    if expires_at <= wall:
+        raise _invalid(f"expired {wall - expires_at:.0f} s ago by the node's clock")
+    if (early_s := max(begins_at, issued_at) - wall) > LEEWAY_S:
+        raise _invalid(f"is not valid yet: `nbf` or `iat` is {early_s:.0f} s ahead of the node's clock")
+    lifetime_s, most_s = expires_at - min(issued_at, wall), issuer.max_lifetime_s
+    if lifetime_s > most_s + min(LEEWAY_S, most_s / 10):
+        raise _invalid(f"lasts {lifetime_s:.0f} s, and max_lifetime_s is {most_s:.0f}; `exp` counts seconds since 1970")
+    return expires_at
+
+
+def _time(name: str, value: object) -> float:
+    if not isinstance(value, int | float) or not abs(value) < _LATEST_S:  # also refuses NaN
+        raise _invalid(f"has an invalid `{name}`: it is a number of seconds since 1970")
+    return float(value)
+
+
+def _user_level(issuer: Issuer, user: Any) -> str:
+    try:
+        level = encode_user(user)
+    except InvalidRequest as error:
+        raise _invalid(f"has an invalid `sub`: {error.message}") from None
+    most = NAME_BYTES - len(f"{issuer.name}..") - RANDOM_CHARACTERS
+    if len(level) > most:
+        raise _invalid(f"has a `sub` of {len(level)} characters when encoded, and a client id has room for {most}")
+    return level
+
+
+def _claimed_scopes(claim: object) -> tuple[Scope, ...]:
+    """The claim `scope` is a text with blanks between the scopes (RFC 8693, 4.2), or a list."""
+    texts = claim.split() if isinstance(claim, str) else claim
+    if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
+        raise _invalid("has an invalid `scope`: it is a text or a list of texts")
+    try:
+        scopes = parse_scopes(tuple(texts))
+        for scope in scopes:
+            check_placeholder(scope)
+    except InvalidRequest as error:
+        raise _invalid(f"has an invalid `scope`: {error.message}") from None
+    return scopes
+
+
+def _invalid(problem: str) -> Unauthorized:
+    return Unauthorized(f"the signed token {problem}", reason="invalid_claims")
