@@ -38,6 +38,7 @@ if TYPE_CHECKING:
         run,
     )
     from majula.errors import CallRefused, MajulaError
+    from majula.wire.users import decode_user, encode_user, user_of
 
 __version__ = "0.3.0"
 
@@ -67,12 +68,16 @@ __all__ = [
     "__version__",
     "connect",
     "current_call",
+    "decode_user",
+    "encode_user",
     "run",
     "sync",
+    "user_of",
 ]
 
 _HOMES = {name: "majula.api.sdk" for name in __all__ if name not in ("__version__", "sync")}
 _HOMES |= dict.fromkeys(("CallRefused", "MajulaError"), "majula.errors")
+_HOMES |= dict.fromkeys(("decode_user", "encode_user", "user_of"), "majula.wire.users")
 
 
 class _FolderFinder:

@@ -40,6 +40,7 @@ from majula.api.sdk.session import Session
 from majula.api.sdk.topics import Topics
 from majula.errors import CallRefused
 from majula.operations import all_operations
+from majula.wire.users import decode_user, encode_user, user_of
 
 _HEAD = """\
 # The Python client, method by method
@@ -106,6 +107,9 @@ def reference() -> str:
         for part in OPERATION_CLASSES:
             if operation.sdk in vars(part):
                 lines += _member(f"client.{operation.sdk}", vars(part)[operation.sdk])
+    lines += ["## Users of signed tokens", ""]
+    for function in (encode_user, decode_user, user_of):
+        lines += _function(f"majula.{function.__name__}", function)
     lines += ["## Types", ""]
     for kind in TYPES:
         lines += [f"### `majula.{kind.__name__}`" if kind is not PrivateMessage else f"### `{kind.__name__}`", ""]
