@@ -14,6 +14,7 @@ Modules in reading order. `files`, `file_names`, `load` and `revisions` alone ac
   addresses, and operations on them.
 - `moving`: a new address of the public node, in its own file and in those of its members.
 - `nats_schema`: the section `nats`; `nats`: its checks and settings.
+- `issuers_schema`: the section `token_issuers`; `issuers`: its checks and settings.
 - `watched`: the files and folders that the main process checks.
 - `families`: listening on IPv4 and IPv6 at once.
 - `tunnel_schema`: the section `tunnel`; `tunnels`: operations on it; `temporary`: tunnels of programs, which are not in the file.

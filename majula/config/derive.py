@@ -9,6 +9,7 @@ import msgspec
 from majula import roles
 from majula.config.channels import has_links
 from majula.config.children import children_of, has_tunnels, mesh_settings, remote_policy, takes_relayed_links
+from majula.config.issuers import issuers_of
 from majula.config.schema import Gateway, NodeConfig
 from majula.config.signaling_server import ServerNode, server_of
 from majula.config.stores import store_names
@@ -73,6 +74,7 @@ def _gateway(entry: Gateway, config: NodeConfig, transports: tuple[str, ...], ve
         limits=_limits(entry, len(gateways)),
         version=version,
         auth=entry.auth,
+        token_issuers=issuers_of(config) if entry.auth == "token" else (),
         cert_file=entry.tls.cert_file if entry.tls is not None else "",
         key_file=entry.tls.key_file if entry.tls is not None else "",
         is_metrics_port=isinstance(config, ServerNode),

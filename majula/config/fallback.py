@@ -140,7 +140,9 @@ def new_missing_files(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ..
     """A start does without such a file, but a change that names one is refused."""
     new = set(client_files(wanted.config).values()) - set(client_files(last.config).values())
     reasons = (unusable(Path(path), is_secret=False) for path, _ in sorted(new))
-    return tuple(f"{wanted.source}:1:1: {reason}" for reason in reasons if reason)
+    known = {written for written, _ in last.issuer_keys()}
+    keys = (line for reference, line in wanted.missing_keys.items() if reference not in known)
+    return (*(f"{wanted.source}:1:1: {reason}" for reason in reasons if reason), *keys)
 
 
 def _certified_name(data_dir: str) -> str:

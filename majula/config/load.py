@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,8 @@ from majula.config.channels import channel_name
 from majula.config.decode import Places, decode, decode_node
 from majula.config.document import Located, Mark, Problems, quote, read_document
 from majula.config.file_names import check_file_names
+from majula.config.issuers import check_issuers, check_key, warn_of_issuers
+from majula.config.issuers_schema import TokenIssuer
 from majula.config.nats import check_nats
 from majula.config.plain import plain_values
 from majula.config.policy_warnings import warn_of_policy
@@ -66,13 +69,21 @@ class LoadedConfig:
     """`path`, and the files and folders that it names for secrets, keys and data."""
     unreadable_tls: dict[Tls, tuple[str, ...]] = field(default_factory=dict)
     """Why the files of a listener's certificate cannot be used, in the form of `warnings`. That listener stays closed."""
+    missing_keys: dict[str, str] = field(default_factory=dict)
+    """The warnings about issuers whose key file is missing, by reference (`file:PATH`). Such an entry admits nobody."""
 
     def secrets(self) -> dict[str, str]:
         """The secrets that the file refers to, by reference (`file:PATH`, `env:NAME`)."""
         found = [(self.given.get("token", ""), self.config.token)]
         if self.config.nats is not None:
             found.append((self.given["nats"].get("password", ""), self.config.nats.password))
+        found += [(written, entry.key) for written, entry in self.issuer_keys()]
         return {name: secret for name, secret in found if is_reference(name)}
+
+    def issuer_keys(self) -> list[tuple[str, TokenIssuer]]:
+        """The entries of `token_issuers`, each after its `key` as the file has it."""
+        written = [entry["key"] for entry in self.given.get("token_issuers", ())]
+        return list(zip(written, self.config.token_issuers, strict=True))
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +153,8 @@ def load_node_config(
         in_file["token"] = "the token"  # noqa: S105 - words for the warning
     if nats and nats.password and not is_reference(loaded.given["nats"]["password"]):
         in_file["password"] = "nats.password"  # noqa: S105 - as above
+    if any(entry.algorithm == "HS256" and not is_reference(written) for written, entry in loaded.issuer_keys()):
+        in_file["key"] = "the secret of an issuer"
     if in_file and (exposure := files.exposure_of(path)):
         command = exposure.command if exposure.command.isprintable() else ascii(exposure.command)
         lines = [
@@ -185,6 +198,9 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
             password, read = _resolve_secret(nats.password, places.mark("nats", "password"), around, problems)
             config = replace(config, nats=replace(nats, password=password))
             variables += read
+        check_issuers(config, places, problems)
+        references += [entry.key for entry in config.token_issuers]
+        variables += _issuer_variables(config, places, around, problems)
         config = _resolve_keys(config, places, around, problems)
         config = _resolve_rules(config)
         rules.check_node(config, places, problems)
@@ -196,14 +212,16 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     if config is None or problems.found:
         raise ConfigError(problems=problems.render(name))
     warned, refused = Problems(), Problems()
+    config, missing_keys = _resolve_issuers(config, places, around, refused, name)
     rules.warn(config, places, warned)
+    warn_of_issuers(config, places, warned)
     _warn_of_folders(config, places, warned)
     warn_of_policy(config, places, warned)
     rules.refuse_start(config, places, refused)
     _check_client_files(config, places, warned, refused)
     return LoadedConfig(
         config=config,
-        warnings=warned.render(name),
+        warnings=(*warned.render(name), *missing_keys.values()),
         source=name,
         refusals=refused.render(name),
         text=data,
@@ -211,6 +229,7 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
         secret_variables=variables,
         own_paths=_own_paths(config, references, around),
         unreadable_tls=_unreadable_tls(config, places, name),
+        missing_keys=missing_keys,
     )
 
 
@@ -291,6 +310,66 @@ def _resolve_secret(given: str, mark: Mark, around: Surroundings, problems: Prob
     return given, ()
 
 
+def _issuer_variables(config: NodeConfig, places: Places, around: Surroundings, problems: Problems) -> tuple[str, ...]:
+    """The environment variables with keys of issuers. Reports those that are not set."""
+    variables: tuple[str, ...] = ()
+    for at, entry in enumerate(config.token_issuers):
+        if entry.key.startswith("env:"):
+            variables += _resolve_secret(entry.key, places.mark("token_issuers", at, "key"), around, problems)[1]
+    return variables
+
+
+def _resolve_issuers(
+    config: NodeConfig, places: Places, around: Surroundings, refused: Problems, source: str
+) -> tuple[NodeConfig, dict[str, str]]:
+    """The configuration with the keys of issuers in place of references, and `LoadedConfig.missing_keys`.
+
+    An unusable key becomes empty, and leaves the file readable: a config actor that could not read the newest revision after its
+    restart would go back to the issuers of the node's start.
+    """
+    entries, missing = [], {}
+    for at, entry in enumerate(config.token_issuers):
+        mark, key = places.mark("token_issuers", at, "key"), ""
+        try:
+            key = _issuer_key(entry, around)
+        except FileNotFoundError as error:
+            effect = f"this entry of {quote(entry.name)} admits nobody: restore the file, then run `majula config reload`"
+            missing[entry.key] = f"{source}:{mark.line}:{mark.column}: {error} is missing, so {effect}"
+        except ValueError as error:
+            refused.add(mark, str(error))
+        entries.append(replace(entry, key=key))
+    return replace(config, token_issuers=tuple(entries)), missing
+
+
+def _issuer_key(entry: TokenIssuer, around: Surroundings) -> str:
+    """The checked key. Raises FileNotFoundError with the name of the file, and ValueError with the text of another problem."""
+    key = entry.key
+    if key.startswith("file:"):
+        path = around.path(key.removeprefix("file:"))
+        if key in around.secrets:
+            key = around.secrets[key]
+        else:
+            key = _read_key(path, is_secret=entry.algorithm == "HS256") if os.path.exists(path) else ""
+        if not key:
+            raise FileNotFoundError(files.shown(path))
+    elif key.startswith("env:"):
+        key = around.secrets.get(key) or around.environment[key.removeprefix("env:")]
+    check_key(entry.algorithm, key)
+    return key
+
+
+def _read_key(path: Path, *, is_secret: bool) -> str:
+    """The file without its last line breaks. Raises ValueError with the text of the problem."""
+    try:
+        # All lines of a secret too: the first line of a misplaced key in PEM would be a secret that everybody knows.
+        text = files.read_secret(path, is_wrapped=True) if is_secret else decode_saved(read_regular_file(path), "replace")
+    except ConfigError as error:
+        raise ValueError(error.problems[0].replace(":1:1:", ":", 1)) from None
+    if not text.strip():
+        raise ValueError(f"{files.shown(path)} is empty")
+    return text.rstrip("\r\n")
+
+
 def _resolve_keys(config: NodeConfig, places: Places, around: Surroundings, problems: Problems) -> NodeConfig:
     """The configuration with the public keys in place of references to files."""
 
@@ -358,7 +437,10 @@ def _own_paths(config: NodeConfig, references: list[str], around: Surroundings) 
     found = [config.data_dir, config.run_dir, config.proxy.ca_file, config.signaling_server.ca_file]
     found += [getattr(config.nats, name, "") for name in _NATS_FILES]
     found += [group.dbpath for group in config.raft]
-    found += [str(around.path(value.removeprefix("file:"))) for value in references if value.startswith("file:")]
+    for value in references:
+        if value.startswith("file:"):
+            with suppress(ValueError):  # `refusals` has the invalid path of an issuer's key
+                found.append(str(around.path(value.removeprefix("file:"))))
     for tls in (*(one.tls for one in config.majula_servers), *(one.tcp.tls for one in config.channels)):
         if isinstance(tls, Tls):
             found += (tls.cert_file, tls.key_file)

@@ -410,7 +410,7 @@ def exposed_hosts(gateway: Gateway, path: Path, places: Places) -> list[tuple[st
     return found
 
 
-def _is_unfilled(token: str) -> bool:
+def is_unfilled(token: str) -> bool:
     """Whether the token is a placeholder that nobody replaced: `${TOKEN}`, `<token>`, `YOUR_TOKEN_HERE`."""
     words, requests = set(re.findall(r"[a-z]+", token.lower())), set(_REQUESTS.split())
     return bool(_UNFILLED.fullmatch(token)) or (bool(words & requests) and words <= requests.union(_OTHER_WORDS.split()))
@@ -420,7 +420,7 @@ def token_weakness(token: str) -> str:
     """Why the token of the mesh is weak; empty: it is not."""
     if token in DEFAULT_TOKENS:
         return f"the token {quote(token)} is from a public template"
-    if _is_unfilled(token):
+    if is_unfilled(token):
         return "the token is a placeholder that was never filled in"
     if (bits := token_bits(token)) < MIN_TOKEN_BITS:
         return f"the token has at most {bits} random bits, less than {MIN_TOKEN_BITS}"
@@ -464,7 +464,7 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
     if not config.token:
         return
     weakness = token_weakness(config.token)
-    if config.token in DEFAULT_TOKENS or _is_unfilled(config.token):
+    if config.token in DEFAULT_TOKENS or is_unfilled(config.token):
         found.add(places.mark("token"), f"{weakness}: replace it before you link other machines")
     elif weakness:
         found.add(places.mark("token"), f"{weakness}: use 22 or more random letters and digits")

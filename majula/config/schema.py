@@ -12,6 +12,7 @@ from typing import Annotated, Literal
 from msgspec import Struct
 
 from majula.config.files_schema import SharedFolder, TransferOptions
+from majula.config.issuers_schema import TokenIssuer
 from majula.config.nats_schema import Nats
 from majula.config.proxy_schema import ProxyOptions
 from majula.config.signaling_schema import Public, SignalingClient
@@ -496,6 +497,9 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = "separate" if HAS_ALL_PARTS else "single"
     majula_servers: Annotated[tuple[Gateway, ...], meta("The gateways of the node.", shown="one entry, port 18080")] = ()
     limits: Annotated[Limits, meta("Limits of all gateways. A gateway can have its own.", applies="at_once")] = Limits()
+    token_issuers: Annotated[
+        tuple[TokenIssuer, ...], meta("Services whose signed tokens admit their users.", applies="at_once")
+    ] = ()
     log: Annotated[Log, meta("The log.")] = Log()
     drain_s: Annotated[
         float,

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta
 
+from majula.auth.issuers import parse_issuer_scope
 from majula.auth.scopes import parse_scope
 from majula.config.document import ESCAPE_ADVICE, quote
 from majula.errors import InvalidRequest
@@ -30,6 +31,7 @@ _SECONDS = re.compile(r"[0-9]{1,12}(?:\.[0-9]{1,20})?")
 _BYTES = re.compile(r"[0-9]{1,18}")
 _SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,6})?) ?(B|KiB|MiB|GiB|kB|KB|MB|GB)")
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,128}")
+_ISSUER = re.compile(r"[A-Za-z0-9_-]{1,32}")
 _ROLE = re.compile(r"[a-z_]{1,64}(?::[A-Za-z0-9._-]{1,128})?")
 _PUBLIC_KEY = re.compile(r"[0-9A-Fa-f]{64}")
 _NODE_PATTERN = re.compile(r"[A-Za-z0-9._*-]{1,128}")
@@ -304,6 +306,24 @@ def scope(value: object) -> str:
     return text
 
 
+def issuer(value: object) -> str:
+    """The name of an issuer of tokens. It has no dot, because it is one level of a client id."""
+    text = _text(value, "a name")
+    if not _ISSUER.fullmatch(text):
+        raise ValueError(f"the name of an issuer has 1 to 32 characters of A-Z a-z 0-9 _ -, got {quote(text)}")
+    return text
+
+
+def issuer_scope(value: object) -> str:
+    """A scope of an issuer's users, which may deny and may have the level `{sub}`."""
+    text = _text(value, "a scope")
+    try:
+        parse_issuer_scope(text)
+    except InvalidRequest as error:
+        raise ValueError(error.message) from None
+    return text
+
+
 def optional_path(value: object) -> str:
     """A path, or an empty text for none."""
     return "" if value == "" else path(value)
@@ -348,6 +368,8 @@ READERS: dict[str, Callable[[object], str | int | float]] = {
     "public_key": public_key,
     "node_pattern": node_pattern,
     "scope": scope,
+    "issuer": issuer,
+    "issuer_scope": issuer_scope,
     "optional_path": optional_path,
     "optional_name": optional_name,
     "optional_key": optional_key,

@@ -1,0 +1,55 @@
+"""The section `token_issuers` of a node's file."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Struct
+
+from majula.auth.issuers import Algorithm
+from majula.config.values import GIB, meta
+
+
+class TokenIssuer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A service that signs tokens (JWT) for its users. Gateways with `auth: token` accept them."""
+
+    name: Annotated[
+        str,
+        meta(
+            "The claim `iss` of its tokens, and the first level of its users' client ids: 1 to 32 characters of `A-Za-z0-9_-`."
+            " Entries may share a name, so that a key can be changed.",
+            "issuer",
+        ),
+    ]
+    algorithm: Annotated[Algorithm, meta("The only algorithm that this entry accepts.")]
+    key: Annotated[
+        str,
+        meta(
+            "For `HS256` the shared secret, of at least 32 bytes; else the public key in PEM. Also `file:PATH` or `env:NAME`."
+            " The file of a secret has one line, and only its owner can read it.",
+            "secret",
+        ),
+    ]
+    scopes: Annotated[
+        tuple[Annotated[str, meta("", "issuer_scope")], ...],
+        meta(
+            "The most that a user may do, with the verbs `publish`, `subscribe`, `call`, `register` and `send`. The level"
+            " `{sub}` stands for the user, and a leading `-` denies."
+        ),
+    ]
+    audience: Annotated[str, meta("The claim `aud` of its tokens.")] = "majula"
+    max_lifetime_s: Annotated[float, meta("Longest life of a token.", "duration", ge=1, le=31_536_000)] = 86_400.0
+    connections: Annotated[
+        int, meta("Most sessions, event streams and open HTTP requests of one user at one gateway.", ge=1, le=1_000_000)
+    ] = 32
+    messages_per_s: Annotated[
+        float,
+        meta("Messages, calls and results that one user may send per second at one gateway. 0: no limit.", ge=0, le=10_000_000),
+    ] = 0.0
+    bytes_per_s: Annotated[
+        int, meta("Bytes that one user may send per second at one gateway. 0: no limit.", "size", ge=0, le=64 * GIB)
+    ] = 0
+
+    def __repr__(self) -> str:
+        """Without the key: a traceback or a log may show this text."""
+        return f"TokenIssuer(name={self.name!r}, algorithm={self.algorithm!r})"
