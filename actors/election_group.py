@@ -38,7 +38,7 @@ from majula.errors import Draining, NotFound
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import Alert
-from majula.messages.operations import Caller, NodeRequest, OperationResponse, SessionEnded
+from majula.messages.operations import Caller, NodeRequest, OperationResponse, SessionEnded, SessionRenewed
 from majula.operations import Operation
 from majula.system import clock
 from majula.tables import Acknowledged, Changed, TableExchange
@@ -102,6 +102,8 @@ class ElectionGroupActor(MajulaActor):
         if isinstance(message, SessionEnded):
             # As a task, like a request of this session that has come just before it.
             self.spawn(self._end_session(message), name="election.session_ended")
+        elif isinstance(message, SessionRenewed):
+            self.spawn(self._renew_session(message), name="election.session_renewed")
         elif isinstance(message, OperationResponse) and self._core is not None:
             answer = None if message.code else message.answer
             self._core.answered(message.number, answer, clock.now(), code=message.code, message=message.message)
@@ -234,6 +236,10 @@ class ElectionGroupActor(MajulaActor):
 
     async def _end_session(self, ended: SessionEnded) -> None:
         (await self._recovered()).sessions_ended(ended.gateway, ended.session)
+        self._step([])
+
+    async def _renew_session(self, renewed: SessionRenewed) -> None:
+        (await self._recovered()).session_renewed(renewed)
         self._step([])
 
     def _step(self, effects: list[TableEffect], now: float | None = None) -> None:

@@ -125,7 +125,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         also_scopes: further permissions, as verb and field of the request. One is required if its field is not empty.
         also_resources: returns the resources that a request names in another way than `resources` knows.
         wait_field: the field of the request, if it has one, with the seconds that the answer may take beyond the usual time.
-        watches_session: `role` is told when the client's session ends.
+        watches_session: `role` is told when the client's session ends, or renews its token.
         more_waiting: how many more requests a client may have under way once `role` watches its session.
         members_field: a field in which the gateway puts the members of the request's Raft `group`, if it is empty.
         role_checks_scope: only `role` knows the object of the permission. It gets the caller's scopes, and checks them.

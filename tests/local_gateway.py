@@ -71,7 +71,7 @@ class LocalGateway:
     async def admit(self, connection: Connection, request: ConnectRequest) -> Session:
         """As the gateway actor does it, with this switch as the only judge."""
         identity = request.identity
-        client_id = request.client_id or identity.client_id() or self._name()
+        client_id = request.client_id or self._name(identity)
         identity.check_client(client_id)
         self.switch.load.check()
         if self.pause_admission is not None:
@@ -99,12 +99,12 @@ class LocalGateway:
                 raise Conflict(f"the client id {label!r} is in use by somebody else", client_id=label)
         self.switch.load.check()
         return self.switch.open(
-            connection, replace(request, client_id=label or self._name()), is_claimed=False, now=self.loop.time()
+            connection, replace(request, client_id=label or self._name(identity)), is_claimed=False, now=self.loop.time()
         )
 
-    def _name(self) -> str:
+    def _name(self, identity) -> str:
         self._names += 1
-        return f"anonymous-{self._names}"
+        return identity.new_client_id("anonymous", str(self._names))
 
     def wake(self) -> None:
         if not self._is_woken:

@@ -60,7 +60,7 @@ from majula.messages.config import (
     WaitingCounted,
 )
 from majula.messages.link import TrustApplied, TrustChanged
-from majula.messages.operations import Caller
+from majula.messages.operations import Caller, SessionEnded, SessionRenewed
 from majula.operations import ConfigChangeAnswer, Operation
 from majula.raft import operations as raft
 from majula.raft.member_operations import CONFIGURE, DESTROY, ConfigureRequest, DestroyAnswer, DestroyRequest
@@ -158,6 +158,10 @@ class ConfigActor(MajulaActor):
                 self._withdrawals.confirmed(message)
             case TrustChanged():
                 self.spawn(self._end_removed(message, sender), name="config.removed_nodes")
+            case SessionRenewed():
+                self.spawn(self._temporary.session_renewed(message), name="config.session_renewed")
+            case SessionEnded():
+                pass  # its tunnels wait for the client to come back
             case Voters():
                 self._live.voters[message.group] = message
             case ClosedListeners():

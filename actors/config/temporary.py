@@ -18,7 +18,7 @@ from majula.config.outcome import confirmed_except
 from majula.config.temporary import TemporaryTunnels, temporary_name
 from majula.errors import Conflict, MajulaError, PermissionDenied
 from majula.messages.base import Role
-from majula.messages.operations import Caller
+from majula.messages.operations import Caller, SessionRenewed
 from majula.operations import ConfigChangeAnswer, ConfigItem
 from majula.rates import EventThrottle
 from majula.system import clock
@@ -104,6 +104,12 @@ class TemporaryPorts:
             )
         except MajulaError:
             return {roles.RUNNER}  # `close_ended` tries again
+
+    async def session_renewed(self, renewed: SessionRenewed) -> None:
+        """Pass the tunnels of a session on to its new token."""
+        async with self._changing:
+            with suppress(MajulaError):  # the main process did not answer; the client's next request has the new token
+                await self._set(self._live.temporary.after_renewal(renewed), renewed.who, reason="its token was renewed")
 
     def report_since(self, before: TemporaryTunnels) -> None:
         """Emit an event for each tunnel that was opened or closed."""

@@ -123,6 +123,7 @@ class GatewayActor(MajulaActor):
         self._exchange.role_changed(self.role, self.address, self.incarnation, now)
         self._admission = SessionAdmission(self)
         self.admit, self.attach = self._admission.admit, self._admission.attach
+        self.switch.renewals.begin = self._admission.renew
         self._actor_requests = ActorRequests(self.switch, config.limits, now)
         self._stream_readers = Readers()
         self._measured_at = now
@@ -159,9 +160,10 @@ class GatewayActor(MajulaActor):
         self._arm()
 
     def on_settings(self, config: GatewaySettings) -> None:
-        """Apply limits, host names, origins, addresses, certificates and the policy for other nodes at once."""
+        """Apply limits, host names, origins, addresses, certificates, issuers and the policy for other nodes at once."""
         self.settings = config
         self.switch.apply_settings(config)
+        self.switch.end_signed_sessions(self.loop.time())
         for transport in self._transports:
             transport.apply_settings(config)
         self.wake()
@@ -485,9 +487,9 @@ class GatewayActor(MajulaActor):
         if now >= self._expiry_at - SAMPLE_S / 2:  # a timer may fire a little early
             self._expiry_at = next_tick(now)
             self.switch.end_sessions(accounts.over(), now)
+            self.switch.end_signed_sessions(now)
             self.switch.session_changes.followers.tick(now)
-            for address, times in accounts.take_news(now):
-                why = "the token is unknown or no longer valid"
+            for address, times, why in accounts.take_news(now):
                 self.event("auth.failed", address=address, gateway=self.role, reason=why, repeated=times - 1)
             self.wake()
         if now >= self._used_at:

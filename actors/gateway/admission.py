@@ -17,6 +17,7 @@ from typing import Any, Protocol, assert_never
 from msgspec.structs import replace
 
 from majula import roles
+from majula.auth.book import RANDOM_CHARACTERS
 from majula.errors import (
     Conflict,
     ConnectionLost,
@@ -36,6 +37,7 @@ from majula.gateway.settings import GatewaySettings
 from majula.gateway.switch import Switch
 from majula.messages import auth, routing
 from majula.messages.base import Message, Role
+from majula.messages.operations import SessionRenewed
 from majula.operations import rfc3339
 from majula.raft.groups import PROVIDER as RAFT
 from majula.routing import id_claims
@@ -155,10 +157,8 @@ class SessionAdmission:
 
     async def admit(self, connection: Connection, request: ConnectRequest) -> Session:
         """See `GatewayContext`."""
-        accounts = self._gateway.switch.accounts
         identity = request.identity
-        client_id = request.client_id or identity.client_id()
-        client_id = check_name(client_id, what="client") if client_id else f"client-{secrets.token_hex(6)}"
+        client_id = check_name(request.client_id or _new_client_id(identity, "client"), what="client")
         if client_id in _RESERVED:
             raise InvalidRequest(f"the client id {client_id!r} stands for the node itself")
         identity.check_client(client_id)
@@ -169,13 +169,11 @@ class SessionAdmission:
             self._gateway.switch.load.check()
         secret = "" if request.surface == "seed" else request.secret or secrets.token_urlsafe(18)
         request = replace(request, client_id=client_id, secret=secret, agent=_printable(request.agent))
-        # The token is part of the proof: with another token the secret does not take over a session.
-        proof = secret if accounts.is_open else f"{secret}\0{identity.who}"
         self._last_session += 1
         claimant = SessionRecord(
             client_id=client_id,
             session=f"{self._gateway.settings.port}.{self._gateway.incarnation}.{self._last_session}",
-            secret_hash=hashlib.sha256(proof.encode()).digest() if proof else b"",
+            secret_hash=self._secret_hash(secret, identity),
             gateway=self._gateway.role,
             claimed_at=self._gateway.loop.time(),
             surface=request.surface,
@@ -191,6 +189,43 @@ class SessionAdmission:
         if isinstance(found, SessionRecord):
             raise self._in_use(found)
         return found
+
+    def renew(self, session: Session, identity: Identity, now: float) -> None:
+        """See `Renewals.begin`."""
+        self._gateway.spawn(self._renew(session, identity), name="gateway.renew")
+
+    async def _renew(self, session: Session, identity: Identity) -> None:
+        gateway = self._gateway
+        try:
+            former = self._record_of(session)
+            owns = identity.client_id() == session.client_id
+            record = replace(former, who=identity.who, secret_hash=self._secret_hash(session.secret, identity), owns=owns)
+            await self._spend_token(identity, record)
+            self._record_of(session)  # it may have ended meanwhile
+            gateway.switch.renewals.finish(session, identity, gateway.loop.time())
+        except MajulaError as error:
+            gateway.switch.renewals.refuse(session, error, gateway.loop.time())
+            return
+        finally:
+            gateway.wake()
+        self._note_use(identity)
+        if record != former:
+            gateway.put(SESSIONS, *self._claims.opened(record))
+        for role in session.watched_by:  # after the flush, which sends the requests that have the former token
+            renewed = SessionRenewed(session.name, identity.who, tuple(map(str, identity.grants.scopes)))
+            gateway.loop.call_soon(gateway.send_role, role, renewed)
+
+    def _record_of(self, session: Session) -> SessionRecord:
+        """Raises ConnectionLost if the session has lost its client id."""
+        record = self._claims.where(session.client_id)
+        if record is None or record.session != session.name:
+            raise ConnectionLost("the session has ended")
+        return record
+
+    def _secret_hash(self, secret: str, identity: Identity) -> bytes:
+        """The token or user is part of the proof: with another one the secret does not take over a session."""
+        proof = secret if self._gateway.switch.accounts.is_open else f"{secret}\0{identity.who}"
+        return hashlib.sha256(proof.encode()).digest() if proof else b""
 
     async def _claim(self, connection: Connection, request: ConnectRequest, claimant: SessionRecord) -> Session | SessionRecord:
         """The session that is served now, or the one that keeps the id."""
@@ -338,13 +373,11 @@ class SessionAdmission:
             raise PermissionDenied("a single-use token is for a session that owns its client id; this request has none")
         self._gateway.switch.load.check()
         self._note_use(identity)
-        request = replace(
-            request, client_id=label or f"{request.surface}-{secrets.token_hex(6)}", agent=_printable(request.agent)
-        )
+        request = replace(request, client_id=label or _new_client_id(identity, request.surface), agent=_printable(request.agent))
         return self._gateway.switch.open(connection, request, is_claimed=False, now=self._gateway.loop.time())
 
     def _note_use(self, identity: Identity) -> None:
-        if identity.token is not None:
+        if identity.token is not None and identity.issuer is None:
             self._used[identity.token.id] = time.time()
 
     def session_ended(self, session: Session) -> None:
@@ -386,6 +419,10 @@ class SessionAdmission:
                         self._gateway.switch.close(session, _close_error(client_id, reason), self._gateway.loop.time())
                 case _:
                     assert_never(effect)
+
+
+def _new_client_id(identity: Identity, prefix: str) -> str:
+    return identity.new_client_id(prefix, secrets.token_hex(RANDOM_CHARACTERS // 2))
 
 
 def _printable(agent: str) -> str:

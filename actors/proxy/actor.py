@@ -35,7 +35,7 @@ from majula.auth.withdrawal import Withdrawals
 from majula.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
-from majula.messages.operations import Caller, SessionEnded
+from majula.messages.operations import Caller, SessionEnded, SessionRenewed
 from majula.messages.proxy import DialFailed, NodeChanged, Outcome, ProxyStops
 from majula.operations import rfc3339
 from majula.proxy import operations
@@ -136,6 +136,8 @@ class ProxyManagerActor(MajulaActor):
             self._targets.node_changed(message.node)
         elif isinstance(message, SessionEnded):
             self._mapped.session_ended(message.session)
+        elif isinstance(message, SessionRenewed):
+            self.spawn(self._mapped.session_renewed(message), name="proxy.session_renewed")
         else:
             self._mapped.receive(message, sender)
 

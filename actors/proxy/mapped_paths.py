@@ -15,10 +15,11 @@ from majula import roles
 from majula.actors.proxy.store import EntryStore
 from majula.actors.proxy.targets import Targets
 from majula.actorsystem.actor import MajulaActor
+from majula.auth import grants_of
 from majula.auth.withdrawal import Withdrawals
 from majula.errors import MajulaError, NotFound
 from majula.messages.base import Address, Message, Role
-from majula.messages.operations import Caller
+from majula.messages.operations import Caller, SessionRenewed
 from majula.operations import Operation
 from majula.proxy import operations
 from majula.proxy.entries import MAPPINGS, Mapping, checked_mapping, mapping_socket
@@ -82,6 +83,22 @@ class MappedPaths:
 
     def session_ended(self, session: str) -> None:
         self._actor.spawn(self._unmap_later(lambda mapping: mapping.session == session), name="proxy.unmap")
+
+    async def session_renewed(self, renewed: SessionRenewed) -> None:
+        """The paths of a session belong to its new token, or are unmapped if that does not allow them."""
+        async with self._store.changing:
+            for mapping in self._store.entries.mappings.values():
+                if mapping.session == renewed.session:
+                    self._store.entries = self._store.entries.with_mapping(msgspec.structs.replace(mapping, who=renewed.who))
+            with contextlib.suppress(MajulaError):  # the next change stores it
+                await self._store.save(self._store.entries)
+        grants = grants_of(renewed.scopes)
+
+        def reason_of(mapping: Mapping) -> str:
+            is_allowed = all(grants.allows(verb, what) for verb, what in operations.MAP.permissions(mapping.entry))
+            return "its new token does not allow it" if mapping.session == renewed.session and not is_allowed else ""
+
+        await self._end(reason_of)
 
     def role_changed(self, role: Role, address: Address | None, incarnation: int) -> None:
         if role in self._gateways:

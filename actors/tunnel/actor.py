@@ -396,7 +396,7 @@ class TunnelActor(MajulaActor):
             self._tunnels.pop(name).close()
             self._why_closed.pop(name, None)
         for name, rule in rules.items():
-            self._tunnels.setdefault(name, ActiveTunnel(rule)).rule = rule
+            self._tunnels.setdefault(name, ActiveTunnel(rule)).set_rule(rule)
         self._remote.apply(self.settings.rules)
 
     async def _listen(self) -> None:

@@ -19,6 +19,7 @@ from ipaddress import ip_address
 from typing import Any, Protocol, cast
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from majula.actors.io.dialing import has_errno, is_closed_silently
 from majula.actors.io.loopback import Peer, peer_of
@@ -94,6 +95,14 @@ class ActiveTunnel(Struct, eq=False):
     is_up: bool = False
     """As in `ProxySocket`."""
     streak: FailureStreak = field(default_factory=FailureStreak)
+
+    def set_rule(self, rule: Rule) -> None:
+        """Apply a changed rule. If its owner has renewed a token, the open connections pass to the new one."""
+        if rule.rights != self.rule.rights and rule == replace(self.rule, rights=rule.rights):
+            for connection in self.connections:
+                if isinstance(connection, TunnelSocket) and connection.rights == self.rule.rights:
+                    connection.rights = rule.rights
+        self.rule = rule
 
     def began(self, connection: Connection) -> None:
         self.connections.add(connection)

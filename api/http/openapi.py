@@ -164,7 +164,11 @@ class _Document:
                 "schemas": {name: schema for name, schema in sorted(self._schemas.items()) if name in used} | _ERROR_SCHEMA,
                 "responses": {name: self._refused(*what) for name, what in sorted(self._refusals.items())},
                 "securitySchemes": {
-                    "token": {"type": "http", "scheme": "bearer", "description": "A token of this node, `mjl_...`."},
+                    "token": {
+                        "type": "http",
+                        "scheme": "bearer",
+                        "description": "A stored token, `mjl_...`, or a signed one (JWT).",
+                    },
                 },
             },
         }

@@ -11,6 +11,7 @@ import msgspec
 
 from majula.errors import CrossSite, InvalidRequest, MajulaError, NotFound, WrongHost
 from majula.wire.http_head import Head
+from majula.wire.signed_tokens import SIGNED_SHAPE
 
 TOKEN = re.compile(r"mjl_[A-Za-z0-9_-]{43}")
 """Matches a token. In a URL it would be visible in histories, logs and Referer headers."""
@@ -35,6 +36,7 @@ class Rules(msgspec.Struct, frozen=True):
     takes_addresses: any IP address is accepted as Host. A page can rebind its name to this machine, but not an address.
     pages: paths that a link on another site may open.
     only_paths: no other path is served; empty: all are.
+    has_issuers: a signed token in a URL is refused. Without issuers it is a text like any other.
     """
 
     hosts: frozenset[str]
@@ -43,6 +45,7 @@ class Rules(msgspec.Struct, frozen=True):
     takes_addresses: bool = False
     pages: frozenset[str] = frozenset()
     only_paths: tuple[str, ...] = ()
+    has_issuers: bool = False
 
     def allows_origin(self, origin: str) -> bool:
         """Whether the configuration names this value of the header Origin."""
@@ -57,13 +60,15 @@ def make_rules(
     scheme: str = "http",
     pages: frozenset[str] = frozenset(),
     only_paths: tuple[str, ...] = (),
+    has_issuers: bool = False,
 ) -> Rules:
     """The rules of a gateway bound to `bind`. If that stands for all addresses of the machine, it may have more of them outside,
     behind a load balancer or a container's network."""
     known = _LOOPBACK_HOSTS | {_spelling(bind)} | {_spelling(host) for host in hosts}
     address = _address(bind)
     is_everywhere = address is not None and address.is_unspecified
-    return Rules(known, frozenset(_origin(origin.rstrip("/")) for origin in origins), scheme, is_everywhere, pages, only_paths)
+    allowed = frozenset(_origin(origin.rstrip("/")) for origin in origins)
+    return Rules(known, allowed, scheme, is_everywhere, pages, only_paths, has_issuers)
 
 
 def refusal(head: Head, rules: Rules, *, is_mapped: bool = False) -> MajulaError | None:
@@ -90,7 +95,8 @@ def refusal(head: Head, rules: Rules, *, is_mapped: bool = False) -> MajulaError
         return CrossSite("requests from other web sites are not served; name the origin in the configuration if it is yours")
     if sum(name == "authorization" for name, _ in head.headers) > 1:
         return InvalidRequest("a request has at most one header Authorization")
-    if _holds_token(head.path) or (head.query and _carries_secret(head.query, is_mapped=is_mapped)):
+    holds_signed = rules.has_issuers and not is_mapped and SIGNED_SHAPE.search(unquote(f"{head.path}?{head.query}"))
+    if holds_signed or _holds_token(head.path) or (head.query and _carries_secret(head.query, is_mapped=is_mapped)):
         return InvalidRequest("a token does not belong in a URL; send it in the header Authorization: Bearer")
     if rules.only_paths and head.path not in rules.only_paths:
         served = " and ".join(rules.only_paths)

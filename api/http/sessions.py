@@ -272,7 +272,7 @@ class Sessions:
         """
         who = asker_of(self._context, http).who
         session = self._sessions.get(name)
-        if session is None or session.is_over or session.session.who != who:
+        if session is None or session.is_over or who not in (session.session.who, session.session.former_who):
             raise NotFound("there is no such session; it has ended, or belongs to another gateway")
         secret = http.headers.get(SECRET_HEADER, "")
         if not hmac.compare_digest(secret.encode("utf-8", "surrogateescape"), session.session.secret.encode()):

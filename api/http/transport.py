@@ -8,6 +8,7 @@ import asyncio
 import logging
 import socket
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 
 from aiohttp import web
 
@@ -28,6 +29,7 @@ from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
 from majula.inbound.meter import meter_of
 from majula.system.sockets import stop_listening
+from majula.wire.signed_tokens import is_signed
 
 log = logging.getLogger("majula.http")
 
@@ -119,7 +121,13 @@ class HttpTransport:
         scheme = "https" if self._listener.is_encrypted else "http"
         only_paths = (METRICS_PATH, HEALTH) if settings.is_metrics_port else ()
         self.rules = make_rules(
-            bind=settings.bind, hosts=settings.hosts, origins=settings.origins, scheme=scheme, pages=PAGES, only_paths=only_paths
+            bind=settings.bind,
+            hosts=settings.hosts,
+            origins=settings.origins,
+            scheme=scheme,
+            pages=PAGES,
+            only_paths=only_paths,
+            has_issuers=bool(settings.token_issuers),
         )
 
     async def drain(self, deadline: float) -> None:
@@ -248,8 +256,10 @@ class HttpTransport:
         if request.method in {"GET", "HEAD"} and request.rel_url.raw_path in PAGE_FILES:
             return
         token = bearer_of(request.headers.get("Authorization", ""))
+        transport = request.transport
         try:
-            identity = self.context.switch.accounts.identify(token, request.remote or "", self.context.loop.time())
+            with meter_of(transport).verifying() if transport is not None and is_signed(token) else nullcontext():
+                identity = self.context.switch.accounts.identify(token, request.remote or "", self.context.loop.time())
         except MajulaError:
             if request.path in CERTIFYING and request.method == "POST":
                 # The invite or signature in the request authenticates it; it may do nothing else.
@@ -258,8 +268,8 @@ class HttpTransport:
                 raise
         else:
             request[IDENTITY] = identity
-            if identity.token is not None and request.transport is not None:
-                meter_of(request.transport).trust()
+            if identity.token is not None and transport is not None:
+                meter_of(transport).trust()
 
     async def _on_response_prepare(self, request: web.Request, response: web.StreamResponse) -> None:
         for name, value in SAFETY_HEADERS.items():

@@ -311,13 +311,14 @@ class NativeConnection(asyncio.Protocol):
             raise ProtocolError(f"this gateway speaks protocol version {PROTOCOL_VERSION}", version=PROTOCOL_VERSION)
         if len(spans) > 1:
             self._early.append((chunk, spans[1:]))
+        # Within the read, so that the verification of a signed token takes the time of strangers.
+        request = ConnectRequest("native", self._identify(hello), hello.client_id, hello.secret, hello.agent)
+        meter_of(self._transport).trust()
         self._transport.pause_reading()
-        self._admission = self._context.spawn(self._admit(hello), name="native.admit")
+        self._admission = self._context.spawn(self._admit(request), name="native.admit")
 
-    async def _admit(self, hello: Hello) -> None:
+    async def _admit(self, request: ConnectRequest) -> None:
         try:
-            request = ConnectRequest("native", self._identify(hello), hello.client_id, hello.secret, hello.agent)
-            meter_of(self._transport).trust()
             session = await self._context.admit(self, request)
         except MajulaError as error:
             self._refuse(error)

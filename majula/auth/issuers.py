@@ -58,7 +58,7 @@ class Issuer(Struct, frozen=True, kw_only=True):
 
 
 def parse_issuer_scope(text: str) -> Scope:
-    """Parse a scope of an issuer's entry. Raises InvalidRequest as `parse_scope`, for another verb, and for a misplaced `{sub}`."""
+    """Parse a scope of an issuer. Raises InvalidRequest as `parse_scope`, for another verb, and for a misplaced `{sub}`."""
     scope = parse_scope(text)
     if scope.verb not in USER_VERBS:
         raise InvalidRequest(f"scope {text!r}: the verbs of signed tokens are {', '.join(USER_VERBS)}")

@@ -18,9 +18,10 @@ from majula.auth.book import LEEWAY_S, RANDOM_CHARACTERS, TokenEntry
 from majula.auth.grants import Grants
 from majula.auth.issuers import Algorithm, Issuer, check_placeholder, for_user, narrowed, parse_issuer_scope
 from majula.auth.scopes import Scope, parse_scopes
-from majula.auth.tokens import SIGNED_CHARACTERS, Unverified
+from majula.auth.tokens import Unverified
 from majula.errors import InvalidRequest, Unauthorized
 from majula.wire.headers import NAME_BYTES
+from majula.wire.signed_tokens import SIGNED_CHARACTERS
 from majula.wire.users import encode_user
 
 _SECRET_BYTES = 32  # RFC 7518, 3.2: as long as the hash

@@ -12,17 +12,13 @@ import hmac
 import re
 from typing import Generic, NoReturn, TypeVar
 
+from majula.wire.signed_tokens import SIGNED_SHAPE
+
 T = TypeVar("T")
 
 PREFIX = "mjl_"
 SECRET_BYTES = 32
 TOKEN_CHARACTERS = 47
-
-SIGNED_CHARACTERS = 4_096
-"""The longest signed token. Proxies pass header lines of 8 KiB."""
-
-SIGNED_SHAPE = re.compile(r"(?<![\w-])eyJ[\w-]{8,}+\.eyJ[\w-]*+(?:\.[\w-]*)?", re.ASCII)
-"""Finds a signed token in a text, also one that is cut off. `eyJ` is the beginning of a JSON object in base64."""
 
 _START = 16
 _SHAPE = re.compile(r"mjl_[A-Za-z0-9_-]{43}")
@@ -88,11 +84,6 @@ def make_token_id(random: bytes) -> str:
 def is_token(text: str) -> bool:
     """Whether the text has the form of a token."""
     return len(text) == TOKEN_CHARACTERS and _SHAPE.fullmatch(text) is not None
-
-
-def is_signed(token: str) -> bool:
-    """Whether a token has the three parts of a signed one."""
-    return token.count(".") == 2
 
 
 def has_token(text: str) -> bool:

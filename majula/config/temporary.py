@@ -20,7 +20,7 @@ from majula.config.tunnels import LOOPBACK, listen_address, local_address
 from majula.config.values import name as node_name
 from majula.config.values import split_address, split_ports
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
-from majula.messages.operations import Caller
+from majula.messages.operations import Caller, SessionRenewed
 from majula.tunnel.operations import OPEN, TunnelOpenRequest, TunnelStartRequest, split_protocol
 from majula.tunnel.settings import TunnelSettings
 
@@ -51,6 +51,8 @@ class TemporaryTunnel(Struct, frozen=True):
     """False: it is only registered."""
     started_by: str = ""
     """The caller that has opened the port of a registered tunnel."""
+    session: str = ""
+    """The session that holds it open; empty: none does."""
 
 
 class TemporaryTunnels(Struct, frozen=True):
@@ -99,6 +101,16 @@ class TemporaryTunnels(Struct, frozen=True):
             needed = [(OPEN.scope, held.rule.node)]
             if not withdrawals.reason(held.who, needed):
                 kept[name] = replace(held, is_open=False, started_by="") if withdrawals.reason(held.started_by, needed) else held
+        return TemporaryTunnels(kept)
+
+    def after_renewal(self, renewed: SessionRenewed) -> TemporaryTunnels:
+        """The tunnels that a session holds open belong to its new token, or end if that does not allow them."""
+        kept = {}
+        for name, held in self.held.items():
+            if held.session != renewed.session:
+                kept[name] = held
+            elif grants_of(renewed.scopes).allows(OPEN.scope, held.rule.node):
+                kept[name] = replace(held, who=renewed.who)
         return TemporaryTunnels(kept)
 
     def with_rights(self, settings: TunnelSettings) -> TunnelSettings:
@@ -258,7 +270,9 @@ def _requested_tunnel(
     if request.for_s is None:
         requested = TemporaryTunnel(rule, caller.who, client_id="", ends_at=inf)
     else:
-        requested = TemporaryTunnel(rule, caller.who, client_id=caller.client_id, ends_at=now + request.for_s)
+        requested = TemporaryTunnel(
+            rule, caller.who, client_id=caller.client_id, ends_at=now + request.for_s, session=caller.session
+        )
     if request.starts:
         return requested
     # A program that starts again registers its tunnel again, which must not close its port.
@@ -274,6 +288,8 @@ def _would_redirect(former: TemporaryTunnel | None, rule: TunnelRule) -> bool:
 def _may_change(former: TemporaryTunnel | None, rule: TunnelRule, request: TunnelOpenRequest, caller: Caller) -> bool:
     if former is None:
         return True
+    if caller.session and (former.session, former.client_id) == (caller.session, caller.client_id):
+        return True  # whatever its token is by now
     if former.who != caller.who:
         return False
     if former.client_id in ("", caller.client_id):

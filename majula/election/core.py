@@ -28,6 +28,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from sortedcontainers import SortedList
 
+from majula.auth import grants_of
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.auth.withdrawal import Withdrawals
 from majula.election.candidates import Candidate, Group, Name, Pause
@@ -52,7 +53,7 @@ from majula.election.rows import CLOCK, LogicalClock, Row, decode_clock, decode_
 from majula.election.vacancy import Vacancy
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
 from majula.messages.base import DECODE_ERRORS
-from majula.messages.operations import Caller
+from majula.messages.operations import Caller, SessionRenewed
 from majula.tables.mesh import split_mesh_key
 from majula.wire.headers import check_name
 
@@ -246,6 +247,19 @@ class Elections:
         for candidate in self._candidates():
             if candidate.row.gateway == gateway and session in ("", candidate.row.session):
                 self._remove(candidate, "its connection has ended")
+
+    def session_renewed(self, renewed: SessionRenewed) -> None:
+        """The candidates of a session belong to its new token, or are removed if that does not allow them."""
+        grants = grants_of(renewed.scopes)
+        for candidate in self._candidates():
+            if candidate.row.session != renewed.session:
+                continue
+            request = ElectionJoinRequest(candidate.group.name, backed_by=candidate.row.backed_by)
+            if all(grants.allows(verb, what) for verb, what in JOIN.permissions(request)):
+                candidate.row = replace(candidate.row, who=renewed.who)
+                self._publish(candidate, candidate.row)
+            else:
+                self._remove(candidate, "its new token does not allow it")
 
     def withdraw(self, withdrawals: Withdrawals) -> list[dict[str, str]]:
         """Remove the candidates of callers that have lost their right. Returns the details of each for the audit."""

@@ -18,7 +18,7 @@ for clients that have only HTTP.
 - `group_requests`: requests of clients to Raft groups. `incoming_group_requests`: those of other nodes to the members here.
 `group_members`, `group_errors`: what both share.
 - `accounts`: tokens and users. `permissions`: what a session may do. `rates`: how much it may send. `load`: when the gateway
-accepts no more clients.
+accepts no more clients. `renewal`: a new token for an open session.
 - `client_reports`: figures of the clients for telemetry. `mapped_paths`: HTTP requests that go on to a service.
 - `transport`: the interface between a gateway and its transports (HTTP, native port). `exchange`: request and answer over a
 session.

@@ -1,7 +1,8 @@
 """Authentication: a token, or a user of the machine, becomes an `Identity`, whose permissions a session has.
 
 The gateway uses its copy of the table `tokens`, so clients can connect while the config actor is away. Every invalid token gets
-the same error, whether it is unknown, expired, revoked, used or missing.
+the same error, whether it is unknown, expired, revoked, used or missing. Only the holder of a token that a listed issuer has
+signed learns what is wrong with it.
 """
 
 from __future__ import annotations
@@ -9,13 +10,21 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from ipaddress import IPv6Address, ip_address
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from majula.auth import ALL, Grants, grants_of
 from majula.auth.book import TokenBook, TokenEntry, Turned
+from majula.auth.issuers import Issuer
+from majula.auth.tokens import Unverified
 from majula.errors import LimitReached, PermissionDenied, Unauthorized, Unavailable
 from majula.rates import Bucket
+from majula.wire.headers import NAME_BYTES
+from majula.wire.signed_tokens import is_signed
+
+if TYPE_CHECKING:
+    from majula.auth.signed import Verifier
 
 # Invalid tokens from one address. Nobody guesses 256 random bits; the limit is for the work and the log lines that a program with
 # an old token causes day and night. A valid token is always accepted: the programs of one machine share an address, and one of
@@ -33,16 +42,18 @@ _NEWS_AT_ONCE = 16
 class Identity(Struct, frozen=True):
     """On whose behalf a session acts.
 
-    who: a token's id, or `uid:1000` on the Unix socket; empty if the gateway needs no token.
+    who: a stored token's id, `user:ISSUER.USER`, or `uid:1000` on the Unix socket; empty if the gateway needs no token.
     grants: the permissions.
     token: None: it has none.
     address: for the log; empty: the Unix socket of this machine.
+    issuer: the entry that has accepted its signed token; None: it has no such token.
     """
 
     who: str = ""
     grants: Grants = ALL
     token: TokenEntry | None = None
     address: str = ""
+    issuer: Issuer | None = None
 
     def check_client(self, client_id: str) -> None:
         """Raises PermissionDenied if its sessions may not have this client id."""
@@ -56,6 +67,17 @@ class Identity(Struct, frozen=True):
         if len(patterns) == 1 and not any(level in ("*", ">") for level in patterns[0].split(".")):
             return patterns[0]
         return ""
+
+    def new_client_id(self, prefix: str, random: str) -> str:
+        """An id for a client that names none: `PREFIX-RANDOM`, unless the token needs another, such as `ann.RANDOM`."""
+        usual = f"{prefix}-{random}"
+        if self.token is None or self.token.admits(usual):
+            return usual
+        for pattern in self.token.clients:
+            filled = ".".join(random if level in ("*", ">") else level for level in pattern.split("."))
+            if filled != pattern and len(filled.encode()) <= NAME_BYTES:
+                return filled
+        return self.client_id() or usual
 
 
 ANYBODY = Identity()
@@ -80,7 +102,10 @@ class Accounts:
         self._wall_clock = wall_clock
         self._book: TokenBook | None = None
         self._guesses: OrderedDict[str, Bucket] = OrderedDict()
-        self._untold: dict[str, int] = {}  # wrong tokens since the address was named
+        self._issuers: tuple[Issuer, ...] = ()
+        self._verifier: Verifier | None = None
+        self._is_listed: dict[Issuer, bool] = {}  # for the entries of open sessions: whether a present one includes it
+        self._untold: dict[str, tuple[int, str]] = {}  # wrong tokens since the address was named, and the last reason
         self._told_at: OrderedDict[str, float] = OrderedDict()
         self._wrong = 0
 
@@ -89,6 +114,14 @@ class Accounts:
         if self._book is None:
             self._book = TokenBook()
         return self._book.update(entries, removed)
+
+    def set_issuers(self, issuers: tuple[Issuer, ...]) -> None:
+        """Accept the signed tokens of these issuers from now on."""
+        if issuers != self._issuers:
+            from majula.auth.signed import Verifier  # noqa: PLC0415 - only a node with an issuer loads PyJWT
+
+            self._issuers, self._verifier = issuers, Verifier(issuers)
+            self._is_listed.clear()
 
     @property
     def is_known(self) -> bool:
@@ -120,28 +153,47 @@ class Accounts:
             return self.anybody(address)
         if not token:
             raise refusal()
-        if self._book is None:
-            raise Unavailable("this gateway does not know the tokens yet", retry_after_s=1.0)
         try:
-            entry = self._book.find(token, self._wall_clock())
-        except Unauthorized:
-            self._guessed(address, now)
+            return self._verify(token, address) if is_signed(token) else self._find(token, address)
+        except Unverified as error:
+            self._guessed(address, str(error), now)
             raise refusal() from None
-        return Identity(entry.id, entry.grants, entry, address)
+        except Unauthorized as error:
+            self._guessed(address, error.message, now)
+            raise
+
+    def has_ended(self, identity: Identity) -> bool:
+        """Whether its token has expired or was revoked since `identify`, or its issuer's entry was removed or narrowed."""
+        token, issuer = identity.token, identity.issuer
+        if token is None:
+            return False
+        if token.is_over(self._wall_clock()):
+            return True
+        if issuer is None:
+            return self._book is not None and self._book.get(token.id) is None
+        is_listed = self._is_listed.get(issuer)
+        if is_listed is None:
+            is_listed = self._is_listed[issuer] = any(entry.includes(issuer) for entry in self._issuers)
+        return not is_listed
+
+    def expires_in_s(self, identity: Identity) -> float | None:
+        """Seconds until its token expires; None: it never does."""
+        token = identity.token
+        return max(0.0, token.expires_at - self._wall_clock()) if token is not None and token.expires_at else None
 
     def over(self) -> tuple[str, ...]:
         """Expired token ids; close their sessions. Poll once a second."""
         return self._book.over(self._wall_clock()) if self._book is not None else ()
 
-    def take_news(self, now: float) -> list[tuple[str, int]]:
-        """Addresses and their numbers of invalid tokens, for the log: each at once, then once a minute."""
+    def take_news(self, now: float) -> list[tuple[str, int, str]]:
+        """Addresses, their numbers of invalid tokens and the last reason, for the log: each at once, then once a minute."""
         found = [address for address in self._untold if now - self._told_at.get(address, -_NEWS_S) >= _NEWS_S][:_NEWS_AT_ONCE]
         for address in found:
             self._told_at[address] = now
             self._told_at.move_to_end(address)
         while len(self._told_at) > _ADDRESSES:
             self._told_at.popitem(last=False)
-        return [(address, self._untold.pop(address)) for address in found]
+        return [(address, *self._untold.pop(address)) for address in found]
 
     def statistics(self) -> dict[str, int]:
         return {
@@ -150,11 +202,27 @@ class Accounts:
             "wrong_token_addresses": len(self._guesses),
         }
 
-    def _guessed(self, address: str, now: float) -> None:
+    def _find(self, token: str, address: str) -> Identity:
+        if self._book is None:
+            raise Unavailable("this gateway does not know the tokens yet", retry_after_s=1.0)
+        try:
+            entry = self._book.find(token, self._wall_clock())
+        except Unauthorized:
+            raise Unverified("the token is unknown or no longer valid") from None
+        return Identity(entry.id, entry.grants, entry, address)
+
+    def _verify(self, token: str, address: str) -> Identity:
+        if self._verifier is None:
+            raise Unverified("the token looks like a signed one, and this node has no token_issuers")
+        issuer, entry, grants = self._verifier.verify(token, self._wall_clock())
+        return Identity(entry.id, grants, entry, address, issuer)
+
+    def _guessed(self, address: str, reason: str, now: float) -> None:
         self._wrong += 1
         key = _network(address)
         if key in self._untold or len(self._untold) < _NEWS:
-            self._untold[key] = self._untold.get(key, 0) + 1
+            times, _ = self._untold.get(key, (0, ""))
+            self._untold[key] = (times + 1, reason)
         bucket = self._guesses.get(key)
         if bucket is None:
             bucket = self._guesses[key] = Bucket(_GUESSES / _GUESSES_S, _GUESSES)

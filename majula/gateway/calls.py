@@ -27,6 +27,7 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from majula.auth import denied
 from majula.auth.remote_policy import RemotePolicy
 from majula.errors import (
     Cancelled,
@@ -371,6 +372,12 @@ class Calls:
         self._egress.overflows.end(end, now)
         self._end_calls_to(end, "went away", now)
 
+    def end_forbidden(self, session: Session, now: float) -> None:
+        """End the calls and streams of a client that its new token does not allow."""
+        for call in self._pending.find_origin(session):
+            if scope := session.identity.grants.missing("call", call.context.header.function):
+                self._abort(call, denied(scope), now)
+
     def lost(self, peer: Peer, now: float) -> None:
         """The path to this gateway of another node has lost a link, which may have carried calls to it or their answers. These
         calls are cancelled there. Its own calls are left to its node."""
@@ -470,10 +477,13 @@ class Calls:
     def _cut_off(self, is_meant: Callable[[Call], bool], reason: str, now: float) -> None:
         for call in self._pending.all():
             if is_meant(call.context.header):
-                self._pending.take(call.id)
-                self._settle(call)
-                self._egress.fail(call.origin, call.origin_call, Draining(reason), now)
-                self._cancel_at_target(call, now)
+                self._abort(call, Draining(reason), now)
+
+    def _abort(self, call: _OpenCall, error: MajulaError, now: float) -> None:
+        self._pending.take(call.id)
+        self._settle(call)
+        self._egress.fail(call.origin, call.origin_call, error, now)
+        self._cancel_at_target(call, now)
 
     def _require_node(self, node: str, now: float) -> None:
         try:

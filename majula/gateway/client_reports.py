@@ -13,7 +13,7 @@ from majula.messages.telemetry import ClientFigure, ClientFigures
 PORTION: Final = 1_024
 """Clients of one report; they take 2 ms. With more clients, each is checked in every second, third ... report."""
 
-_Seen = tuple[int, ...]
+_Seen = tuple[int | str, ...]
 
 
 class ClientReports:
@@ -89,6 +89,7 @@ def _seen(session: Session) -> _Seen:
     """Figures whose change makes a client part of the next report."""
     outbox = session.outbox
     return (
+        session.who,
         session.received_frames,
         outbox.taken,
         outbox.bytes,

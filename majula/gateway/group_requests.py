@@ -29,6 +29,7 @@ from typing import Any, Final
 import msgspec
 
 from majula import roles
+from majula.auth import denied
 from majula.auth.remote_policy import RemotePolicy
 from majula.errors import (
     Compacted,
@@ -340,6 +341,13 @@ class GroupRequests:
             if _asked(pending).is_call:
                 self._egress.failed_calls.count_abandoned(end)
         self.incoming.end(end)
+
+    def end_forbidden(self, session: Session, now: float) -> None:
+        """Refuse the waiting reads of a client that its new token does not allow."""
+        for pending in self._pending.find_origin(session):
+            scope = session.identity.grants.missing("raft", pending.target)
+            if scope and GROUP_OPERATIONS[_asked(pending).operation].method == "GET":
+                self._refuse(pending, denied(scope), now)
 
     def take(self) -> list[tuple[Role, OperationRequest]]:
         """Requests to send to actors. Call `hold` if one is refused."""

@@ -153,6 +153,7 @@ class ClientIngress:
                 controls += self._serve(session, self._messages.receipt, chunk, span, now)
             else:
                 controls += 1 + self._serve(session, self._serve_decoded, chunk, span, now)
+                allowed = session.allowed  # a renewal replaces it
             routes = None
         publishing.messages += fast
         sent += fast

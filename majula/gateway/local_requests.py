@@ -6,12 +6,14 @@ Those to Raft groups go to the node of the leader; `group_requests` has them.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from math import inf
 from typing import Any
 
 import msgspec
 
 from majula import roles
+from majula.auth import Grants, denied
 from majula.auth.remote_policy import RemotePolicy
 from majula.auth.withdrawal import can_be_withdrawn, forwarded
 from majula.errors import (
@@ -29,6 +31,7 @@ from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.group_members import GROUP_OPERATIONS
 from majula.gateway.group_requests import GroupRequests
+from majula.gateway.operations import RENEW
 from majula.gateway.permissions import check_denials, check_operation, denied_to_node, is_left_to_role
 from majula.gateway.session import Session
 from majula.messages.auth import Audit
@@ -165,6 +168,8 @@ class LocalRequests:
         if session.grants is not None:
             check_denials(session.grants, operation.resources(request))
         if is_elsewhere:
+            if operation is RENEW:  # the token must not travel
+                raise InvalidRequest("a session renews its token at its own node")
             self._ask_elsewhere(session, header, body, operation.wait_s(request), now)
             if operation.outlasts_request and can_be_withdrawn(session.who):  # now, as the answer may get lost
                 self._chores.are_due = True
@@ -178,14 +183,14 @@ class LocalRequests:
         role = operation.role_of(request)
         encoding: Encoding = JSON if header.encoding == JSON else MSGPACK
         if not role:
-            self._answer(session, header.request, encoding, self._here[operation.name](session, request), now)
+            self.answer(session, header.request, encoding, self._here[operation.name](session, request), now)
             return
         if role.startswith(roles.STORES) and (store := role.removeprefix(roles.STORES)) not in self.stores:
             raise NotFound(f"this node has no store {store}; ask the node that offers it", store=store)
         if role in self.unused_roles:
             if operation.idle is None:
                 raise NotFound(f"this node has no {role}{_ONLY_SOME.get(role, '')}", role=role)
-            self._answer(session, header.request, encoding, operation.idle, now)
+            self.answer(session, header.request, encoding, operation.idle, now)
             return
         if len(self._pending) >= _OPEN:
             raise Overloaded("too many requests are under way", retry_after_s=1.0)
@@ -259,7 +264,7 @@ class LocalRequests:
         answer = asked.operation.answer
         try:
             typed = msgspec.msgpack.decode(message.answer, type=answer) if answer is not None else None
-            self._answer(pending.origin, asked.request, asked.encoding, typed, now)
+            self.answer(pending.origin, asked.request, asked.encoding, typed, now)
         except MajulaError as error:
             self._refuse(pending, error, now)
 
@@ -281,19 +286,13 @@ class LocalRequests:
     def refuse_denied_reads(self, policy: RemotePolicy, now: float) -> None:
         """Refuse the waiting reads of other nodes that this policy does not allow."""
         for pending in list(self._pending):
-            node = pending.origin.node
-            asked = pending.context
-            assert isinstance(asked, _Asked)
-            if not node or asked.operation.method != "GET":
-                continue
-            grants = policy.rights(node).grants
-            scopes = (grants.missing(verb, what) for verb, what in asked.permissions)
-            missing_scope = next(filter(None, scopes), "")
-            if missing_scope:
-                self._pending.take(pending.id)
-                if pending.id in self._held:
-                    self._release(pending.id)
-                self._refuse(pending, denied_to_node(node, missing_scope), now)
+            if node := pending.origin.node:
+                self._refuse_denied_read(pending, policy.rights(node).grants, partial(denied_to_node, node), now)
+
+    def end_forbidden(self, session: Session, now: float) -> None:
+        """Refuse the waiting reads of a client that its new token does not allow."""
+        for pending in self._pending.find_origin(session):
+            self._refuse_denied_read(pending, session.identity.grants, denied, now)
 
     def next_deadline(self) -> float:
         """When `on_timer` has something to do; inf: never."""
@@ -314,6 +313,20 @@ class LocalRequests:
                 self._refuse_away(pending, now)
             else:
                 self._refuse(pending, DeadlineExceeded(f"{pending.target} did not answer in time"), now)
+
+    def _refuse_denied_read(
+        self, pending: PendingCall[Session, Role], grants: Grants, error_of: Callable[[str], MajulaError], now: float
+    ) -> None:
+        asked = pending.context
+        assert isinstance(asked, _Asked)
+        if asked.operation.method != "GET":
+            return
+        scopes = (grants.missing(verb, what) for verb, what in asked.permissions)
+        if missing_scope := next(filter(None, scopes), ""):
+            self._pending.take(pending.id)
+            if pending.id in self._held:
+                self._release(pending.id)
+            self._refuse(pending, error_of(missing_scope), now)
 
     def _release(self, number: int) -> OperationRequest:
         _, _, message = self._held.pop(number)
@@ -340,7 +353,8 @@ class LocalRequests:
         self._ask_node(header.node, header, body, session.client_id, wait_s, now, answer)
         self._elsewhere[session] = waiting + 1
 
-    def _answer(self, session: Session, request: int, encoding: Encoding, answer: msgspec.Struct | None, now: float) -> None:
+    def answer(self, session: Session, request: int, encoding: Encoding, answer: msgspec.Struct | None, now: float) -> None:
+        """Answer a request by REPLY, or without an answer by ACK."""
         if not request:
             return
         if answer is None:

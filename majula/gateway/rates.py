@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
+from msgspec import Struct
+
 from majula.errors import LimitReached
 from majula.gateway.settings import GatewayLimits
 from majula.rates import Bucket
@@ -21,23 +23,32 @@ _KEPT = 16_384
 _CONTROL_BURST_S = 2.0
 
 
+class OwnBuckets(Struct, frozen=True):
+    """The buckets that a session shares with no other; None: unlimited."""
+
+    messages: Bucket | None = None
+    size: Bucket | None = None
+    controls: Bucket | None = None
+
+
 class Meter:
     """The buckets that one session takes from.
 
     Args:
         messages, size: buckets of messages and of bytes.
-        controls: bucket of control frames; None: unlimited.
+        own: has the bucket of control frames, and outlasts a renewal of the token.
 
     Attributes:
         counts_messages: whether messages or bytes are limited, and must be counted.
     """
 
-    __slots__ = ("_controls", "_messages", "_size", "counts_messages")
+    __slots__ = ("_controls", "_messages", "_size", "counts_messages", "own")
 
-    def __init__(self, messages: tuple[Bucket, ...], size: tuple[Bucket, ...], controls: Bucket | None) -> None:
+    def __init__(self, messages: tuple[Bucket, ...], size: tuple[Bucket, ...], own: OwnBuckets) -> None:
+        self.own = own
         self._messages = messages
         self._size = size
-        self._controls = controls
+        self._controls = own.controls
         self.counts_messages = bool(messages or size)
 
     def charge(self, *, messages: int, size: int, controls: int, now: float) -> float:
@@ -72,7 +83,7 @@ class Meter:
                 raise LimitReached("more was sent than is allowed in this time", limit=limit, retry_after_s=round(wait_s, 3))
 
 
-UNMETERED = Meter((), (), None)
+UNMETERED = Meter((), (), OwnBuckets())
 """The meter of a session without limits."""
 
 
@@ -96,41 +107,51 @@ class Rates:
         self._all_size = _bucket(limits.gateway_bytes_per_s)
 
     def meter(
-        self, *, key: str = "", token: str = "", token_messages_per_s: float = 0.0, token_bytes_per_s: float = 0.0
+        self,
+        *,
+        key: str = "",
+        token: str = "",
+        token_messages_per_s: float = 0.0,
+        token_bytes_per_s: float = 0.0,
+        former: Meter | None = None,
     ) -> Meter:
         """A meter.
 
         Args:
-            key: stands for the sender of plain HTTP requests beyond the session: a token's id or an address. Empty: the session
-                is a stream and has its own buckets.
+            key: stands for a sender beyond the session: a user, or for plain HTTP requests a token's id or an address. Empty: the
+                session has its own buckets.
             token: id of the token, whose sessions here share its rates.
+            former: the session's meter before a renewal, which must not fill its buckets.
         """
         limits = self._limits
+        own = former.own if former is not None else self._own_buckets()
         messages = (
-            self._shared("messages", key, limits.messages_per_s),
+            self._shared("messages", key, limits.messages_per_s) if key else own.messages,
             self._shared("token messages", token, token_messages_per_s) if token else None,
             self._all_messages,
         )
         size = (
-            self._shared("bytes", key, limits.bytes_per_s),
+            self._shared("bytes", key, limits.bytes_per_s) if key else own.size,
             self._shared("token bytes", token, token_bytes_per_s) if token else None,
             self._all_size,
         )
-        controls = Bucket(limits.controls_per_s, limits.controls_per_s * _CONTROL_BURST_S) if limits.controls_per_s else None
         return Meter(
             tuple(bucket for bucket in messages if bucket is not None),
             tuple(bucket for bucket in size if bucket is not None),
-            controls,
+            own,
         )
 
     def statistics(self) -> dict[str, int]:
         return {"rate_buckets": len(self._kept)}
 
+    def _own_buckets(self) -> OwnBuckets:
+        limits = self._limits
+        controls = Bucket(limits.controls_per_s, limits.controls_per_s * _CONTROL_BURST_S) if limits.controls_per_s else None
+        return OwnBuckets(_bucket(limits.messages_per_s), _bucket(limits.bytes_per_s), controls)
+
     def _shared(self, kind: str, key: str, per_s: float) -> Bucket | None:
         if not per_s:
             return None
-        if not key:
-            return _bucket(per_s)
         name = (kind, key)
         found = self._kept.get(name)
         if found is not None and found[0] == per_s:

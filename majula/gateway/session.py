@@ -13,6 +13,7 @@ from majula.gateway.outbox import Outbox
 from majula.gateway.plans import CallPlan
 from majula.gateway.rates import UNMETERED, Meter
 from majula.gateway.settings import GatewayLimits
+from majula.rates import Bucket
 from majula.wire.headers import Register
 
 SubscriptionKey = tuple[str, bool, str]
@@ -96,6 +97,7 @@ class Session:
         "client_id",
         "connection",
         "ended_by",
+        "former_who",
         "functions",
         "grants",
         "held_until",
@@ -114,6 +116,7 @@ class Session:
         "ready_at",
         "received_frames",
         "received_messages",
+        "renewals",
         "secret",
         "speaks_flows",
         "subscriptions",
@@ -144,12 +147,11 @@ class Session:
         self.agent = request.agent
         self.connection = connection
         self.is_claimed = is_claimed
-        self.identity = identity = request.identity
-        self.who = identity.who
-        self.grants = None if identity.grants.is_all else identity.grants
-        """Its permissions; None: everything, so that the fast path checks nothing."""
-        self.allowed: set[bytes] | None = None if identity.grants.is_all else set()
-        """Bytes of PUBLISH headers that were checked and are allowed; None: all are allowed."""
+        self.set_identity(request.identity)
+        self.former_who = request.identity.who
+        """Its `who` before the last renewal. HTTP requests with that token may still be under way."""
+        self.renewals: Bucket | None = None
+        """Limits how often it renews its token; made by the first renewal."""
         self.meter = meter
         self.ready_at = 0.0
         """Loop time until which its connection is not read, because it has sent too much."""
@@ -175,9 +177,18 @@ class Session:
         self.ended_by: MajulaError | None = None
         self.subscriptions: dict[SubscriptionKey, None] = {}
         self.functions: dict[str, Register] = {}
-        self.plans: dict[bytes, CallPlan] = {}  # by the bytes of a CALL header after the number
         self.received_frames = 0
         self.received_messages = 0
+
+    def set_identity(self, identity: Identity) -> None:
+        """Act on behalf of this identity, and forget the headers that were allowed before."""
+        self.identity = identity
+        self.who = identity.who
+        self.grants = None if identity.grants.is_all else identity.grants
+        """Its permissions; None: everything, so that the fast path checks nothing."""
+        self.allowed: set[bytes] | None = None if identity.grants.is_all else set()
+        """Bytes of PUBLISH headers that were checked and are allowed; None: all are allowed."""
+        self.plans: dict[bytes, CallPlan] = {}  # by the bytes of a CALL header after the number
 
     def answered(self) -> None:
         """The client has answered a ping."""

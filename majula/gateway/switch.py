@@ -7,6 +7,7 @@ sessions and gateways whose outboxes have frames.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from math import inf
 from random import Random
@@ -17,6 +18,7 @@ from majula.auth.remote_policy import RemotePolicy
 from majula.errors import (
     Conflict,
     Draining,
+    LimitReached,
     MajulaError,
     Overloaded,
     ProtocolError,
@@ -37,6 +39,7 @@ from majula.gateway.mesh_requests import IncomingRequests, OutgoingRequests
 from majula.gateway.messages import PrivateMessages
 from majula.gateway.peers import Peer, RemoteGateway
 from majula.gateway.rates import Meter, Rates
+from majula.gateway.renewal import Renewals
 from majula.gateway.routes import Publishing, Routes
 from majula.gateway.session import Connection, ConnectRequest, Session
 from majula.gateway.session_changes import LocalTables, SessionChanges
@@ -110,6 +113,7 @@ class Switch:
         self.routes = Routes(role, self.mesh)
         self._rules = settings.remote_policy
         self._clients: dict[str, Session] = {}  # claimed ids only
+        self._users: Counter[str] = Counter()  # sessions with signed tokens, by `who`
         self._version = settings.version
         self._surfaces = tuple(
             name
@@ -171,6 +175,8 @@ class Switch:
             wake=wake or _sleep_on,
         )
         self.accounts = Accounts(is_open=settings.auth == "none", wall_clock=wall_clock)
+        self.accounts.set_issuers(settings.token_issuers)
+        self.renewals = Renewals(self)
         self.load = Load(self.limits)
         self.rates = Rates(self.limits)
         self.messages.sending.ask_node = self.outgoing_requests.ask
@@ -189,7 +195,11 @@ class Switch:
                 "node.info": self._info,
                 "messages.find": self.messages.answer_find,
             },
-            later={"messages.send": self.messages.ask_send, "messages.broadcast": self.messages.ask_broadcast},
+            later={
+                "messages.send": self.messages.ask_send,
+                "messages.broadcast": self.messages.ask_broadcast,
+                "sessions.renew": self.renewals.request,
+            },
         )
         self.incoming_requests = IncomingRequests(
             egress=self.egress,
@@ -208,13 +218,14 @@ class Switch:
     # --- sessions
 
     def apply_settings(self, settings: GatewaySettings) -> None:
-        """Apply changed limits, and changed rights of the clients of other nodes.
+        """Apply changed limits, issuers, and rights of the clients of other nodes.
 
         Clients that are above a new limit are not cut back. The size of a client's queue changes with its next session.
         """
         for name in GatewayLimits.__struct_fields__:
             setattr(self.limits, name, getattr(settings.limits, name))
         self.local_requests.unused_roles, self.local_requests.stores = settings.unused_roles, settings.stores
+        self.accounts.set_issuers(settings.token_issuers)
         self.calls.apply_settings(self.limits)
         self.rates.apply_settings(self.limits)
         for session in self.sessions.values():
@@ -241,7 +252,8 @@ class Switch:
 
         Raises:
             Draining, Overloaded: this gateway accepts no more clients.
-            LimitReached: the session is a plain request, and its sender has sent more than is allowed.
+            LimitReached: the session is a plain request, and its sender has sent more than is allowed; or see `replace_identity`.
+            Unauthorized: its token has ended since it was shown.
             Conflict: another session of this gateway holds the id.
         """
         client_id = request.client_id
@@ -251,6 +263,8 @@ class Switch:
             raise Overloaded("this gateway takes no more clients", retry_after_s=1.0, limit="connections")
         if is_claimed and client_id in self._clients:
             raise Conflict(f"the client id {client_id!r} is in use", client_id=client_id)
+        self._check_token(request.identity)
+        self._check_connections(request.identity)
         self._last_number += 1
         session = Session(
             number=self._last_number,
@@ -265,9 +279,26 @@ class Switch:
         if not is_claimed:
             session.meter.check(now)
         self.sessions[session.number] = session
+        self._count_user(session.identity, 1)
         if is_claimed:
             self._clients[client_id] = session
         return session
+
+    def replace_identity(self, session: Session, identity: Identity) -> None:
+        """Let an open session act on behalf of another token.
+
+        Raises:
+            Unauthorized: that token has ended since it was shown.
+            LimitReached: its user has too many connections.
+        """
+        self._check_token(identity)
+        if identity.who != session.who:
+            self._check_connections(identity)
+            session.former_who = session.who
+        self._count_user(session.identity, -1)
+        self._count_user(identity, 1)
+        session.set_identity(identity)
+        session.meter = self._meter(identity, is_stream=True, former=session.meter)
 
     def welcome(self, session: Session) -> bytes:
         """The WELCOME frame of a session."""
@@ -290,7 +321,14 @@ class Switch:
             return
         for session in list(self.sessions.values()):
             if session.who in ended:
-                self.close(session, Unauthorized("the token of this session is not valid any more", reason="token_ended"), now)
+                self.close(session, _token_ended(), now)
+
+    def end_signed_sessions(self, now: float) -> None:
+        """End the sessions whose signed tokens are no longer valid. Call it once a second, and after `apply_settings`."""
+        if self._users:
+            for session in list(self.sessions.values()):
+                if session.identity.issuer is not None and self.accounts.has_ended(session.identity):
+                    self.close(session, _token_ended(), now)
 
     def session_of(self, client_id: str) -> Session | None:
         """The session here that has this client id."""
@@ -313,6 +351,7 @@ class Switch:
             return
         session.is_open = False
         del self.sessions[session.number]
+        self._count_user(session.identity, -1)
         if session.is_claimed:
             del self._clients[session.client_id]
             self._local_tables.session_ended(session)
@@ -503,13 +542,34 @@ class Switch:
     def _has_chores(self) -> bool:
         return self.session_changes.followers.has_lookups() or self.local_requests.has_waiting() or self.messages.has_waiting()
 
-    def _meter(self, identity: Identity, *, is_stream: bool) -> Meter:
+    def _check_token(self, identity: Identity) -> None:
+        """Seconds may pass between the upgrade of a WebSocket, which shows the token, and the beginning of its session."""
+        if self.accounts.has_ended(identity):
+            raise _token_ended()
+
+    def _check_connections(self, identity: Identity) -> None:
+        issuer = identity.issuer
+        if issuer is not None and self._users[identity.who] >= issuer.connections:
+            reason = (
+                f"this user has {issuer.connections} connections, as many as `connections` of the issuer {issuer.name} allows"
+            )
+            raise LimitReached(reason, limit="user_connections", retry_after_s=1.0)
+
+    def _count_user(self, identity: Identity, change: int) -> None:
+        if identity.issuer is not None:
+            self._users[identity.who] += change
+            if not self._users[identity.who]:
+                del self._users[identity.who]
+
+    def _meter(self, identity: Identity, *, is_stream: bool, former: Meter | None = None) -> Meter:
+        """The tabs of a user share the rates of one client."""
         token = identity.token
         return self.rates.meter(
-            key="" if is_stream else identity.who or identity.address,
+            key="" if is_stream and identity.issuer is None else identity.who or identity.address,
             token=identity.who,
             token_messages_per_s=token.messages_per_s if token is not None else 0.0,
             token_bytes_per_s=token.bytes_per_s if token is not None else 0.0,
+            former=former,
         )
 
     def leave(self, session: Session, now: float) -> None:
@@ -552,6 +612,10 @@ class Switch:
             "gateway": self.role,
             "clients": len(self.sessions),
         }
+
+
+def _token_ended() -> Unauthorized:
+    return Unauthorized("the token of this session is not valid any more", reason="token_ended")
 
 
 def _sleep_on() -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import OrderedDict, deque
+from collections.abc import Iterator
 from time import perf_counter, thread_time
 from typing import Any, Final, cast
 
@@ -24,7 +25,8 @@ REFILL_BYTES_PER_S: Final = 4_096
 """Of a stranger's budget, so that a health check can keep its connection."""
 READ_COST_BYTES: Final = 64
 REQUEST_COST_BYTES: Final = 1_024
-"""What a read and an HTTP request cost a stranger beside their length."""
+VERIFICATION_COST_BYTES: Final = 4_096
+"""What a read, an HTTP request and a signed token cost a stranger beside their length."""
 
 STRANGERS_TURN_S: Final = 0.01
 """Then strangers rest for as long."""
@@ -43,8 +45,13 @@ class _Share:
         self._loop, self._turn_s, self._rest_s = loop, turn_s, rest_s
         self.buffer = memoryview(bytearray(read_bytes))
         self.left_s = turn_s
+        self.debt_s = 0.0  # for work after the reads; the next turns are shorter by it
         self._waiting: OrderedDict[str, deque[Meter]] = OrderedDict()  # by address; a connection is there once at most
         self._is_scheduled = False
+
+    def charge(self, spent_s: float) -> None:
+        self.debt_s += max(0.0, spent_s - max(0.0, self.left_s))
+        self.left_s -= spent_s
 
     def wait(self, meter: Meter) -> None:
         self._waiting.setdefault(meter.network, deque()).append(meter)
@@ -57,7 +64,9 @@ class _Share:
 
     def _serve(self) -> None:
         if self.left_s <= 0.0:
-            self.left_s = self._turn_s
+            paid_s = min(self.debt_s, self._turn_s)
+            self.debt_s -= paid_s
+            self.left_s = self._turn_s - paid_s
         try:
             while self._waiting and self.left_s > 0.0:
                 network, meters = self._waiting.popitem(last=False)
@@ -120,6 +129,17 @@ class Meter(Layer, asyncio.BufferedProtocol):
         now = self._turns.loop.time()
         self._budget.take(REQUEST_COST_BYTES, now)
         return self._budget.tokens(now) < self._budget_bytes / 2
+
+    @contextlib.contextmanager
+    def verifying(self) -> Iterator[None]:
+        """Count the verification of a signed token that runs in a task, after the read that has brought it."""
+        began_at = thread_time()
+        try:
+            yield
+        finally:
+            if not self.is_trusted:
+                self._budget.take(VERIFICATION_COST_BYTES, self._turns.loop.time())
+                self._share.charge(thread_time() - began_at)
 
     # --- from the socket
 

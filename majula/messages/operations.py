@@ -37,10 +37,18 @@ class Caller(Struct, frozen=True, array_like=True):
 
 
 class SessionEnded(Message, frozen=True, array_like=True, tag="operations.SessionEnded"):
-    """A session has ended that had joined an election group, or mapped a path. The fields are those of its `Caller`."""
+    """A session has ended that a role watches (`Operation.watches_session`). The fields are those of its `Caller`."""
 
     gateway: Role
     session: str
+
+
+class SessionRenewed(Message, frozen=True, array_like=True, tag="operations.SessionRenewed"):
+    """A session that a role watches has another token. What it holds there belongs to `who` now, or ends without its scope."""
+
+    session: str
+    who: str
+    scopes: tuple[str, ...]
 
 
 class OperationRequest(Message, frozen=True, array_like=True, tag="operations.Perform"):

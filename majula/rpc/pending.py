@@ -149,6 +149,10 @@ class PendingCalls(Generic[O, T]):
         """Remove and return all calls to a provider that is gone."""
         return self._take_all(tuple(self._targets.get(target, ())))
 
+    def find_origin(self, origin: O) -> list[PendingCall[O, T]]:
+        """The open calls of a caller."""
+        return [self._calls[number] for number in self._origins.get(origin, {}).values()]
+
     def find_target(self, target: T) -> list[PendingCall[O, T]]:
         """The open calls of a provider."""
         return [self._calls[number] for number in self._targets.get(target, ())]

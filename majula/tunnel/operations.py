@@ -270,6 +270,7 @@ OPEN = Operation(
     errors=(Conflict, LimitReached),
     sdk="open_tunnel",
     role=roles.CONFIG,
+    watches_session=True,
     outlasts_request=True,
 )
 

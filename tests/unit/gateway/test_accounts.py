@@ -120,11 +120,11 @@ def test_missing_token_is_no_guess() -> None:
 def test_address_that_guesses_is_named_for_the_log_at_once_and_then_once_a_minute() -> None:
     found = accounts()
     refused(found, OTHER)
-    assert found.take_news(0.0) == [("10.0.0.1", 1)]
+    assert found.take_news(0.0) == [("10.0.0.1", 1, "the token is unknown or no longer valid")]
     for _ in range(30):
         refused(found, OTHER)
     assert found.take_news(59.0) == []
-    assert found.take_news(60.0) == [("10.0.0.1", 30)]
+    assert found.take_news(60.0) == [("10.0.0.1", 30, "the token is unknown or no longer valid")]
     assert found.take_news(120.0) == []
 
 
