@@ -1,5 +1,6 @@
-// The address of a gateway, the token for it, and the cause of a refused handshake.
+// The address of a gateway, and the cause of a refused handshake.
 import { ConnectionLost, CrossSite, InvalidRequest, Unauthorized, errorOfCode, messageOf } from "./errors.js";
+import { containsToken } from "./tokens.js";
 
 const PROBE_PATH = "/majula/v1/info";
 const UNKNOWN_AUTHORITY = /^(UNABLE_TO_(VERIFY|GET_ISSUER)|SELF_SIGNED|DEPTH_ZERO_SELF_SIGNED)/;
@@ -25,7 +26,7 @@ export class Address {
       throw new InvalidRequest("the address is malformed; it looks like ws://127.0.0.1:18080");
     }
     const { protocol, host, pathname, username, password, search, hash } = this.#url;
-    if (username || password || search || hash || /\/majula\/ws\/./.test(pathname) || text.includes("mjl_")) {
+    if (username || password || search || hash || /\/majula\/ws\/./.test(pathname) || containsToken(text)) {
       throw new InvalidRequest("an address has no user, query or client id; use the options token and clientId");
     }
     // A path remains if a proxy serves the gateway below it.
@@ -64,14 +65,17 @@ export class Address {
     const said = await response.json().catch(() => undefined); // a proxy answers with a page of its own
     // After some invalid tokens from one address the gateway says so instead. This question has just added another.
     if (said?.code === Unauthorized.code || said?.detail?.limit === "wrong_tokens") {
-      const cause = token ? "refuses the token: it is wrong, expired or revoked" : "needs a token; pass the option token";
+      const fault = said.detail?.reason === "invalid_claims" ? said.error : "it is wrong, expired or revoked";
+      const cause = token ? `refuses the token: ${fault}` : "needs a token; pass the option token";
       return new Unauthorized(`${this} ${cause}`, said.detail);
     }
     if (said?.code === CrossSite.code) {
       const proxy = "or let the proxy before it pass on Host with the port, and send X-Forwarded-Proto";
       return new CrossSite(`${this} refuses this page: add ${globalThis.location?.origin} to its \`origins\`, ${proxy}`);
     }
-    if (HANDSHAKE_CODES.includes(said?.code)) return errorOfCode(said.code, `${this}: ${said.error}`, said.detail);
+    if (HANDSHAKE_CODES.includes(said?.code) || said?.detail?.limit === "user_connections") {
+      return errorOfCode(said.code, `${this}: ${said.error}`, said.detail);
+    }
     if (said?.code === "method_not_allowed") {
       return new ConnectionLost(`${this} answers by HTTP, but opened no WebSocket; a proxy before it must pass WebSockets`);
     }
@@ -91,17 +95,4 @@ export class Address {
     const settings = `that its \`origins\` has ${origin}, and its \`hosts\` the name in the address`;
     return `${hidden}. Check that a gateway listens there${more}, ${settings}`;
   }
-}
-
-/**
- * The token without the white space of a file. The browser's own complaint about other characters would show it.
- *
- * @param {unknown} given
- */
-export function cleanToken(given) {
-  if (typeof given !== "string") throw new Unauthorized("the function for tokens has returned no text");
-  const token = given.trim();
-  if (token.startsWith("tok-")) throw new Unauthorized("this is the id of a token; pass its secret, which begins with mjl_");
-  if (!/^[\w-]*$/.test(token)) throw new Unauthorized("the token is malformed: it is mjl_ and letters, digits, - and _");
-  return token;
 }

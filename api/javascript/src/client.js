@@ -5,11 +5,13 @@ import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkFields, checkName, checkOptions 
 import { Consumers } from "./consumer.js";
 import { ConnectionLost, InvalidRequest, throwFromHere } from "./errors.js";
 import { REQUEST } from "./frames.js";
+import { Unproxied, startInTurn } from "./frameworks.js";
 import { kindOf } from "./msgpack.js";
 import { MSGPACK, encodePayload } from "./payloads.js";
 import { PrivateMessages } from "./private_messages.js";
 import { Provider } from "./provider.js";
 import { RaftGroup } from "./raft.js";
+import { Renewal } from "./renewal.js";
 import { Requests } from "./requests.js";
 import { Session } from "./session.js";
 import { StandingRequests } from "./standing.js";
@@ -51,13 +53,24 @@ export const connect = async (address, options) => {
   const addresses = [address].flat().map((one) => new Address(one));
   if (!addresses.length) throw new InvalidRequest("the list of addresses is empty");
   const session = new Session(addresses, { ...checked, WebSocket });
-  const client = new Client(session, checked.concurrency ?? 1024);
-  await session.start();
+  const consumers = new Consumers(session);
+  const client = new Client(session, consumers, checked.concurrency ?? 1024);
+  if (checked.signal?.aborted) throw checked.signal.reason;
+  if (checked.clientId) await startInTurn(`${addresses} ${checked.clientId}`, session, () => isClosing(session, consumers));
+  else await session.start();
   return client;
 };
 
+/**
+ * @param {Session} session
+ * @param {Consumers} consumers end before the session does.
+ */
+function isClosing(session, consumers) {
+  return session.isClosed || consumers.isClosed;
+}
+
 /** @implements {api.Client} */
-class Client {
+class Client extends Unproxied {
   #session;
   #requests;
   #topics;
@@ -70,9 +83,11 @@ class Client {
 
   /**
    * @param {Session} session
+   * @param {Consumers} consumers
    * @param {number} concurrency
    */
-  constructor(session, concurrency) {
+  constructor(session, consumers, concurrency) {
+    super();
     const onEnd = () => {
       session.callEnded();
       this.#callEnded.announce();
@@ -84,7 +99,10 @@ class Client {
     this.#provider = new Provider(session, standing, concurrency, onEnd);
     this.#calls = new Calls(session, this.#requests, this.#provider);
     this.#messages = new PrivateMessages(session);
-    this.#consumers = new Consumers(session);
+    this.#consumers = consumers;
+    const renewal = new Renewal(session, this.#requests, this.#topics, this.#provider);
+    session.on("open", () => renewal.start());
+    session.on("lost", () => renewal.stop());
     session.on("closed", (error, isRefused) => {
       this.#watchesEnd.abort(isRefused ? new ConnectionLost(error.message, { cause: error.code }) : undefined);
     });
@@ -109,7 +127,7 @@ class Client {
   }
 
   get #isClosing() {
-    return this.#session.isClosed || this.#consumers.isClosed;
+    return isClosing(this.#session, this.#consumers);
   }
 
   /** @type {api.Client["publish"]} */

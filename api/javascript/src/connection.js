@@ -132,13 +132,17 @@ export class Connection {
   async finish(patienceMs) {
     this.#owner = undefined;
     const timer = setTimeout(() => this.abort(), patienceMs);
-    this.ping(() => {
-      this.write([BYE]);
-      this.flush();
-      this.#socket.close(1000);
-    });
+    this.ping(() => this.leave());
     await this.#ended.promise;
     clearTimeout(timer);
+  }
+
+  /** Ends the session behind all that was written, and waits for no confirmation. The owner hears nothing more. */
+  leave() {
+    this.#owner = undefined;
+    this.write([BYE]);
+    this.flush();
+    this.#socket.close(1000);
   }
 
   /** The owner hears nothing more. */

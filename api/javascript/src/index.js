@@ -2,6 +2,7 @@
 //
 // client     `connect`, and the methods of the client
 // session    one connection after the other; `connection` is one WebSocket, `heartbeat` watches it, `address` explains a refusal
+// tokens     the token for each connection; `renewal` replaces it on an open one, `users` encodes the user of a signed one
 // requests   frames that get an answer; `standing` restores subscriptions and functions
 // topics     publish and subscribe; `inbox` passes messages to a callback or loop
 // calls      calls and streams of this program; `provider` answers those of others, `batches` sends a stream
@@ -10,6 +11,7 @@
 // consumer   a worker; `attempt` runs its handler, `leases` settles its messages
 // raft       keys and watches
 // frames     the wire, with `payloads` and `msgpack`
+// page       the events of a browser; `frameworks` has what Vue and React need
 // errors, waiting, checks with `fields`
 export { GiveUp, RetryLater } from "./attempt.js";
 export { connect } from "./client.js";
@@ -19,3 +21,4 @@ export {
   NoRoute, NoSuchNode, NotBuilt, NotFound, NotNow, Overloaded, OwnError, PeerError, PermissionDenied, ProtocolError,
   ProviderLost, RemoteError, TooLarge, Unauthorized, Unavailable, UnsupportedMedia, WrongHost,
 } from "./errors.js";
+export { decodeUser, encodeUser, userOf } from "./users.js";

@@ -5,7 +5,7 @@ import { RECEIPT } from "./frames.js";
 import { Inflows } from "./inflows.js";
 import { MAX_FLOWS, Outflow } from "./outflow.js";
 import { NO_BYTES, RAW, encodePayload } from "./payloads.js";
-import { Change } from "./waiting.js";
+import { Change, LEFT } from "./waiting.js";
 
 /** @import * as api from "../types/index.js" */
 /** @import { Session } from "./session.js" */
@@ -77,7 +77,23 @@ export class PrivateMessages {
 
   /** @returns {AsyncIterableIterator<api.PrivateMessage>} */
   iterate() {
-    const iterator = { next: () => this.#inflows.inbox.next(), [Symbol.asyncIterator]: () => iterator };
+    const end = /** @type {const} */ ({ done: true, value: undefined });
+    let loop = new AbortController();
+    const iterator = {
+      next: async () => {
+        const { signal } = loop;
+        if (signal.aborted) return end;
+        return this.#inflows.inbox.next({ signal }).catch((error) => (error === LEFT ? end : Promise.reject(error)));
+      },
+      async return() {
+        loop.abort(LEFT); // a loop that still waited would take a message from its successor
+        return end;
+      },
+      [Symbol.asyncIterator]() {
+        if (loop.signal.aborted) loop = new AbortController(); // a further loop goes on where the last one has left
+        return iterator;
+      },
+    };
     return iterator;
   }
 

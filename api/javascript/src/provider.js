@@ -4,10 +4,10 @@ import { STREAM_HEADER } from "./calls.js";
 import { IS, WAIT_OPTIONS, checkName, checkOptions, checkValue } from "./checks.js";
 import { CallRefused, Cancelled, messageOf } from "./errors.js";
 import { CALL, CANCEL, REGISTER, RESULT, UNREGISTER } from "./frames.js";
+import { Unproxied } from "./frameworks.js";
 import { NO_BYTES, RAW, decodePayload, encodePayload } from "./payloads.js";
-import { guarded } from "./session.js";
 import { NO_HEADERS } from "./topics.js";
-import { isThenable } from "./waiting.js";
+import { guarded, isThenable } from "./waiting.js";
 
 /** @import * as api from "../types/index.js" */
 /** @import { Header } from "./frames.js" */
@@ -83,11 +83,12 @@ class Job {
 }
 
 /** @implements {api.IncomingCall} */
-class IncomingCall {
+class IncomingCall extends Unproxied {
   #job;
 
   /** @param {Job} job */
   constructor(job) {
+    super();
     this.#job = job;
     this.source = job.source;
     this.sourceNode = job.sourceNode;
@@ -214,6 +215,15 @@ export class Provider {
     this.#leaving.add(name);
     await undefined; // a handler that has called this is among the running ones only when it has returned
     if (this.#leaving.has(name)) await this.#withdrawUnlessNeeded(name);
+  }
+
+  /**
+   * @param {string} name of a function that the gateway has ended.
+   * @param {api.MajulaError} error
+   */
+  forbid(name, error) {
+    const offered = this.#functions.get(name);
+    if (offered) this.#standing.forbid(offered.request, error);
   }
 
   /** Withdraws all functions. Until `forgetRetired`, this client can still call them. */

@@ -4,6 +4,7 @@ import {
   Compacted, Conflict, ConnectionLost, LimitReached, MajulaError, NotFound, NotNow, errorOfCode, throwFromHere,
 } from "./errors.js";
 import { REQUEST } from "./frames.js";
+import { Unproxied } from "./frameworks.js";
 import { MSGPACK, encodePayload } from "./payloads.js";
 import { randomId } from "./store.js";
 import { leavable, onAbort, pause } from "./waiting.js";
@@ -35,7 +36,7 @@ const WATCH_OPTIONS = { present: IS.boolean, after: REVISION, signal: IS.signal 
 /** @typedef {{ changes: api.KeyChange[], at: number, origin: string }} Changes */
 
 /** @implements {api.RaftGroup} */
-export class RaftGroup {
+export class RaftGroup extends Unproxied {
   #session;
   #requests;
   #watchesEnd;
@@ -47,6 +48,7 @@ export class RaftGroup {
    * @param {AbortSignal} watchesEnd aborts when the client ends: with a ConnectionLost, unless the program has ended it.
    */
   constructor(name, session, requests, watchesEnd) {
+    super();
     checkName(name, "the name of a group");
     this.name = name;
     this.#session = session;

@@ -2,11 +2,10 @@
 //
 //     dialling -> greeting -> restoring -> open -> leaving
 //         ^                                 |         |
-//         +------ waiting <------ lost -----+---------+          any -> closed
+//         +------ waiting <------ lost -----+---------+          any -> closed      any -> cached -> dialling
 //
 // It greets by HELLO, and is open when `restore` has brought back all subscriptions and functions. It leaves a gateway that
 // stops after its open calls. Topics, calls and private messages attach by `on` and `receive`.
-import { cleanToken } from "./address.js";
 import { Connection, PORTION_BYTES } from "./connection.js";
 import {
   CallerError, Conflict, ConnectionLost, InvalidRequest, MajulaError, Overloaded, ProtocolError, Unauthorized, errorOfCode,
@@ -14,7 +13,9 @@ import {
 } from "./errors.js";
 import { ERROR, HELLO, Outbox, PROTOCOL_VERSION, RECONNECT, WELCOME } from "./frames.js";
 import { Heartbeat } from "./heartbeat.js";
-import { Change, Wait, isThenable } from "./waiting.js";
+import { watchPage } from "./page.js";
+import { TOKEN_IS_LATE, Tokens } from "./tokens.js";
+import { Change, Wait, guarded, within } from "./waiting.js";
 
 /** @import { ConnectOptions, State } from "../types/index.js" */
 /** @import { Address } from "./address.js" */
@@ -23,13 +24,12 @@ import { Change, Wait, isThenable } from "./waiting.js";
 const AGENT = "majula-js/0.3.0";
 
 const CONNECT_MS = 5000;
-const ATTEMPT_MS = 10_000; // for the token, the handshake and WELCOME. A healthy gateway answers in milliseconds
+const ATTEMPT_MS = 10_000; // for the handshake and WELCOME. A healthy gateway answers in milliseconds
 const RETRY_FIRST_MS = 50;
 const EARLY_RETRIES = 100; // they outlast the reboot of a node, whose clients then return within a second
 const EARLY_RETRY_LIMIT_MS = 1000;
 const RETRY_LIMIT_MS = 5000;
 const STEADY_MS = 1000; // a connection that lasted so long resets the pauses; one that is closed at once does not
-const RENEWAL_MS = 10_000; // a function whose tokens are refused has so long to bring a valid one
 const CLOSE_MS = 2000;
 const REFUSAL_REPORT_MS = 1000; // refusals often come by the thousand
 const RUN_BYTES = 32 << 10;
@@ -46,6 +46,7 @@ export class Session {
   /** @type {State} */
   state = stateOf("connecting");
   clientId;
+  tokens;
   nodeId = "";
   /** Of the last WELCOME. */
   limits = { message_bytes: 1 << 20, pending_calls: 4096 };
@@ -57,7 +58,7 @@ export class Session {
   /** Whether the stopping gateway takes the calls of handlers. One of 0.3.0 would refuse them. */
   mayHandlersCall = false;
 
-  /** @type {"dialling" | "greeting" | "restoring" | "open" | "leaving" | "waiting" | "closed"} */
+  /** @type {"dialling" | "greeting" | "restoring" | "open" | "leaving" | "waiting" | "cached" | "closed"} */
   #phase = "waiting";
   #addresses;
   #options;
@@ -72,7 +73,7 @@ export class Session {
   #failures = 0;
   #wasOpen = false;
   #openedAt = Infinity;
-  #tokenRefusedAt = Infinity;
+  #stopWatchingPage = () => {};
   #reconnectAfterMs = 0;
   #stays = false; // at a stopping gateway, whose running handlers may call this client
   #refusalReportedAt = -Infinity;
@@ -103,6 +104,7 @@ export class Session {
     this.#options = options;
     this.#bufferBytes = options.bufferBytes ?? 8 << 20;
     this.clientId = options.clientId ?? "";
+    this.tokens = new Tokens(options.token);
   }
 
   get isOpen() {
@@ -167,15 +169,22 @@ export class Session {
     this.#receivers.set(type, receiver);
   }
 
-  /** @throws the gateway's refusal, the token function's error, the signal's reason, or ConnectionLost after `timeoutMs`. */
-  async start() {
+  /**
+   * @param {Promise<unknown>} [turn] the first attempt waits for it, for half of the time at most.
+   * @throws the gateway's refusal, the token function's error, the signal's reason, or ConnectionLost after `timeoutMs`.
+   */
+  async start(turn) {
     const { timeoutMs = CONNECT_MS, signal } = this.#options;
     this.#opened = new Wait({ timeoutMs, signal }, () => {
       const cause = this.#lastFailure?.message ?? this.#silence(this.#addresses[0]);
       return new ConnectionLost(`no connection within ${timeoutMs} ms: ${cause}`);
     });
-    globalThis.addEventListener?.("online", this.#networkChanged);
-    this.#dial();
+    this.#stopWatchingPage = watchPage({
+      online: () => (this.#phase === "waiting" ? this.#dial() : this.#heartbeat?.doubt()),
+      cached: () => this.#suspend(),
+      shown: () => this.#phase === "cached" && this.#dial(),
+    });
+    this.#dial(turn && Promise.allSettled([within(turn, { timeoutMs: Math.min(timeoutMs / 2, ATTEMPT_MS), signal }, "")]));
     try {
       await this.#opened.promise;
     } catch (error) {
@@ -302,13 +311,13 @@ export class Session {
 
   // --- connecting
 
-  #dial() {
+  /** @param {Promise<unknown>} [turn] */
+  #dial(turn) {
     const address = this.#addresses[this.#failures % this.#addresses.length];
     const { signal } = (this.#attempt = new AbortController());
     this.#phase = "dialling";
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#lose(new ConnectionLost(this.#silence(address))), this.#attemptMs());
-    this.#open(address, signal).catch((error) => {
+    this.#open(address, signal, turn).catch((error) => {
       if (signal.aborted) return;
       if (!this.#wasOpen && !(error instanceof MajulaError)) this.#opened?.reject(error);
       // A token service that is away for a while must not close the client.
@@ -320,7 +329,7 @@ export class Session {
 
   /** @param {Address} address of the present attempt. */
   #silence(address) {
-    return this.#connection ? `${address} did not answer` : "the function for tokens did not return";
+    return this.#connection ? `${address} did not answer` : TOKEN_IS_LATE;
   }
 
   /** Several addresses share the time for the first connection, so that a silent one does not use it up. */
@@ -332,11 +341,13 @@ export class Session {
   /**
    * @param {Address} address
    * @param {AbortSignal} signal
+   * @param {Promise<unknown>} [turn]
    */
-  async #open(address, signal) {
-    const { token: given = "", plaintext, WebSocket } = this.#options;
-    const token = cleanToken(await (typeof given === "function" ? given() : given));
+  async #open(address, signal, turn) {
+    const { plaintext, WebSocket } = this.#options;
+    const [token] = await Promise.all([this.tokens.offer(this.#wasOpen, signal), turn]);
     if (signal.aborted) return;
+    this.#timer = setTimeout(() => this.#lose(new ConnectionLost(this.#silence(address))), this.#attemptMs());
     if (token && address.isExposed && !plaintext) {
       throw new InvalidRequest(`the token would travel to ${address} without TLS; use wss://, or the option plaintext`);
     }
@@ -391,7 +402,7 @@ export class Session {
     this.clientId = clientId;
     this.#secret = secret;
     this.limits = { ...this.limits, ...limits };
-    this.#tokenRefusedAt = Infinity;
+    this.tokens.welcomed();
     const dead = () => this.#lose(new ConnectionLost("the gateway does not answer pings"));
     this.#heartbeat = new Heartbeat(connection, this.#options.pingMs ?? 15_000, dead);
     this.restore().then(
@@ -422,12 +433,18 @@ export class Session {
     for (const listener of this.#listeners.room) listener();
   }
 
-  #networkChanged = () => {
-    if (this.#phase === "waiting") this.#dial();
-    else this.#heartbeat?.doubt();
-  };
-
   // --- losing the connection
+
+  /** The browser would answer the gateway's pings for a cached page, which would so keep its id and its functions. */
+  #suspend() {
+    const error = new ConnectionLost("the page is in the back/forward cache");
+    const { isWelcomed } = this;
+    const connection = this.#detach("cached", error);
+    if (isWelcomed) connection?.leave();
+    else connection?.abort();
+    this.#failures = 0;
+    this.#announce(stateOf("disconnected", { reason: error.message, code: error.code }));
+  }
 
   /** @param {MajulaError} error */
   #lose(error) {
@@ -463,15 +480,14 @@ export class Session {
     if (this.isWelcomed || !(error instanceof CallerError || error instanceof ProtocolError)) return false;
     if (!this.#wasOpen) return true;
     if (error instanceof Conflict || error instanceof ProtocolError) return false; // its own last connection may hold the id
-    if (!(error instanceof Unauthorized) || typeof this.#options.token !== "function") return true;
-    this.#tokenRefusedAt = Math.min(this.#tokenRefusedAt, performance.now());
-    return performance.now() - this.#tokenRefusedAt >= RENEWAL_MS;
+    if (error.detail.limit === "user_connections") return false; // it may count that connection too
+    return !(error instanceof Unauthorized) || this.tokens.refused();
   }
 
   /**
    * Ends all that belongs to the present attempt, and returns its connection.
    *
-   * @param {"waiting" | "closed"} phase
+   * @param {"waiting" | "cached" | "closed"} phase
    * @param {MajulaError} error for what was open.
    */
   #detach(phase, error) {
@@ -490,7 +506,7 @@ export class Session {
   /** @param {MajulaError | undefined} refusal */
   async #end(refusal) {
     const { isWelcomed } = this;
-    globalThis.removeEventListener?.("online", this.#networkChanged);
+    this.#stopWatchingPage();
     this.#lastFailure = refusal;
     const error = this.#closedError();
     const connection = this.#detach("closed", error);
@@ -519,19 +535,4 @@ export class Session {
  */
 function stateOf(name, fields) {
   return { name, reason: "", code: "", retryInMs: 0, dropped: 0, topic: "", ...fields };
-}
-
-/**
- * Calls a function of the program, whose failure must not stop the client.
- *
- * @param {() => unknown} action
- * @param {(error: unknown) => void} failed
- */
-export function guarded(action, failed) {
-  try {
-    const result = action();
-    if (isThenable(result)) result.then(undefined, failed);
-  } catch (error) {
-    failed(error);
-  }
 }

@@ -12,7 +12,7 @@ const MAX_STANDING = 11_000; // a gateway allows 10,000 subscriptions and 1,000 
 /**
  * @typedef {object} StandingRequest
  * @property {(number: number, isAwaited: boolean) => Header} header
- * @property {(error: MajulaError) => void} withdrawn it was active, and a new connection refuses it.
+ * @property {(error: MajulaError) => void} withdrawn it was active, and a new connection or token refuses it.
  */
 
 export class StandingRequests {
@@ -66,6 +66,18 @@ export class StandingRequests {
   }
 
   /**
+   * Ends a request that the gateway has refused or ended.
+   *
+   * @param {StandingRequest} request
+   * @param {MajulaError} error
+   */
+  forbid(request, error) {
+    const wait = this.#entries.get(request);
+    if (wait) wait.reject(error);
+    else if (this.#entries.delete(request)) request.withdrawn(error);
+  }
+
+  /**
    * Sends UNSUBSCRIBE or UNREGISTER. Resolves when nothing more comes for it, which is also so without a connection, and
    * if the gateway has refused the request.
    *
@@ -91,8 +103,7 @@ export class StandingRequests {
       wait?.resolve();
     } catch (error) {
       if (!(error instanceof MajulaError) || error instanceof ConnectionLost || (!wait && error instanceof NotNow)) throw error;
-      if (wait) wait.reject(error);
-      else if (this.#entries.delete(request)) request.withdrawn(error);
+      this.forbid(request, error);
     }
   }
 

@@ -5,6 +5,7 @@ import {
   Cancelled, ConnectionLost, DeadlineExceeded, DiskFull, MajulaError, NoProvider, NotNow, ProviderLost, Unavailable,
   throwFromHere,
 } from "./errors.js";
+import { Unproxied } from "./frameworks.js";
 import { Packed, bytesOf, kindOf, pack } from "./msgpack.js";
 import { Wait } from "./waiting.js";
 
@@ -54,7 +55,7 @@ const CONSUME_OPTIONS = {
 };
 
 /** @implements {api.Store} */
-export class Store {
+export class Store extends Unproxied {
   #session;
   #calls;
   #consumers;
@@ -66,6 +67,7 @@ export class Store {
    * @param {Consumers} consumers
    */
   constructor(name, session, calls, consumers) {
+    super();
     checkValue(name, "the name of a store", STORE_NAME);
     this.name = name;
     this.#session = session;

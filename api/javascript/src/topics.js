@@ -166,6 +166,20 @@ export class Topics {
     return subscriptionOf(interest, unsubscribe);
   }
 
+  /**
+   * Ends the subscriptions that are one to the gateway, which has ended that one.
+   *
+   * @param {string} topic
+   * @param {boolean} isPattern
+   * @param {string} queue
+   * @param {api.MajulaError} error
+   */
+  forbid(topic, isPattern, queue, error) {
+    for (const interest of [...(this.#interests.get(topic) ?? [])]) {
+      if (interest.queue === queue && Boolean(interest.levels) === isPattern) this.#standing.forbid(interest.request, error);
+    }
+  }
+
   /** Drains the subscriptions that bring work: those of queue groups, and those whose callback is running for no handler. */
   stopWork() {
     return this.#stop(this.#all().filter(({ queue, inbox, mayServeHandler }) => queue || (inbox.isCalling && !mayServeHandler)));

@@ -153,3 +153,18 @@ export function leavable(generate) {
   };
   return items;
 }
+
+/**
+ * Calls a function of the program, whose failure must not stop the client.
+ *
+ * @param {() => unknown} action
+ * @param {(error: unknown) => void} failed
+ */
+export function guarded(action, failed) {
+  try {
+    const result = action();
+    if (isThenable(result)) result.then(undefined, failed);
+  } catch (error) {
+    failed(error);
+  }
+}

@@ -1,5 +1,5 @@
 // A gateway in memory, for what real nodes cannot be made to do: lose single frames, and let hours pass.
-import { HELLO, FrameReader, Outbox, PING, PONG, WELCOME } from "../src/frames.js";
+import { ERROR, HELLO, FrameReader, Outbox, PING, PONG, WELCOME } from "../src/frames.js";
 import { connect } from "../src/index.js";
 
 /** Resolves when all that needs no timer has happened. */
@@ -15,6 +15,8 @@ export class FakeGateway {
   /** For WELCOME. */
   limits = {};
   isDown = false;
+  /** Returns the code, message and detail with which the HELLO of this token is refused. */
+  refusalOf = () => undefined;
   answersPings = true;
   onFrame = () => {};
   #timers;
@@ -88,12 +90,21 @@ class FakeSocket {
   send(bytes) {
     this.#reader.feed(bytes, (header, body) => {
       const gateway = this.#gateway;
-      if (header[0] === HELLO) this.deliver([WELCOME, 1, "node", header[2] || "assigned", "secret", "gateway", gateway.limits]);
+      if (header[0] === HELLO) this.#greet(header[2] || "assigned");
       else if (header[0] !== PING) {
         gateway.frames.push([header, body]);
         gateway.onFrame(header, body);
       } else if (gateway.answersPings) this.deliver([PONG, header[1]]);
     });
+  }
+
+  get token() {
+    return this.protocols[1]?.replace("majula.bearer.", "") ?? "";
+  }
+
+  #greet(clientId) {
+    const refusal = this.#gateway.refusalOf(this.token);
+    this.deliver(refusal ? [ERROR, 0, ...refusal] : [WELCOME, 1, "node", clientId, "secret", "gateway", this.#gateway.limits]);
   }
 
   deliver(header, body) {

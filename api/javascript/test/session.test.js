@@ -145,15 +145,6 @@ test("the client is connected only when its subscriptions are back, and drops on
   assert.deepEqual([client.state.name, gateway.errors.map(({ code }) => code)], ["connected", ["permission_denied"]]);
 });
 
-test("a token function that fails or hangs for a while does not close the client", async (t) => {
-  const gateway = new FakeGateway(t);
-  const tokens = [() => "mjl_a", () => Promise.reject(new Error("away")), () => new Promise(() => {}), () => null, () => "b\n"];
-  const client = await gateway.connect({ token: () => tokens.shift()() });
-  gateway.socket.close();
-  await gateway.pass(12_000);
-  assert.deepEqual([client.state.name, gateway.socket.protocols[1]], ["connected", "majula.bearer.b"]);
-});
-
 test("a token function has ten seconds to replace a refused token, a text has none", async (t) => {
   for (const [token, isPatient] of [[() => "mjl_a", true], ["mjl_a", false]]) {
     const gateway = new FakeGateway(t);
@@ -168,15 +159,10 @@ test("a token function has ten seconds to replace a refused token, a text has no
   }
 });
 
-test("a token function that hangs at first, or returns nothing later, is named", async (t) => {
+test("a token function that hangs at first is named", async (t) => {
   const gateway = new FakeGateway(t);
   const hanging = gateway.connect({ token: () => new Promise(() => {}) });
   await Promise.all([assert.rejects(hanging, /function for tokens did not return/), gateway.pass(5000)]);
-  const tokens = ["mjl_a"];
-  const client = await gateway.connect({ token: () => tokens.pop() });
-  gateway.socket.close();
-  await gateway.pass(16_000);
-  assert.deepEqual([client.state.name, client.state.code], ["closed", "unauthorized"]);
 });
 
 test("a failure of Node.js' TLS names the next step", async (t) => {

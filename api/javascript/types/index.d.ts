@@ -15,16 +15,37 @@ export * from "./store.js";
  * Connects to a gateway. From then on the client reconnects by itself until it is closed.
  *
  * @param address `ws://HOST:PORT` or `wss://…`; `http:` and `https:` mean the same. The addresses of a list are tried in turn.
- * @throws Unauthorized, PermissionDenied, WrongHost, Conflict: the gateway refuses this client.
+ * @throws Unauthorized, PermissionDenied, WrongHost, Conflict, LimitReached: the gateway refuses this client.
  * @throws ConnectionLost: no gateway answered within `timeoutMs`, or the browser hides why it refused.
  * @throws what the function for tokens throws at its first call.
  */
 export function connect(address: string | URL | readonly (string | URL)[], options?: ConnectOptions): Promise<Client>;
 
+/**
+ * The level that `{sub}` stands for in the scopes of a signed token: `ann_40example_2Eorg` for `ann@example.org`.
+ *
+ * @throws InvalidRequest: the user is empty, or is not UTF-8 text.
+ */
+export function encodeUser(user: string): string;
+
+/**
+ * The user that `encodeUser` has turned into this level.
+ *
+ * @throws InvalidRequest: `encodeUser` gives this level for no user.
+ */
+export function decodeUser(level: string): string;
+
+/** The user in a client id of the form `ISSUER.USER.*`, such as a `source`. Null: the id is not that of a user of this issuer. */
+export function userOf(clientId: string, issuer: string): string | null;
+
 export interface ConnectOptions {
-  /** The token, or a function that is asked for one before each attempt to connect. */
+  /**
+   * A stored or signed token, or a function that returns one. The function is asked before each attempt to connect, and before the
+   * token of the open connection expires. If it fails after the first connection, the client goes on with its last token.
+   * It throws `Unauthorized` to say that the user is logged out.
+   */
   token?: string | (() => string | PromiseLike<string>) | undefined;
-  /** The name of this client at its node. Default: the gateway assigns one. It stays through reconnections. */
+  /** The name of this client at its node. Default: the gateway assigns one that the token allows. It stays through reconnections. */
   clientId?: string | undefined;
   /** Called at each change of the connection, and when messages were dropped. Without it, `onError` gets the drops. */
   onState?: ((state: State) => unknown) | undefined;
@@ -145,7 +166,7 @@ export interface Client extends AsyncDisposable {
   /** Sets the callback for private messages, which gets the waiting ones first. Null removes it. */
   onMessage<T = any>(callback: Callback<PrivateMessage<T>> | null): void;
 
-  /** Iterates over private messages, the waiting ones first, until the client is closed. */
+  /** Iterates over private messages, the waiting ones first, until the client is closed or `return()` ends the loop. */
   messages<T = any>(): AsyncIterableIterator<PrivateMessage<T>>;
 
   /** A job queue or log on a node's disk. */
