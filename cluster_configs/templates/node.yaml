@@ -54,7 +54,8 @@ majula_servers:
 ##     Accepted values of the Host header beside the bound address, localhost, 127.0.0.1 and [::1]. A gateway
 ##     that listens on all addresses accepts every IP address. List of host name.
 #    hosts: ["node.example.org"]
-##     Web origins whose pages may use this gateway (CORS). List of origin.
+##     Origins whose pages may use this gateway (CORS), also of apps and extensions, such as
+##     `capacitor://localhost`. There are no wildcards. List of origin.
 #    origins: ["https://app.example.org"]
 ##     The native port.
 #    native:
@@ -129,6 +130,32 @@ majula_servers:
 #    policy: "drop_newest"
 ##     Disconnect a client that reads nothing for this time, under either policy. Duration, 1 to 86400.
 #    stalled_s: 60s
+
+## Services whose signed tokens admit their users.
+#token_issuers:
+##     The claim `iss` of its tokens, and the first level of its users' client ids: 1 to 32 characters of
+##     `A-Za-z0-9_-`. Entries may share a name, so that a key can be changed. Name.
+#  - name: "shop"
+##     The only algorithm that this entry accepts. `ES256`, `EdDSA`, `HS256`, `RS256`.
+#    algorithm: "HS256"
+##     For `HS256` the shared secret, of at least 32 bytes; else the public key in PEM. Also `file:PATH` or
+##     `env:NAME`. The file of a secret has one line, and only its owner can read it. Secret.
+#    key: "file:shop.secret"
+##     The most that a user may do, with the verbs `publish`, `subscribe`, `call`, `register` and `send`. The
+##     level `{sub}` stands for the user, and a leading `-` denies. List of scope.
+#    scopes: ["subscribe:user.{sub}.>", "call:cart.*"]
+##     The claim `aud` of its tokens. Text.
+#    audience: "majula"
+##     Longest life of a token. Duration, 1 to 31536000.
+#    max_lifetime_s: 86400s
+##     Most sessions, event streams and open HTTP requests of one user at one gateway. Whole number, 1 to
+##     1000000.
+#    connections: 32
+##     Messages, calls and results that one user may send per second at one gateway. 0: no limit. Number, 0 to
+##     10000000.
+#    messages_per_s: 0
+##     Bytes that one user may send per second at one gateway. 0: no limit. Size, 0 to 64 GiB.
+#    bytes_per_s: 0
 
 ## The log.
 #log:

@@ -39,7 +39,7 @@ class Checked(Struct, frozen=True):
     reachable: tuple[str, ...] = ()
     """A line for each listener: its address, who can reach it, and its protection."""
     starts: bool = False
-    """Whether a node starts with the file, and has the certificates of its listeners."""
+    """Whether a node starts with the file, and has the certificates of its listeners and the keys of its issuers."""
 
 
 def check_file(
@@ -69,7 +69,7 @@ def check_file(
         kind,
         warnings=(*refusals, *loaded.warnings),
         reachable=reachable(loaded.config),
-        starts=not refusals,
+        starts=not refusals and not loaded.missing_keys,
     )
 
 

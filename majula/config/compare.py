@@ -121,7 +121,7 @@ def _walk(path: str, place: Place, key: str, old: Any, new: Any) -> list[Differe
             if name not in after:
                 found += _walk(f"{path}[{at}]", (*place, name), key, entry, None)
         return found
-    return [Difference(path, place, without_secrets(old, key), without_secrets(new, key))]
+    return [Difference(path, place, without_secrets(old, place), without_secrets(new, place))]
 
 
 def _is_of_entries(values: list[Any]) -> bool:

@@ -31,6 +31,9 @@ MAX_PROBLEMS = 100
 SECRET_KEYS = ("token", "password")
 """Keys whose values never appear in a message."""
 
+_UNQUOTED_KEYS = (*SECRET_KEYS, "key")  # that of an issuer may be a secret
+_NEEDS_QUOTES = "this value must be text in quotes"
+
 ESCAPE_ADVICE = "in double quotes, \\ begins an escape: write a path with \\ in single quotes"
 """For a value with a control character, as `"D:\\new\\table"` has."""
 
@@ -149,16 +152,21 @@ class _Loader(yaml.SafeLoader):
         if self._depth >= MAX_DEPTH:
             self._problems.add(mark, f"nested more than {MAX_DEPTH} levels deep")
             raise _TooMuch
+
+        def refuse(message: str) -> None:
+            """A secret may begin with `*`, `&` or `!`. `index` is the key of a value."""
+            self._problems.add(mark, _NEEDS_QUOTES if getattr(index, "value", None) in _UNQUOTED_KEYS else message)
+
         is_alias = isinstance(event, yaml.AliasEvent)
         if is_alias:
-            self._problems.add(mark, f"aliases are not allowed: replace {quote(f'*{event.anchor}')} by the value")
+            refuse(f"aliases are not allowed: replace {quote(f'*{event.anchor}')} by the value")
             self.get_event()  # type: ignore[no-untyped-call] # as above
             return yaml.ScalarNode(_BROKEN, "", event.start_mark, event.end_mark)
         if getattr(event, "anchor", None) is not None:
-            self._problems.add(mark, f"anchors are not allowed: remove {quote('&' + event.anchor)}")
+            refuse(f"anchors are not allowed: remove {quote('&' + event.anchor)}")
             event.anchor = None
         if getattr(event, "tag", None) is not None:
-            self._problems.add(mark, f"tags are not allowed: remove {quote(event.tag)}")
+            refuse(f"tags are not allowed: remove {quote(event.tag)}")
             event.tag = _BROKEN
         self._depth += 1
         node = super().compose_node(parent, index)
@@ -210,7 +218,7 @@ def _build(node: yaml.Node, problems: Problems, *, is_secret: bool = False) -> L
         entries: dict[str, Located] = {}
         for key_node, value_node in node.value:
             key_mark = _mark(key_node.start_mark)
-            value = _build(value_node, problems, is_secret=is_secret or key_node.value in SECRET_KEYS)
+            value = _build(value_node, problems, is_secret=is_secret or key_node.value in _UNQUOTED_KEYS)
             if key_node.tag == _BROKEN:
                 continue
             if not isinstance(key_node, yaml.ScalarNode):
@@ -232,7 +240,7 @@ def _build(node: yaml.Node, problems: Problems, *, is_secret: bool = False) -> L
             if node.style == '"':
                 problems.add(found.mark, f"{'control characters are not allowed' if is_secret else error}; {ESCAPE_ADVICE}")
             else:
-                problems.add(found.mark, "this value must be text in quotes" if is_secret else str(error))
+                problems.add(found.mark, _NEEDS_QUOTES if is_secret else str(error))
             found.is_broken = True
     return found
 

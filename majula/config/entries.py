@@ -9,6 +9,7 @@ from majula.config.tunnel_schema import Tunnel
 
 def named_entries(config: NodeConfig, tunnel: Tunnel) -> dict[str, object]:
     """The entries by their names. tunnel: the section of the file, without temporary tunnels."""
+    issuers = config.token_issuers
     return {
         **{f"tunnel {rule.name}": rule for rule in tunnel.rules},
         **{f"exposed service {one.address}:{ports}": one.nodes for one in tunnel.expose for ports in one.ports},
@@ -16,6 +17,7 @@ def named_entries(config: NodeConfig, tunnel: Tunnel) -> dict[str, object]:
         **{f"Raft group {group.group}": group for group in config.raft},
         **{f"channel {line.name}": line for line in channels_of(config, 0).channels},
         **{f"policy for nodes {', '.join(rule.nodes)}": rule for rule in config.mesh.remote_policy},
+        **{f"token issuer {entry.name}": [one for one in issuers if one.name == entry.name] for entry in issuers},
     }
 
 

@@ -201,6 +201,7 @@ class LiveConfiguration:
             if not is_first:
                 try:
                     self._newest = self._read(text)
+                    self._refused = self._newest.refusals  # the key of an issuer may have become unusable
                     self._waiting = self._waiting_for_restart(self._newest.config)
                 except ConfigError as error:
                     self._refused = error.problems  # for example a missing secret; the configuration of the start stays
@@ -384,8 +385,10 @@ class LiveConfiguration:
         if is_dry:
             return outcome
         self._end_refusal(self._file)
-        certified = {gateway_role(entry) for entry in self.config.majula_servers if entry.tls is not None}
-        affected = certified | outcome.settings.keys()
+        # Also keys of issuers that seem unchanged: a former config actor may have read others from the same files.
+        has_issuers = bool(self.config.token_issuers)
+        with_keys = {gateway_role(entry) for entry in self.config.majula_servers if entry.tls is not None or has_issuers}
+        affected = with_keys | outcome.settings.keys()
         return replace(outcome, settings={role: found for role, found in self._settings.items() if role in affected})
 
     def note_refusal(self) -> None:

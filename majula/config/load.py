@@ -333,7 +333,7 @@ def _resolve_issuers(
         try:
             key = _issuer_key(entry, around)
         except FileNotFoundError as error:
-            effect = f"this entry of {quote(entry.name)} admits nobody: restore the file, then run `majula config reload`"
+            effect = f"this entry of {quote(entry.name)} admits nobody: put the key there, then run `majula config reload`"
             missing[entry.key] = f"{source}:{mark.line}:{mark.column}: {error} is missing, so {effect}"
         except ValueError as error:
             refused.add(mark, str(error))
@@ -353,7 +353,9 @@ def _issuer_key(entry: TokenIssuer, around: Surroundings) -> str:
         if not key:
             raise FileNotFoundError(files.shown(path))
     elif key.startswith("env:"):
-        key = around.secrets.get(key) or around.environment[key.removeprefix("env:")]
+        key = around.secrets.get(key, around.environment.get(key.removeprefix("env:"), ""))
+        if not key:  # the stand-in of a backup, which does not have the node's environment
+            return ""
     check_key(entry.algorithm, key)
     return key
 

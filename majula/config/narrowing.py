@@ -7,22 +7,25 @@ from fnmatch import fnmatchcase
 
 from msgspec.structs import replace
 
+from majula.auth.issuers import Issuer
 from majula.auth.remote_policy import DEFAULT, RemoteRule
 from majula.auth.scopes import parse_scopes
 from majula.config.children import remote_policy
 from majula.config.files_schema import SharedFolder
+from majula.config.issuers import issuers_of
 from majula.config.schema import NodeConfig
 from majula.config.tunnel_schema import TunnelExpose
 
 
 def only_withdraws(before: NodeConfig, after: NodeConfig) -> bool:
-    """Whether `after` differs only by fewer exposed services, tunnels, shared folders or scopes of other nodes."""
+    """Whether `after` differs only by fewer exposed services, tunnels, shared folders, or rights of other nodes or users."""
     if after == before or _with_access_of(before, after) != before:
         return False
     return (
         set(after.tunnel.rules) <= set(before.tunnel.rules)
         and all(_was_exposed(entry, before) for entry in after.tunnel.expose)
         and all(_was_shared(folder, before) for folder in after.files)
+        and all(_was_accepted(issuer, before) for issuer in _deciding(after))
         and _allows_less(remote_policy(before) or DEFAULT, remote_policy(after) or DEFAULT)
     )
 
@@ -31,7 +34,7 @@ def _with_access_of(before: NodeConfig, after: NodeConfig) -> NodeConfig:
     """`after`, with the keys that give access set back. It equals `before` unless another key has changed."""
     tunnel = replace(after.tunnel, expose=before.tunnel.expose, rules=before.tunnel.rules)
     mesh = replace(after.mesh, remote_policy=before.mesh.remote_policy)
-    return replace(after, tunnel=tunnel, mesh=mesh, files=before.files)
+    return replace(after, tunnel=tunnel, mesh=mesh, files=before.files, token_issuers=before.token_issuers)
 
 
 def _was_exposed(entry: TunnelExpose, before: NodeConfig) -> bool:
@@ -40,6 +43,18 @@ def _was_exposed(entry: TunnelExpose, before: NodeConfig) -> bool:
 
 def _was_shared(folder: SharedFolder, before: NodeConfig) -> bool:
     return any(_shares_less(old, folder) for old in before.files)
+
+
+def _was_accepted(issuer: Issuer, before: NodeConfig) -> bool:
+    return any(old.includes(issuer) for old in _deciding(before))
+
+
+def _deciding(config: NodeConfig) -> list[Issuer]:
+    """Of entries that accept the same tokens, only the first gives rights. So its removal may give more."""
+    first: dict[tuple[str, ...], Issuer] = {}
+    for issuer in issuers_of(config):
+        first.setdefault((issuer.name, issuer.algorithm, issuer.key, issuer.audience), issuer)
+    return list(first.values())
 
 
 def _exposes_less(old: TunnelExpose, new: TunnelExpose) -> bool:

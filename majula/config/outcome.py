@@ -68,12 +68,12 @@ def confirmed_except(answer: ConfigChangeAnswer, silent: Collection[Role]) -> Co
 
 
 def new_warnings(former: LoadedConfig, loaded: LoadedConfig) -> tuple[str, ...]:
-    """The warnings of `loaded` that `former` does not have, perhaps in another line."""
+    """The warnings of `loaded` that `former` does not have, perhaps in another line. One about a missing key is repeated."""
 
     def message(warning: str) -> str:
         return warning.partition(": ")[2]
 
-    known = set(map(message, former.warnings))
+    known = {message(warning) for warning in former.warnings if warning not in former.missing_keys.values()}
     return tuple(warning for warning in loaded.warnings if message(warning) not in known)
 
 

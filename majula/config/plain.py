@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import msgspec
@@ -9,6 +10,8 @@ import msgspec
 from majula.config.document import SECRET_KEYS, Located, Problems, read_document
 
 HIDDEN = "***"
+
+_PUBLIC_KEY = re.compile(r"-----BEGIN PUBLIC KEY-----[A-Za-z0-9+/=\s]+-----END PUBLIC KEY-----\s*")
 
 
 def plain_values(tree: Located) -> Any:
@@ -34,13 +37,26 @@ def with_defaults(config: msgspec.Struct) -> dict[str, Any]:
     return found
 
 
-def without_secrets(value: Any, key: str = "", *, shows_names: bool = False) -> Any:
-    """The value without secrets. shows_names: keep references to secrets (`file:PATH`, `env:NAME`)."""
+def without_secrets(value: Any, place: tuple[Any, ...] = (), *, shows_names: bool = False) -> Any:
+    """The value without secrets.
+
+    Args:
+        place: the keys that lead to the value.
+        shows_names: keep references to secrets (`file:PATH`, `env:NAME`).
+    """
     if isinstance(value, dict):
-        return {name: without_secrets(inner, name, shows_names=shows_names) for name, inner in value.items()}
+        return {name: without_secrets(inner, (*place, name), shows_names=shows_names) for name, inner in value.items()}
     if isinstance(value, list):
-        return [without_secrets(inner, key, shows_names=shows_names) for inner in value]
-    if key in SECRET_KEYS and value not in ("", None):
+        return [without_secrets(inner, place, shows_names=shows_names) for inner in value]
+    if _is_secret(value, place):
         is_name = isinstance(value, str) and value.startswith(("file:", "env:"))
         return value if shows_names and is_name else HIDDEN
     return value
+
+
+def _is_secret(value: object, place: tuple[Any, ...]) -> bool:
+    if not place or value in ("", None):
+        return False
+    if (place[0], place[-1]) == ("token_issuers", "key"):  # every other `key` is public
+        return not _PUBLIC_KEY.fullmatch(str(value))
+    return place[-1] in SECRET_KEYS

@@ -63,7 +63,8 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
 
 def _gateway(entry: Gateway, run_dir: str) -> list[str]:
     scheme = "http" if entry.tls is None else "https"
-    sites = f"; pages of {', '.join(entry.origins)} may use it" if entry.origins else ""
+    origins = [origin for origin in entry.origins if "*" not in origin]  # the others match nothing
+    sites = f"; pages of {', '.join(origins)} may use it" if origins else ""
     found = [f"gateway {scheme}://{shown_address(entry.bind, entry.port)}: {_tcp(entry, entry.bind)}{sites}"]
     address = entry.native.tcp_address
     if address is not None:

@@ -89,6 +89,8 @@ _KINDS = {
     "public_key": "64 hexadecimal digits, or `file:PATH`",
     "node_pattern": "node id with `*`",
     "scope": "scope",
+    "issuer": "name",
+    "issuer_scope": "scope",
 }
 
 

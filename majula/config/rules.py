@@ -16,7 +16,7 @@ from majula.config.moving import former_listeners
 from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES
 from majula.config.schema import Channel, Gateway, NodeConfig
 from majula.config.signaling_server import ServerNode, warn_server
-from majula.config.values import is_loopback, split_address
+from majula.config.values import NO_WILDCARD, is_loopback, split_address
 from majula.identity.settings import FORMER_ADDRESSES
 from majula.link.settings import SIGNALING
 from majula.system import HAS_ALL_PARTS, needs_linux
@@ -443,6 +443,9 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
                 f"the gateway on {gateway.bind}:{gateway.port} accepts only IP addresses and localhost as its host name:"
                 " list the names that other machines use under `hosts`",
             )
+        for position, origin in enumerate(gateway.origins):
+            if "*" in origin:
+                found.add(places.mark(*here, "origins", position), f"{quote(origin)} admits no page: {NO_WILDCARD}")
         if gateway.insecure and gateway.tls is None and exposed_hosts(gateway, here, places):
             found.add(
                 places.mark(*here, "insecure"),

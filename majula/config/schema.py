@@ -214,7 +214,11 @@ class Gateway(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ()
     origins: Annotated[
         tuple[Annotated[str, meta("", "origin")], ...],
-        meta("Web origins whose pages may use this gateway (CORS).", applies="at_once"),
+        meta(
+            "Origins whose pages may use this gateway (CORS), also of apps and extensions, such as `capacitor://localhost`."
+            " There are no wildcards.",
+            applies="at_once",
+        ),
     ] = ()
     native: Annotated[NativePort, meta("The native port.")] = NativePort()
     limits: Annotated[

@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import Struct, inspect
 
 from majula.config.files_schema import SharedFolder
+from majula.config.issuers_schema import TokenIssuer
 from majula.config.keys import unwrapped
 from majula.config.nats_schema import Nats
 from majula.config.proxy_schema import ProxyAcme, ProxyCertificate, ProxyOptions
@@ -55,6 +56,9 @@ _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
             "origins": ["https://app.example.org"],
             "limits": {"message_bytes": 1 << 20},
         },
+    ),
+    TokenIssuer: (
+        {"name": "shop", "algorithm": "HS256", "key": "file:shop.secret", "scopes": ["subscribe:user.{sub}.>", "call:cart.*"]},
     ),
     Channel: (
         {

@@ -36,6 +36,10 @@ _ROLE = re.compile(r"[a-z_]{1,64}(?::[A-Za-z0-9._-]{1,128})?")
 _PUBLIC_KEY = re.compile(r"[0-9A-Fa-f]{64}")
 _NODE_PATTERN = re.compile(r"[A-Za-z0-9._*-]{1,128}")
 _HOST = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?")  # containers have names such as shop_db_1
+# Apps choose their schemes freely. No app has one of these, and the first are misspellings of `https`.
+_NO_APP_SCHEME = re.compile(r"[htps]{3,6}|wss?|s?ftps?|file|blob|data|about|tcp|udp|tls|unix")
+
+NO_WILDCARD = "`*` is no wildcard in an origin, and matches nothing; list each origin"
 
 
 Applies = Literal["at_once", "to_new", "restart"]
@@ -219,7 +223,7 @@ def host(value: object) -> str:
 
 
 def origin(value: object) -> str:
-    """A web origin: scheme, host and, if it is not the scheme's default, port. ``*`` is refused: it would allow every site."""
+    """The origin of a page, an app or an extension: scheme, host and, if it is not the scheme's default, port."""
     text = _text(value, "an origin")
     try:
         parts = urlsplit(text)
@@ -227,9 +231,19 @@ def origin(value: object) -> str:
     except ValueError:
         has_place, parts = False, urlsplit("")
     is_bare = f"{parts.scheme}://{parts.netloc}" == text and "@" not in parts.netloc and text.isprintable() and " " not in text
-    if not has_place or not is_bare or parts.scheme not in ("http", "https"):
-        raise ValueError(f"expected an origin such as https://app.example.org, without a path, got {quote(text)}")
-    return text.lower()
+    is_app = not _NO_APP_SCHEME.fullmatch(parts.scheme) and bool(_HOST.fullmatch(parts.hostname or ""))
+    if has_place and is_bare and (parts.scheme in ("http", "https") or is_app):
+        return text.lower()
+    cause = ""
+    if "*" in text:
+        cause = f": {NO_WILDCARD}"
+    elif text == "null" or parts.scheme == "file":
+        cause = ": local files have the origin null, which every site can send too; serve the page by HTTP"
+    elif parts.scheme in ("ws", "wss"):
+        cause = ": name the address of the page, not that of the WebSocket"
+    raise ValueError(
+        f"expected an origin such as https://app.example.org or capacitor://localhost, without a path, got {quote(text)}{cause}"
+    )
 
 
 def websocket_url(value: object) -> str:

@@ -14,6 +14,7 @@ import hashlib
 import io
 import os
 import re
+import secrets
 import tarfile
 import zlib
 from collections.abc import Mapping
@@ -105,9 +106,19 @@ def entry_elsewhere(path: str) -> str:
 
 def secret_variables(given: Mapping[str, Any]) -> list[str]:
     """The secrets of a configuration that are `env:NAME`. An archive does not have them."""
-    nats = given.get("nats")
-    values = (given.get("token"), nats.get("password") if isinstance(nats, dict) else None)
-    return [value for value in values if isinstance(value, str) and value.startswith("env:")]
+    return list(stand_ins(given))
+
+
+def stand_ins(given: Mapping[str, Any]) -> dict[str, str]:
+    """A value for each `env:NAME`, with which the configuration can be read outside the node's environment."""
+    nats, issuers = given.get("nats"), given.get("token_issuers")
+    values: list[tuple[object, str]] = []
+    if isinstance(issuers, list):
+        values += [(entry.get("key"), "") for entry in issuers if isinstance(entry, dict)]  # no text fits all algorithms
+    values.append((given.get("token"), secrets.token_hex(32)))
+    if isinstance(nats, dict):
+        values.append((nats.get("password"), secrets.token_hex(32)))
+    return {name: value for name, value in values if isinstance(name, str) and name.startswith("env:")}
 
 
 class ArchiveWriter:

@@ -139,7 +139,7 @@ def _load_config(text: bytes, stage: Path, manifest: Manifest) -> LoadedConfig:
         change["files"] = None
     written = dict(named_files(given))
     entries = {written[named.place]: stage / named.entry for named in manifest.named_files} | {str(data): data}
-    stand_ins = dict.fromkeys(archive.secret_variables(given), secrets.token_hex(32))
+    stand_ins = archive.stand_ins(given)
     around = _ArchiveSurroundings({}, files.user_id(), stage, secrets=stand_ins, is_server=False, entries=entries)
     return read_node_config(with_change(text, change), archive.NODE_FILE, around)
 

@@ -168,7 +168,7 @@ def _working_directory(file: Path) -> Path:
 def _load(file: Path, directory: Path) -> LoadedConfig:
     text = read_file(file)
     # The node has its environment, and this command may have another one.
-    stand_ins = dict.fromkeys(archive.secret_variables(given_values(text)), secrets.token_hex(32))
+    stand_ins = archive.stand_ins(given_values(text))
     loaded = read_node_config(text, shown(file), replace(Surroundings.own(directory=directory), secrets=stand_ins))
     data_dir, in_use = Path(loaded.config.data_dir), background.data_dir_in_use(file)
     if isinstance(loaded.config, ServerNode):

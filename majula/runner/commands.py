@@ -12,7 +12,7 @@ from pathlib import Path
 
 from majula.api.listener import server_context
 from majula.auth.operations import TokenCreateRequest
-from majula.config.check import REFUSED, Checked, check_file
+from majula.config.check import CLOSED, REFUSED, Checked, check_file
 from majula.config.files import generated_name, replace_file, shown
 from majula.config.load import Surroundings, load_node_config, read_node_config
 from majula.config.template import first_node_file, node_template, signaling_template
@@ -224,4 +224,6 @@ def _verdict(checked: Checked) -> str:
         return "cannot be used"
     if any(f": {REFUSED}: " in line for line in checked.warnings):
         return "is refused at start"
-    return "leaves a listener closed"
+    if any(f": {CLOSED}: " in line for line in checked.warnings):
+        return "leaves a listener closed"
+    return "leaves an issuer without its key"

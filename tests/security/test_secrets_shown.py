@@ -2,26 +2,31 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import signal
+import time
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
 
 import aiohttp
+import jwt
 import pytest
 import trustme
 
 import majula
 from majula.auth import make_token
-from majula.errors import MajulaError
+from majula.errors import MajulaError, Unauthorized
+from majula.gateway.operations import RENEW, SessionRenewRequest
 from tests.cluster.node_clients import GUARD_S, Clients, Load, running_node
 from tests.cluster.node_rig import descendants, free_ports, read_files
 
 SHARED = "c4n4ry-env-9Zt7LmPw2Rb8YcNf4kV3xq"
 WRONG = make_token(b"canary-of-somebody-who-guesses!!").reveal()
 PAYLOAD = "c4n4ry-payload-5b1e"
+ISSUER_KEYS = {source: f"c4n4ry-issuer-{source}-Hq3Vd8Kx5Tn2Wm7Ls4Pz" for source in ("env", "file", "text")}
 
 
 class Planted:
@@ -32,6 +37,14 @@ class Planted:
         self.pages: list[str] = []
 
 
+def issuer(key: str) -> dict[str, object]:
+    return {"name": "shop", "algorithm": "HS256", "key": key, "scopes": ["publish:user.{sub}"]}
+
+
+def signed(source: str, life_s: float = 600) -> str:
+    return jwt.encode({"iss": "shop", "aud": "majula", "sub": "ann", "exp": time.time() + life_s}, ISSUER_KEYS[source])
+
+
 @pytest.fixture
 async def clients(tmp_path: Path) -> AsyncIterator[Clients]:
     issued = trustme.CA().issue_cert("localhost")
@@ -39,14 +52,21 @@ async def clients(tmp_path: Path) -> AsyncIterator[Clients]:
     key = tmp_path / "key.pem"
     key.write_bytes(issued.private_key_pem.bytes())
     key.chmod(0o600)
-    guarded, tls = free_ports(2)
+    secret = tmp_path / "shop.secret"
+    secret.write_text(ISSUER_KEYS["file"])
+    secret.chmod(0o600)
+    issuers = [issuer("env:CANARY_ISSUER"), issuer(f"file:{secret}")]
+    guarded, tls, native = free_ports(3)
     extra = (
-        f"  - {{port: {guarded}, auth: token, native: {{unix: off}}}}\n"
+        f"  - {{port: {guarded}, auth: token, native: {{unix: off, tcp: '127.0.0.1:{native}'}}}}\n"
         f"  - {{port: {tls}, auth: token, native: {{unix: off}}, tls: {{cert_file: {tmp_path}/crt.pem, key_file: {key}}}}}\n"
         "token: env:CANARY_SHARED\n"
+        f"token_issuers: {json.dumps(issuers)}\n"
     )
-    async with running_node(tmp_path / "node", gateways=2, extra=extra, environment={"CANARY_SHARED": SHARED}) as found:
+    environment = {"CANARY_SHARED": SHARED, "CANARY_ISSUER": ISSUER_KEYS["env"]}
+    async with running_node(tmp_path / "node", gateways=2, extra=extra, environment=environment) as found:
         found.node.guarded, found.node.key = guarded, key.read_text()  # type: ignore[attr-defined] # for this test alone
+        found.node.native = native  # type: ignore[attr-defined]
         yield found
 
 
@@ -95,6 +115,37 @@ async def plant(clients: Clients, planted: Planted, guarded: int) -> None:
         await operator.send("nobody-there", PAYLOAD, ttl_s=1.0)
 
 
+async def plant_signed(clients: Clients, planted: Planted, guarded: int, native: int) -> None:
+    """Signed tokens by header, subprotocol, HELLO and renewal, while the gateway is tapped; changes of their issuers."""
+    operator, pages = await clients.connect(), planted.pages
+    tokens = {"valid": signed("env"), "renewed": signed("file"), "expired": signed("env", -600), "forged": signed("text")}
+    planted.secrets |= {f"{name} signed token": token.rpartition(".")[2] for name, token in tokens.items()}
+    planted.secrets |= {f"key of an issuer, by {source}": key for source, key in ISSUER_KEYS.items()}
+    async with aiohttp.ClientSession() as web:
+        tap_url = f"http://127.0.0.1:{clients.node.ports[0]}/majula/v1/debug/roles/gateway:{guarded}/tap"
+        tap = asyncio.ensure_future(web.post(tap_url, json={"for_s": 1.0}))
+        async with majula.connect(f"majula://127.0.0.1:{native}", token=tokens["valid"], timeout_s=GUARD_S) as client:
+            await client.ask(RENEW, SessionRenewRequest(tokens["renewed"]))
+            for name in ("expired", "forged"):
+                with pytest.raises(Unauthorized) as refused:
+                    await client.ask(RENEW, SessionRenewRequest(tokens[name]))
+                pages.append(f"{refused.value} {refused.value.detail}")
+            pages.append(repr(await operator.clients()))
+        url = f"http://127.0.0.1:{guarded}/majula"
+        async with web.ws_connect(f"{url}/ws", protocols=["majula.v1.json", f"majula.bearer.{tokens['valid']}"]):
+            pass
+        for token in tokens.values():
+            for path in ("v1/status", f"v1/tokens/{token}", f"pub/a?topic={token}&msg=x"):
+                async with web.get(f"{url}/{path}", headers={"Authorization": f"Bearer {token}"}) as answer:
+                    pages.append(await answer.text())
+        async with await tap as answer:
+            assert answer.status == 200
+            pages.append(await answer.text())
+    # Only a dry run, because the revisions have the text of the file.
+    pages.append(repr(await operator.change_config({"token_issuers": [issuer(ISSUER_KEYS["text"])]}, dry_run=True)))
+    pages.append(repr(await operator.change_config({"token_issuers": {"1": None}})))
+
+
 async def look(clients: Clients, planted: Planted, guarded: int) -> None:
     """Everything that can be asked for."""
     operator = await clients.connect()
@@ -141,12 +192,15 @@ async def test_a62_no_secret_is_in_anything_that_a_node_shows_or_writes(clients:
     planted.secrets |= {f"key, line {n}": line for n, line in enumerate(node.key.splitlines()[1:-1]) if len(line) > 20}  # type: ignore[attr-defined]
     async with Load(clients):
         await plant(clients, planted, guarded)
+        await plant_signed(clients, planted, guarded, node.native)  # type: ignore[attr-defined]
         await look(clients, planted, guarded)
         for role in ("config", f"gateway:{guarded}", "router"):  # each leaves its last words, and a recording
             lines = len(node.events)
             os.kill(await node.pid(role), signal.SIGABRT)
             await node.until_said("child.started", role, after=lines)
         await node.wait_ready()
+    async with majula.connect(f"ws://127.0.0.1:{guarded}/majula/ws", token=signed("env"), timeout_s=GUARD_S):
+        pass  # the key outlasts the restarts, although no process has its variable
     pids = {node.process.pid, *descendants(node.process.pid)}
     shown = {f"page {number}": page for number, page in enumerate(planted.pages)}
     shown |= {"log": "\n".join((*node.out, *node.errors, *map(json.dumps, node.events)))}

@@ -18,9 +18,9 @@ def read(data: bytes | str) -> tuple[Located | None, list[str]]:
 
 
 def value_of(text: str) -> object:
-    tree, problems = read(f"key: {text}")
+    tree, problems = read(f"any: {text}")
     assert problems == [] and tree is not None
-    return tree.value["key"].value
+    return tree.value["any"].value
 
 
 def problem_of(data: bytes | str) -> str:
@@ -71,16 +71,16 @@ def test_word_that_old_yaml_takes_for_a_boolean_is_text(text: str) -> None:
     ],
 )
 def test_scalar_that_readers_disagree_about_is_refused_at_its_place(text: str) -> None:
-    assert problem_of(f"a: 1\nkey: {text}").startswith(f"2:6: YAML parsers disagree about '{text}'")
+    assert problem_of(f"a: 1\nany: {text}").startswith(f"2:6: YAML parsers disagree about '{text}'")
 
 
 @pytest.mark.parametrize("digits", [19, 5_000])
 def test_number_too_long_for_64_bits_is_refused(digits: int) -> None:
-    assert problem_of("key: " + "9" * digits).startswith("1:6: the number ")
+    assert problem_of("any: " + "9" * digits).startswith("1:6: the number ")
 
 
 def test_number_beyond_floating_point_is_refused() -> None:
-    assert problem_of("key: 1e999") == "1:6: the number '1e999' is too large"
+    assert problem_of("any: 1e999") == "1:6: the number '1e999' is too large"
 
 
 def test_key_that_stands_twice_is_refused_naming_the_first_line() -> None:

@@ -8,7 +8,6 @@ import os
 import pytest
 from msgspec import inspect
 
-from majula.config.document import SECRET_KEYS
 from majula.config.plain import with_defaults, without_secrets
 from majula.config.schema import NodeConfig
 from majula.errors import ConfigError
@@ -106,12 +105,9 @@ def test_secret_that_is_only_named_is_shown_by_its_name_as_the_file_says_it(file
 
 
 def test_every_secret_of_the_schema_is_a_key_that_messages_hide() -> None:
-    secrets = [
-        name.rpartition(".")[2]
-        for name, found in metadata(inspect.type_info(NodeConfig))
-        if (found.extra or {})["kind"] == "secret"
-    ]
-    assert secrets and set(secrets) <= set(SECRET_KEYS)
+    places = {"NodeConfig.token": ("token",), "Nats.password": ("nats", "password"), "TokenIssuer.key": ("token_issuers", "key")}
+    secrets = [places[name] for name, found in metadata(inspect.type_info(NodeConfig)) if (found.extra or {})["kind"] == "secret"]
+    assert {without_secrets("a secret", place) for place in secrets} == {"***"}
 
 
 def test_problem_elsewhere_in_the_file_does_not_show_the_secret(files: Files) -> None:
