@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from majula.api import folders
 from majula.api.listener import server_context
 from majula.auth.operations import TokenCreateRequest
 from majula.config.check import CLOSED, REFUSED, Checked, check_file
@@ -35,7 +36,9 @@ def check(arguments: list[str]) -> int:
     names = [word for word in arguments if word != "--json"]
     if len(names) != 1:
         raise NodeExit(USAGE, "usage: python -m majula.runner check FILE [--json]")
-    found = check_file(Path(names[0]), certificate=_certificate)
+    file = Path(names[0])
+    directory = file.parent if file.absolute() == folders.node_file() else None  # `majula up` runs its node there
+    found = check_file(file, directory=directory, certificate=_certificate)
     if "--json" in arguments:
         print(json.dumps({"kind": found.kind, "starts": found.starts, **_parts(found)}))
     else:

@@ -12,6 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from majula.api import folders
 from majula.auth.issuers import Issuer
 from majula.config.actor import config_settings
 from majula.config.check import check_file
@@ -25,6 +26,7 @@ from majula.errors import ConfigError
 from majula.gateway.settings import GatewaySettings
 from majula.runner.archive import stand_ins
 from majula.runner.backup import named_files
+from majula.runner.commands import check
 from tests.unit.config.files import NAME, Files
 from tests.unit.config.test_live import Place
 
@@ -147,6 +149,12 @@ for text in {[HEAD, text(entry())]!r}:
 def test_key_file_is_kept_from_shares_and_named_for_backups(place: Place) -> None:
     assert str(place.directory / "shop.secret") in place.started.own_paths
     assert dict(named_files(place.started.given)) == {("token_issuers", "0", "key"): "shop.secret"}
+
+
+def test_check_finds_the_key_beside_the_file_of_majula_up(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert check([str(place.file)]) == 78
+    monkeypatch.setattr(folders, "node_file", lambda: place.file)
+    assert check([str(place.file)]) == 0
 
 
 def test_backup_needs_no_variable_with_a_key(files: Files) -> None:
