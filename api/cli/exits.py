@@ -160,6 +160,8 @@ def _hint(error: MajulaError) -> str:
             return _certificate_hint()
         case Distrusted():
             return ""  # it is the node that was refused, so no token helps
+        case Unauthorized() if error.detail.get("reason") == "invalid_claims":
+            return "Get a new token from the service that has signed this one."
         case Unauthorized():
             return _token_hint()
         case PermissionDenied():

@@ -21,7 +21,7 @@ from majula.errors import InvalidRequest, MajulaError
 from majula.wire.saved_text import decode_saved, is_utf16
 
 _CHUNK_BYTES = 1 << 16
-_LINE_BYTES = 4_096
+_LINE_BYTES = 16_384  # room for the longest signed token in UTF-16
 # `[::1]:9000` is an address, not a list.
 _YAML = re.compile(r"(?!\[[^\[\]]*\]:[0-9]+$)\s*[\[{]|'.*'$|(?:True|TRUE|False|FALSE)$")
 _INTEGERS = range(-(1 << 63), 1 << 64)  # of MessagePack
@@ -157,7 +157,9 @@ def read_line() -> str:
     """The next line of standard input, as a token or password. Byte by byte: what follows it may be the message."""
     line = b""
     end = b"\n"
-    while len(line) < _LINE_BYTES and (byte := read_input(1)):
+    while byte := read_input(1):
+        if len(line) == _LINE_BYTES:
+            raise InvalidRequest(f"the line on standard input is too long for a token or password: over {_LINE_BYTES} bytes")
         line += byte
         if len(line) == len(BOM_UTF16_LE) and is_utf16(line):
             end = "\n".encode("utf-16-le" if line == BOM_UTF16_LE else "utf-16-be")

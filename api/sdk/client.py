@@ -26,23 +26,25 @@ from majula.api.sdk.outbox import BUFFER_BYTES
 from majula.api.sdk.payloads import Codec
 from majula.api.sdk.private_messages import PrivateMessages
 from majula.api.sdk.raft_group import RaftGroup
+from majula.api.sdk.renewal import keep_renewed
 from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.state import State, StateCallback, Statistics
 from majula.api.sdk.store import Store
 from majula.api.sdk.store_operations import CREATE_S, STEP_S, Retried, StoreBackup
 from majula.api.sdk.subscription import DRAIN_S, Subscription
+from majula.api.sdk.tokens import ChangingToken, TokenCallback, token_source
 from majula.api.sdk.topics import Topics
 from majula.api.sdk.transfer import Transfer, check_node_knows_options
 from majula.api.sdk.transport import CONNECT_S
-from majula.api.sdk.trust import Trust, check_plaintext, token_source
+from majula.api.sdk.trust import Trust, check_plaintext
 from majula.election.operations import OVERTIME_MS, ElectionJoinRequest
 from majula.errors import Cancelled, Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, from_code
 from majula.proxy import operations as proxy
 from majula.proxy.operations import ProxyLine, ProxyTarget, require_password
 from majula.transfer import operations as transfer
 from majula.tunnel.operations import OPEN, TunnelOpenAnswer, TunnelOpenRequest
-from majula.wire.headers import check_name
+from majula.wire.headers import Welcome, check_name
 
 _log = logging.getLogger("majula.sdk")
 
@@ -158,6 +160,11 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         if draining.cancelled():
             raise Cancelled("a second signal has cut off the drain")
         draining.result()
+
+    def _resume(self, welcome: Welcome) -> None:
+        if isinstance(self._token, ChangingToken) and self._token.is_renewable:
+            self._renewing = self.spawn(keep_renewed(self._token, self.ask, self._step, self._random), name="majula renewal")
+        super()._resume(welcome)
 
     def _raise_refusal(self) -> None:
         """Raise the error by which the gateway has closed this client, if it has."""
@@ -625,7 +632,7 @@ def connect(
     address: str | Sequence[str] | None = None,
     *,
     client_id: str = "",
-    token: str | None = None,
+    token: str | TokenCallback | None = None,
     trust: Trust | None = None,
     on_state: StateCallback | None = None,
     encoding: Literal["msgpack", "json"] = "msgpack",
@@ -643,9 +650,10 @@ def connect(
         address: `unix:/path`, `majula://host:port`, `ws://host:port` or `http://host:port`, with TLS `majulas:`, `wss:` or
             `https:`; several are tried in turn. None: MAJULA_ADDRESS, else the running node of `majula up` or `join`, else the
             only node that this user runs on this machine.
-        client_id: 1-128 bytes, unique on the node; empty: the gateway makes one.
-        token: bearer token, or `env:NAME` or `file:PATH` to read it from there; None: MAJULA_TOKEN, or no token. A file is read
-            again for each connection.
+        client_id: 1-128 bytes, unique on the node; empty: the gateway makes one that the token allows.
+        token: bearer token, `env:NAME` or `file:PATH` to read it from there, or a function that returns it; None: MAJULA_TOKEN,
+            or no token. A file or function is asked for each connection, and before the token expires; the connection then stays.
+            A plain function runs in a thread, an async one in the client's event loop.
         trust: how to verify the gateway; None: the system's authorities for TLS, and this user and root on a Unix socket.
         on_state: called with each `State`: connecting, connected, disconnected, slow, closed. Must not block.
         encoding: of WebSocket messages: `msgpack` (binary, several messages a frame) or `json`.
@@ -664,6 +672,7 @@ def connect(
         ConnectionLost: no connection in `timeout_s`. This error and the next ones come when the client is awaited or entered.
         InvalidRequest: the token's file cannot be read, or holds no token.
         Conflict: another session has this `client_id`.
+        LimitReached: the user of a signed token has too many connections.
         Unauthorized, PermissionDenied: the gateway does not accept the token, or is not trusted.
     """
     if address is None:

@@ -23,6 +23,10 @@ class Start(Struct, frozen=True):
     """Event: connect."""
 
 
+class TokenFetched(Struct, frozen=True):
+    """Event: the attempt that `Dial` asked for has its token, and turns to the gateway."""
+
+
 class Opened(Struct, frozen=True):
     """Event: the connection that `Dial` asked for is open."""
 
@@ -58,6 +62,13 @@ class RemoveDesired(Struct, frozen=True):
     key: DesiredKey
     ticket: Ticket | None = None
     deadline: float = inf
+
+
+class Forbidden(Struct, frozen=True):
+    """Event: the gateway has ended this subscription or function, because the session's new token forbids it."""
+
+    key: DesiredKey
+    error: MajulaError
 
 
 class SendRequest(Struct, frozen=True):
@@ -131,7 +142,7 @@ class Settle(Struct, frozen=True):
 
 
 class Withdrawn(Struct, frozen=True):
-    """Effect: a subscription or function that had been active was refused after a reconnection; it is dropped."""
+    """Effect: a subscription or function that had been active was refused after a reconnection or renewal; it is dropped."""
 
     key: DesiredKey
     error: MajulaError
@@ -160,5 +171,20 @@ class Failed(Struct, frozen=True):
     error: MajulaError
 
 
-Event = Start | Opened | Lost | Received | AddDesired | RemoveDesired | SendRequest | Forget | Drained | Woke | TimerFired | Close
+Event = (
+    Start
+    | TokenFetched
+    | Opened
+    | Lost
+    | Received
+    | AddDesired
+    | RemoveDesired
+    | Forbidden
+    | SendRequest
+    | Forget
+    | Drained
+    | Woke
+    | TimerFired
+    | Close
+)
 Effect = Dial | Send | Disconnect | SessionEnded | Resume | Settle | Withdrawn | Refused | Drain | Announce | Failed

@@ -18,7 +18,7 @@ import msgspec
 from majula.api.sdk.address import Address
 from majula.api.sdk.packages import JsonPackages
 from majula.api.sdk.transport import READ_LIMIT_BYTES, WRITE_HIGH_BYTES, Receiver, Unreachable, refused_for_good
-from majula.api.sdk.trust import Trust
+from majula.api.sdk.trust import Secret, Trust
 from majula.api.sdk.websocket import connector, distrusted, name_of, refusal_of, tls_of
 from majula.errors import ConnectionLost, MajulaError, NotNow, ProtocolError, Unauthorized
 from majula.gateway.operations import SessionOpenAnswer
@@ -101,20 +101,22 @@ class HttpConnection:
     go out together in the next one; otherwise a client that writes faster than the gateway answers would fall behind.
 
     Args:
-        http: has the headers of all requests; closed at the end.
+        http: closed at the end.
         url: of the gateway, without a path.
         tls: aiohttp's arguments `ssl` and `server_hostname` for each request.
+        token: for each request; a renewal changes it.
         limit_bytes: of one message, at a gateway that states none when it opens the session.
     """
 
     def __init__(
-        self, receiver: Receiver, http: aiohttp.ClientSession, url: str, tls: dict[str, Any], *, limit_bytes: int
+        self, receiver: Receiver, http: aiohttp.ClientSession, url: str, tls: dict[str, Any], *, token: Secret, limit_bytes: int
     ) -> None:
         self.paused = False
         self._receiver = receiver
         self._http, self._url, self._tls = http, url, tls
+        self._token = token
         self._message_bytes = limit_bytes
-        self._packages = JsonPackages(gateway=url.partition("://")[2], name="", limit_bytes=limit_bytes + _BODY_SLACK_BYTES // 2)
+        self._packages = JsonPackages(gateway=url.partition("://")[2], limit_bytes=limit_bytes + _BODY_SLACK_BYTES // 2)
         self._outgoing = FrameReader(limit_bytes=READ_LIMIT_BYTES)
         self._events = EventReader(limit_bytes=READ_LIMIT_BYTES)
         self._path = ""
@@ -233,6 +235,7 @@ class HttpConnection:
             MajulaError: the gateway refused.
             OSError, aiohttp.ClientError: no response.
         """
+        headers = headers | _bearer(self._token)
         if body is not None:
             headers = headers | {"Content-Type": "application/json"}
         timeout = aiohttp.ClientTimeout(total=ANSWER_S + len(body or b"") / _SLOWEST_BYTES_PER_S)
@@ -270,7 +273,7 @@ class HttpConnection:
 
     async def _stream(self) -> bool:
         """Read one stream to its end; True if it had any data."""
-        headers = {**self._secret, "Accept": "text/event-stream"}
+        headers = {**self._secret, **_bearer(self._token), "Accept": "text/event-stream"}
         if self._events.last_id:
             headers["Last-Event-ID"] = self._events.last_id
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=ANSWER_S, sock_read=QUIET_S)
@@ -312,7 +315,11 @@ class HttpConnection:
             self._closed.set()
 
 
-async def open_http(address: Address, receiver: Receiver, trust: Trust, *, token: str) -> HttpConnection:
+def _bearer(token: Secret) -> dict[str, str]:
+    return {"Authorization": f"Bearer {token.reveal()}"} if token.reveal() else {}
+
+
+async def open_http(address: Address, receiver: Receiver, trust: Trust, *, token: Secret) -> HttpConnection:
     """Connect to a gateway by HTTP, and check that it is a gateway.
 
     Raises:
@@ -320,11 +327,13 @@ async def open_http(address: Address, receiver: Receiver, trust: Trust, *, token
         Unauthorized: it does not accept the token, or is not trusted.
     """
     tls: dict[str, Any] = {"ssl": await tls_of(address, trust), "server_hostname": name_of(address, trust)}
-    http = aiohttp.ClientSession(headers={"Authorization": f"Bearer {token}"} if token else None, connector=connector())
+    http = aiohttp.ClientSession(connector=connector())
     url = address.url.rstrip("/")
     try:
         timeout = aiohttp.ClientTimeout(total=ANSWER_S)
-        async with http.get(f"{url}{BASE}/info", timeout=timeout, allow_redirects=False, **tls) as response:
+        async with http.get(
+            f"{url}{BASE}/info", headers=_bearer(token), timeout=timeout, allow_redirects=False, **tls
+        ) as response:
             body = await response.read()
         if response.status == 200:
             limits = msgspec.json.decode(body, type=InfoAnswer).limits
@@ -353,4 +362,5 @@ async def open_http(address: Address, receiver: Receiver, trust: Trust, *, token
     except BaseException:
         await http.close()
         raise
-    return HttpConnection(receiver, http, url, tls, limit_bytes=int(limits.get("message_bytes", _DEFAULT_MESSAGE_BYTES)))
+    limit_bytes = int(limits.get("message_bytes", _DEFAULT_MESSAGE_BYTES))
+    return HttpConnection(receiver, http, url, tls, token=token, limit_bytes=limit_bytes)

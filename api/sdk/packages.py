@@ -115,11 +115,11 @@ class JsonPackages:
 
     Args:
         gateway: name of the gateway for WELCOME, which the JSON package does not have.
-        name: client id for a HELLO without one, because the JSON package needs it.
+        name: client id for a HELLO without one; empty: the gateway makes it.
         limit_bytes: of one package; larger ones are refused here. 0: no limit here.
     """
 
-    def __init__(self, *, gateway: str, name: str, limit_bytes: int = 0) -> None:
+    def __init__(self, *, gateway: str, name: str = "", limit_bytes: int = 0) -> None:
         self.refused: list[bytes] = []
         """Answers to frames that cannot be translated. The connection passes them to the client after each `render`."""
         self.knows_msgpack = False

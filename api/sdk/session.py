@@ -104,6 +104,7 @@ class Session:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._connection: Connection | None = None
         self._dialling: asyncio.Task[None] | None = None
+        self._renewing: asyncio.Task[None] | None = None  # renews the token of the open session
         self._is_reading = False  # while received frames are handled; frames that they cause are written after the last one
         self._is_open = False  # calls and messages may be written
         self._ready: asyncio.Future[None] | None = None  # `connect` waits for it
@@ -222,6 +223,7 @@ class Session:
         address = self._addresses[attempt % len(self._addresses)]
         try:
             await self._token.renew()
+            self._step(events.TokenFetched())
             connection = await dial(address, self, trust=self._trust, token=self._token, encoding=self._encoding)
         except (OSError, MajulaError) as error:
             self._dialling = None
@@ -369,6 +371,8 @@ class Session:
     def _end_session(self, error: MajulaError) -> None:
         self._is_open = False
         self._connection = None
+        if self._renewing is not None:
+            self._renewing.cancel()
         self._outbox.end_session()
         self._flows.suspend()
         self._provider.end_session()
@@ -396,7 +400,7 @@ class Session:
         self._flush()
 
     def _drop_withdrawn(self, key: events.DesiredKey, error: MajulaError) -> None:
-        """The gateway refused after a reconnection what had been active before."""
+        """The gateway refused after a reconnection or renewal what had been active before."""
         _log.error("session.withdrawn what=%s code=%s error=%s", key, error.code, error)
         match key:
             case ("topic", str(topic), bool(pattern), str(queue)):

@@ -32,6 +32,7 @@ from majula.api.sdk.events import (
     Effect,
     Event,
     Failed,
+    Forbidden,
     Forget,
     Lost,
     Opened,
@@ -46,10 +47,12 @@ from majula.api.sdk.events import (
     Start,
     Ticket,
     TimerFired,
+    TokenFetched,
     Withdrawn,
     Woke,
 )
 from majula.api.sdk.state import State
+from majula.api.sdk.tokens import FETCH_S
 from majula.api.sdk.transport import Unreachable
 from majula.api.sdk.trust import Secret
 from majula.errors import (
@@ -94,7 +97,7 @@ STEADY_S = 1.0
 once would be dialled forty times a second."""
 
 RENEWAL_S = 10.0
-"""A client whose token from a file is no longer accepted tries again for this long: the next token may be about to be written."""
+"""A client whose token from a file or function is no longer accepted tries again for this long: the next may be on its way."""
 
 SWEEP_S = 0.05
 """Shortest time between two searches for expired requests."""
@@ -198,6 +201,10 @@ class SessionCore:
         match event:
             case Start():
                 return self._dial(now) if self.phase is Phase.IDLE else []
+            case TokenFetched():
+                if self.phase is Phase.DIALLING:
+                    self._phase_until = now + GREETING_S
+                return []
             case Opened():
                 return self._greet(now) if self.phase is Phase.DIALLING else []
             case Lost():
@@ -211,6 +218,8 @@ class SessionCore:
                 return self._add_desired(event, now)
             case RemoveDesired():
                 return self._remove_desired(event, now)
+            case Forbidden():
+                return self._withdraw(event.key, event.error)
             case SendRequest():
                 return self._send_request(event, now)
             case Forget():
@@ -231,7 +240,7 @@ class SessionCore:
 
     def _dial(self, now: float) -> list[Effect]:
         self.phase = Phase.DIALLING
-        self._phase_until = now + GREETING_S
+        self._phase_until = now + GREETING_S + (FETCH_S if self._token.is_renewable else 0.0)
         self._last_error = None
         return [Announce(State("connecting")), Dial(self._attempt)]
 
@@ -242,6 +251,7 @@ class SessionCore:
 
     def _welcomed(self, welcome: headers.Welcome, now: float) -> list[Effect]:
         self.welcome = welcome
+        self._token.note_accepted(self._token.reveal())
         self._refused_at = inf
         self._client_id, self._secret = welcome.client_id, welcome.secret
         self.phase = Phase.RESTORING
@@ -324,6 +334,9 @@ class SessionCore:
         is_about_token = isinstance(error, Unauthorized) or error.detail.get("limit") == "wrong_tokens"
         if not (is_about_token and self._was_open and self._token.is_renewable):
             return False
+        if self._token.forget_fallback():
+            self._refused_at = inf
+            return True
         self._refused_at = min(self._refused_at, now)
         return now < self._refused_at + RENEWAL_S
 
@@ -372,7 +385,8 @@ class SessionCore:
     def _refused(self, header: headers.Error, now: float) -> list[Effect]:
         error = from_code(header.code, header.message, header.detail)
         if self.phase is Phase.GREETING:
-            fatal = isinstance(error, CallerError | ProtocolError) and not (self._was_open and isinstance(error, Conflict))
+            is_occupied = isinstance(error, Conflict) or error.detail.get("limit") == "user_connections"
+            fatal = isinstance(error, CallerError | ProtocolError) and not (self._was_open and is_occupied)
             if fatal and not self._waits_for_token(error, now):
                 return self._give_up(error, now)
             return [Disconnect(), *self._lost(str(error), now)]
@@ -415,6 +429,12 @@ class SessionCore:
         if self.phase is Phase.RESTORING and not self._desired_requests:
             effects += self._restored(now)
         return effects
+
+    def _withdraw(self, key: DesiredKey, error: MajulaError) -> list[Effect]:
+        desired = self._desired.pop(key, None)
+        if desired is None:
+            return []
+        return [*(Settle(ticket, error=error) for ticket in desired.tickets), Withdrawn(key, error)]
 
     def _take_ticket(self, request: int) -> Ticket | None:
         entry = self._requests.pop(request, None)

@@ -95,7 +95,7 @@ async def dial(
     if address.kind == "http":
         from majula.api.sdk.http import open_http  # noqa: PLC0415
 
-        return await open_http(address, receiver, trust, token=token.reveal())
+        return await open_http(address, receiver, trust, token=token)
     from majula.api.sdk.native import open_native  # noqa: PLC0415
 
     return await open_native(address, receiver, trust)

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
 import os
 from collections.abc import Mapping
-from concurrent.futures import Future
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -14,19 +11,17 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from majula.api.sdk.address import Address
-from majula.api.sdk.pool import Pool
 from majula.errors import InvalidRequest, Unauthorized
 from majula.system.files import user_id
 from majula.system.sockets import uid_of
 from majula.wire.saved_text import decode_saved
+from majula.wire.signed_tokens import SIGNED_CHARACTERS
 
 if TYPE_CHECKING:
     import ssl  # loaded where it is used: a client on a Unix socket needs none of it
 
-_log = logging.getLogger("majula.sdk")
-
 TOKEN_ENVIRONMENT = "MAJULA_TOKEN"  # noqa: S105  # the variable's name
-_TOKEN_FILE_BYTES = 4_096
+_TOKEN_FILE_BYTES = 4 * SIGNED_CHARACTERS  # room for UTF-16, and for white space around the token
 _PIN_DIGITS = 64
 
 
@@ -92,62 +87,18 @@ class Secret:
     async def renew(self) -> None:
         """Called before each connection."""
 
+    def note_accepted(self, token: str) -> None:
+        """A gateway has accepted this token for the present session."""
+
+    def forget_fallback(self) -> bool:
+        """A gateway has refused the token. True: it was an earlier one, used during an outage, and is not used again."""
+        return False
+
     def __bool__(self) -> bool:
         return bool(self._value) or self.is_renewable
 
     def __repr__(self) -> str:
         return "Secret(***)" if self._value else "Secret()"
-
-
-class TokenFile(Secret):
-    """A token that is read from its file for each connection."""
-
-    __slots__ = ("_is_pipe", "_path", "_problem", "_reading")
-
-    def __init__(self, path: str) -> None:
-        super().__init__("")
-        self._path = path
-        self._is_pipe = False
-        self._problem = ""  # the last one in the log
-        self._reading: Future[str] | None = None
-
-    @property
-    def is_renewable(self) -> bool:
-        return not self._is_pipe
-
-    async def renew(self) -> None:
-        """Read the file in a thread. While it is missing, empty or malformed, as during its replacement, the last token stays.
-
-        Raises:
-            InvalidRequest: it has never held a token.
-        """
-        if self._is_pipe:
-            return
-        if self._reading is None or self._reading.done():  # a disk that hangs gets one thread, not one for each attempt
-            pool = Pool("majula token", threads=1)
-            self._reading = pool.submit(self._read)
-            pool.shutdown(wait=False)
-        try:
-            self._value, self._problem = await asyncio.wrap_future(self._reading), ""
-        except InvalidRequest as error:
-            if not self._value:
-                raise
-            if error.message != self._problem:
-                _log.warning("token.unreadable %s; the last token is used", error)
-            self._problem = error.message
-
-    def _read(self) -> str:
-        token = read_token(f"file:{self._path}", {})
-        if not self._value:
-            path = Path(self._path).expanduser().absolute()  # the program may change its directory; links may be redirected
-            self._path, self._is_pipe = str(path), path.is_fifo() or path.is_char_device()
-        return token
-
-
-def token_source(given: str | None, environment: Mapping[str, str]) -> Secret:
-    """The same as `read_token`, but a file is not read yet."""
-    text = environment.get(TOKEN_ENVIRONMENT, "") if given is None else given
-    return TokenFile(text.removeprefix("file:")) if text.startswith("file:") else Secret(read_token(given, environment))
 
 
 def read_token(given: str | None, environment: Mapping[str, str]) -> str:
@@ -168,12 +119,14 @@ def read_token(given: str | None, environment: Mapping[str, str]) -> str:
         where = given.removeprefix("file:")
         try:
             with Path(where).expanduser().open("rb") as file:
-                data = file.read(_TOKEN_FILE_BYTES)
+                data = file.read(_TOKEN_FILE_BYTES + 1)
         except OSError as error:
             raise InvalidRequest(
                 f"the file {where}, which should have the token, cannot be read: {error.strerror or error}"
             ) from None
         text = decode_saved(data, "replace")
+        if len(data) > _TOKEN_FILE_BYTES or len(text.strip()) > SIGNED_CHARACTERS:
+            raise InvalidRequest(f"the file {where} is too long: a token has at most {SIGNED_CHARACTERS} characters")
         if not text.strip():
             raise InvalidRequest(f"the file {where}, which should have the token, is empty")
     else:
@@ -181,10 +134,14 @@ def read_token(given: str | None, environment: Mapping[str, str]) -> str:
     token = text.strip()
     if token[:1] in ("'", '"'):  # files of variables for containers keep them
         raise InvalidRequest(f"the token in {where} is malformed: remove the quotation marks around it")
-    # The token becomes part of an HTTP header, which takes visible ASCII only.
-    if not (token.isascii() and all(33 <= ord(character) <= 126 for character in token)):
+    if not is_one_word(token):
         raise InvalidRequest(f"the token in {where} is malformed: a token is one word of visible ASCII")
     return token
+
+
+def is_one_word(token: str) -> bool:
+    """Whether a token can be part of an HTTP header, which takes visible ASCII only."""
+    return token.isascii() and token.isprintable() and " " not in token
 
 
 def check_plaintext(address: Address, token: Secret, trust: Trust) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import secrets
 import ssl
 import types
 from collections.abc import Awaitable, Coroutine, Generator
@@ -259,7 +258,7 @@ async def open_websocket(
         raise ConnectionLost(f"the server at {url} does not speak {PROTOCOLS[encoding]}")
     packages = None
     if encoding == "json":
-        packages = JsonPackages(gateway=f"{parts.hostname}:{parts.port or ''}", name=f"python-{secrets.token_hex(8)}")
+        packages = JsonPackages(gateway=f"{parts.hostname}:{parts.port or ''}")
     return WebSocketConnection(receiver, http, socket, packages)
 
 
@@ -267,9 +266,11 @@ async def _check_upgrade(response: aiohttp.ClientResponse, *, has_token: bool) -
     """Raise the cause of a refused upgrade. It is in the body, which aiohttp's own error does not have."""
     if response.status == 101:
         return
+    refusal = refusal_of(response.status, await response.read(), "")
+    if refusal.detail.get("reason") == "invalid_claims":
+        raise refusal
     if response.status == 401:
         raise Unauthorized("the gateway does not accept this token" if has_token else "the gateway needs a token")
-    refusal = refusal_of(response.status, await response.read(), "")
     cause = "" if isinstance(refusal, ConnectionLost) else f": {refusal} ({refusal.code})"
     kind = Unreachable if refused_for_good(response.status) else ConnectionLost
     raise kind(f"the gateway answered {response.status} instead of a WebSocket{cause}")

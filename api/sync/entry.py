@@ -18,6 +18,7 @@ from majula.api.sdk.outbox import BUFFER_BYTES
 from majula.api.sdk.payloads import Codec
 from majula.api.sdk.state import StateCallback
 from majula.api.sdk.subscription import DRAIN_S
+from majula.api.sdk.tokens import TokenCallback
 from majula.api.sdk.transport import CONNECT_S
 from majula.api.sdk.trust import Trust
 from majula.api.sync.client import Client
@@ -32,7 +33,7 @@ def connect(
     address: str | Sequence[str] | None = None,
     *,
     client_id: str = "",
-    token: str | None = None,
+    token: str | TokenCallback | None = None,
     trust: Trust | None = None,
     on_state: StateCallback | None = None,
     encoding: Literal["msgpack", "json"] = "msgpack",

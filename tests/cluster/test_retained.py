@@ -64,6 +64,8 @@ async def test_a_replay_goes_only_to_the_subscription_that_asked_for_it(mesh, st
         for last in ("door", "door", "*", ">"):
             subscriptions.append(await client.subscribe(f"{root}.{last}", retained=True))
             await expect(subscriptions[-1:], "open")
+        subscriptions += await asyncio.gather(*(client.subscribe(f"{root}.door", retained=True) for _ in range(10)))
+        await expect(subscriptions[-10:], "open")
         await client.publish(f"{root}.door", "end")
         await expect(subscriptions, "end")
 

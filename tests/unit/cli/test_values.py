@@ -261,3 +261,11 @@ def test_message_after_a_token_in_utf_16_does_not_pass_for_utf_8(monkeypatch: py
     read_line()
     with pytest.raises(InvalidRequest, match="not UTF-8"):
         read_value("-", raw=False)
+
+
+def test_a_line_holds_the_longest_signed_token_and_is_never_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+    line = "e" * 4_096 + "\r\n"
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO((line + "e" * 9_000).encode("utf-16"))))
+    assert read_line() == line
+    with pytest.raises(InvalidRequest, match="too long"):
+        read_line()

@@ -23,7 +23,7 @@ Frames = list[tuple[Header, bytes]]
 
 
 def packages() -> JsonPackages:
-    return JsonPackages(gateway="g:1", name="python-1")
+    return JsonPackages(gateway="g:1")
 
 
 def rendered(*frames: bytes, by: JsonPackages | None = None) -> list[Any]:
@@ -157,9 +157,9 @@ def test_a_heartbeat_travels_alone_so_that_its_answer_covers_what_was_before() -
     assert [json.loads(text)["method"] for text in texts] == ["UNREGISTER_RPC", "HEARTBEAT"]
 
 
-def test_a_greeting_without_an_id_takes_a_made_one() -> None:
+def test_a_greeting_without_an_id_leaves_it_to_the_gateway() -> None:
     (package,) = rendered(encode_frame(headers.Hello(1)))
-    assert (package["method"], package["args"]["client_id"]) == ("REGISTER_CLIENT", "python-1")
+    assert (package["method"], package["args"]["client_id"]) == ("REGISTER_CLIENT", "")
 
 
 def test_the_answer_to_the_greeting_is_a_welcome() -> None:

@@ -16,7 +16,7 @@ def gateway() -> Packages:
 
 
 def client() -> JsonPackages:
-    return JsonPackages(gateway="gateway:1", name="ann")
+    return JsonPackages(gateway="gateway:1")
 
 
 def parts(frame: bytes) -> tuple[object, bytes]:

@@ -118,3 +118,13 @@ def test_a_token_from_a_file_does_not_travel_in_clear_text_either(file: Path, mo
 def test_a_file_with_a_byte_order_mark_holds_the_same_token(tmp_path, encoding):
     (tmp_path / "token").write_bytes("\ufeffmjl_secret\r\n".encode(encoding))
     assert read_token(f"file:{tmp_path}/token", {}) == "mjl_secret"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_a_file_holds_the_longest_signed_token_and_a_longer_one_is_refused(file, encoding):
+    file.write_bytes(f"{'e' * 4_096}\r\n".encode(encoding))
+    assert read_token(f"file:{file}", {}) == "e" * 4_096
+    for text in ("e" * 4_097, "e" + " " * 20_000 + "e"):
+        file.write_bytes(text.encode(encoding))
+        with pytest.raises(InvalidRequest, match="at most 4096 characters"):
+            read_token(f"file:{file}", {})
