@@ -43,6 +43,7 @@ from benchmarks import (
     tunnel,
     tunnelbusy,
     tunnelpath,
+    users,
 )
 from benchmarks.peers import command as peers
 from benchmarks.peers.records import PeersRun
@@ -82,6 +83,7 @@ _QUESTIONS = {
     "nats": nats,
     "console": console,
     "javascript": javascript,
+    "users": users,
     "routine": routine,
     "before": before,
 }
@@ -177,6 +179,8 @@ def render(file: Path) -> str:
             return console.render(msgspec.json.decode(text, type=console.ConsoleRun))
         case "javascript":
             return javascript.render(msgspec.json.decode(text, type=javascript.JavaScriptRun))
+        case "users":
+            return users.render(msgspec.json.decode(text, type=users.UsersRun))
         case "routine":
             return routine.render(msgspec.json.decode(text, type=routine.RoutineRun))
         case "before":

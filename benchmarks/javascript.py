@@ -75,7 +75,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> None:
-    program, versions = _find_node()
+    program, versions = find_node()
     record = JavaScriptRun(
         machine=machine.describe(),
         began=report.now(),
@@ -95,7 +95,7 @@ def run(arguments: argparse.Namespace) -> None:
         print(f"\n{render(record)}\nRecord: {path}")
 
 
-def _find_node() -> tuple[str, str]:
+def find_node() -> tuple[str, str]:
     """The executable of Node.js, and the versions of it and of nats.js."""
     program = shutil.which(ROOT / "build/node/bin/node") or shutil.which("node")
     if not program or not _NATS_PACKAGE.exists():

@@ -70,6 +70,7 @@ def start(
     name: str = "bench",
     limits: str = "",
     more: str = "",
+    auth: str = "none",
     has_accounts: bool = False,
     timeout_s: float = 30.0,
     checkout: Path = ROOT,
@@ -79,6 +80,7 @@ def start(
     Args:
         name: its node id; each node of a scope has its own.
         more: further lines of configuration, YAML.
+        auth: of the gateway, without `has_accounts`.
         has_accounts: clients need a token, and one is made; rates are limited. On the Unix socket the node's own user needs none
             and may do everything: what scopes cost is seen by TCP only.
         limits: YAML of the gateway's `limits`, indented by four.
@@ -96,7 +98,7 @@ def start(
             directory=directory,
             port=port,
             native_port=native_port,
-            auth="token" if has_accounts else "none",
+            auth="token" if has_accounts else auth,
             limits=limits,
             more=more,
         )
