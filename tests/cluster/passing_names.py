@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import socket
+import time
 from dataclasses import dataclass
 
 import aiohttp
@@ -10,10 +11,12 @@ import pytest
 
 import majula
 from majula.errors import MajulaError
+from majula.gateway.operations import RENEW, SessionRenewRequest
 from majula.proxy.entries import ProxyTarget
 from majula.proxy.operations import MAP, UNMAP, MappedPath
 from majula.testing import Node, free_ports
 from tests.cluster.proxy_rig import Service
+from tests.signing import signed
 
 GROUP, STORE = "orders", "journal"
 GROUPS = [{"group": GROUP, "peers": ["hub"]}]
@@ -132,6 +135,13 @@ async def tokens(pair, name):
     await pair.near.revoke_token(created.token.id)
 
 
+async def users(pair, name):
+    token = signed(name, exp=time.time() + 600)
+    async with majula.connect(pair.near_node.url(1).replace("http", "ws"), token=token) as client:
+        await client.subscribe(f"user.{majula.encode_user(name)}")
+        await client.ask(RENEW, SessionRenewRequest(token))
+
+
 async def elections(pair, name):
     async with pair.near.election(name, candidate=name):
         pass
@@ -212,6 +222,6 @@ async def connections(pair, name):
 
 
 OF_CLIENTS = (topics, retained_values, functions, native_clients, websocket_clients, http_clients, go_clients, lasting_names)
-OF_SERVICES = (tokens, elections, raft_keys, store_consumers, bridged_topics, tunnels, proxies, mapped_paths)
+OF_SERVICES = (tokens, users, elections, raft_keys, store_consumers, bridged_topics, tunnels, proxies, mapped_paths)
 USES = (*OF_CLIENTS, *OF_SERVICES, unknown_names, connections)
 """All that a node can do alone."""

@@ -39,6 +39,7 @@ from tests.cluster.proxy_rig import Service, until
 from tests.cluster.test_removal import until_event
 from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S
+from tests.signing import SECRET
 from tests.sizes import grown
 
 HOST = "127.0.38.1"  # of this test alone, so that the port after the joining port is free too
@@ -101,6 +102,7 @@ class Machine(Node):
             "run_dir": str(self.run_dir),
             "log": {"format": "json"},
             "majula_servers": [{"port": self.ports[0]}, {"port": self.ports[1], "auth": "token"}],
+            "token_issuers": [{"name": "shop", "algorithm": "HS256", "key": SECRET, "scopes": ["subscribe:user.{sub}"]}],
             "mesh": {"auth": "authority", "dead_after_s": 600},
             "tunnel": {"expose": [{"address": "127.0.0.1", "ports": ["1024-65535"]}]},
             "files": [{"path": str(self.folder / "files"), "write": True}],

@@ -16,6 +16,7 @@ import pytest_asyncio
 import majula
 from majula.election import operations as election
 from majula.errors import PermissionDenied
+from majula.gateway.operations import RENEW, SessionRenewRequest
 from majula.proxy import operations as proxy
 from majula.testing import Node
 from majula.testing.processes import free_ports, send
@@ -130,6 +131,36 @@ async def test_revocation_lists_what_the_token_has_stored_and_leaves_it(world: W
 async def test_revocation_names_what_the_token_has_started_at_another_node(world: World) -> None:
     (kept,) = (await world.owner.revoke_token(world.tokens["traveller"])).kept
     assert kept.startswith("may still run at node far, end it there: elections.join group=abroad")
+
+
+@pytest.mark.parametrize("end", ["revoked", "forbidden"])
+async def test_what_a_session_holds_passes_to_its_new_token(world: World, end: str) -> None:
+    old, guest = await world.guest("*:*")
+    new = await world.owner.create_token(["*:*"])
+    accepted: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
+    await guest.ask(proxy.MAP, proxy.MappedPath(path=f"/{end}", to="here", url=f"http://127.0.0.1:{world.port}"))
+    await guest.ask(election.JOIN, election.ElectionJoinRequest(end, candidate="c", base_overtime_ms=600_000))
+    opened = await guest.ask(tunnel.OPEN, tunnel.TunnelOpenRequest("here", world.port, for_s=600, name=end))
+    async with AsyncExitStack() as stack, asyncio.timeout(PATIENCE_S):
+        server = await asyncio.start_server(lambda _, writer: accepted.put_nowait(writer), "127.0.0.1", world.port)
+        stack.callback(server.close)
+        program, request = await asyncio.open_connection(*opened.listen.split(":"))
+        stack.callback(request.close)
+        service = await accepted.get()
+        stack.callback(service.close)
+
+        await guest.ask(RENEW, SessionRenewRequest(new.secret))
+        await world.owner.revoke_token(old)
+        service.write(b"x")
+        assert (await world.alive(end), await program.read(1)) == (ALL - {"transfer"}, b"x")
+
+        if end == "revoked":
+            await world.owner.revoke_token(new.token.id)
+            with pytest.raises(ConnectionResetError):
+                await program.read(1)
+        else:
+            await guest.ask(RENEW, SessionRenewRequest((await world.owner.create_token(["call:*"])).secret))
+        await world.until_ended(end)
 
 
 @pytest.mark.parametrize("is_removed", [False, True])

@@ -42,6 +42,7 @@ SERVED = [operation for operation in all_operations() if operation.path and oper
 OPEN_TO_ANYBODY = {"sessions.open", "sessions.close", "sessions.events", "sessions.packages", "calls.fetch", "calls.cancel"} | {
     "cluster.join",
     "cluster.renew",
+    "sessions.renew",  # the new token is its proof
 }
 """Their rights are those of the session or call itself: its secret, or a name that cannot be guessed; see A16. Who joins
 has an invite, who renews a registered key."""

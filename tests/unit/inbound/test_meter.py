@@ -115,3 +115,15 @@ async def test_proof_that_is_accepted_after_input_was_dropped_lets_nothing_behin
     far.sendall(bytes(1_000))
     await bench.until(lambda: meter.is_closing() or bench.reads)
     assert bench.reads == []
+
+
+async def test_verification_after_a_read_takes_the_next_turns_of_strangers_and_none_of_trusted_connections(bench):
+    meter, stranger = await bench.connect("stranger", cost_s=0.0)
+    _, trusted = await bench.connect("trusted", cost_s=0.0, is_trusted=True)
+    with meter.verifying():
+        bench.now += 3.5 * STRANGERS_TURN_S
+    stranger.sendall(b"x")
+    trusted.sendall(b"x")
+    await bench.until(lambda: len(bench.reads) == 2)
+    assert [name for name, _, _ in bench.reads] == ["trusted", "stranger"]
+    assert bench.turns.strangers.left_s == pytest.approx(0.5 * STRANGERS_TURN_S)

@@ -1,0 +1,48 @@
+"""Signed tokens at the sockets of a gateway."""
+
+import pytest
+
+from majula.inbound.meter import VERIFICATION_COST_BYTES
+from majula.wire.headers import Hello
+from tests.local_gateway import RawWebSocket, exchange, request, status_of
+from tests.security.guarded import bearer, serve_guarded
+from tests.signing import SHOP, WALL, signed
+from tests.unit.auth.test_signed import UNVERIFIED
+
+PUBLISH = "/majula/pub?topic=room.a&msg=1"
+REFUSED = {case: UNVERIFIED[case] for case in ("unsigned", "oversized", "another algorithm", "another issuer")}
+REFUSED |= {"expired": signed(exp=WALL - 1), "another audience": signed(aud="billing")}
+
+
+@pytest.fixture
+async def guarded(tmp_path):
+    async with serve_guarded(tmp_path, token_issuers=(SHOP,)) as found:
+        yield found
+
+
+async def answers_to(guarded, token):
+    websocket = await RawWebSocket.open(guarded.port, protocols=f"majula.v1.json, majula.bearer.{token}")
+    websocket.close()
+    peer = await guarded.peer()
+    peer.send(Hello(1, token=token))
+    plain = await exchange(guarded.port, request("GET", PUBLISH, bearer(token)))
+    return status_of(plain), websocket.status, getattr((await peer.read())[0], "code", "")
+
+
+@pytest.mark.parametrize("case", REFUSED)
+async def test_invalid_signed_token_is_refused_on_every_transport(guarded, case):
+    assert await answers_to(guarded, REFUSED[case]) == (401, 401, "unauthorized")
+    assert await answers_to(guarded, signed()) == (200, 101, "")
+
+
+async def test_signed_token_in_a_url_is_refused_only_by_a_node_with_an_issuer(guarded, served):
+    sent = request("GET", f"/majula/pub?topic=room.a&msg={signed()}", bearer(signed()))
+    assert [status_of(await exchange(gateway.port, sent)) for gateway in (guarded, served)] == [400, 200]
+
+
+async def test_verifications_use_up_the_budget_of_a_stranger(guarded):
+    async def answered(token):
+        sent = f"GET {PUBLISH} HTTP/1.1\r\nHost: localhost\r\n{bearer(token)}\r\n\r\n".encode()
+        return (await exchange(guarded.port, sent * 100)).count(b"HTTP/1.1 4")
+
+    assert await answered("a.b.c") <= (80 << 10) // VERIFICATION_COST_BYTES < await answered("a-b-c")

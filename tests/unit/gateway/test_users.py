@@ -1,0 +1,214 @@
+"""Sessions with signed tokens, the ids that a token gives, and the renewal of a token."""
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from majula.auth import TokenEntry, digest_of, make_token
+from majula.auth.book import encode_entry
+from majula.errors import LimitReached, Unauthorized
+from majula.gateway.accounts import Identity
+from majula.gateway.operations import EndedFunction, EndedSubscription, SessionRenewAnswer
+from majula.gateway.settings import GatewayLimits
+from majula.wire.headers import MSGPACK, Call, Cancel, Error, Register, Request, Subscribe
+from tests.signing import SHOP, WALL, signed
+from tests.unit.gateway.world import Node
+
+
+class Shop(Node):
+    def __init__(self, issuer=SHOP, **limits):
+        super().__init__(limits=GatewayLimits(**limits))
+        (self.switch,) = self.switches
+        self.switch.accounts.is_open = False
+        self.list(issuer)
+
+    def list(self, *issuers):
+        self.switch.apply_settings(replace(self.settings(1), token_issuers=issuers))
+        self.switch.end_signed_sessions(self.now)
+
+    def identify(self, token):
+        return self.switch.accounts.identify(token, "127.0.0.1", self.now)
+
+    def tab(self, token, client_id="shop.ann.1"):
+        return self.client(client_id, identity=self.identify(token))
+
+    def stored(self, name, *scopes):
+        token = make_token(name.encode().ljust(32)).reveal()
+        self.switch.accounts.update({digest_of(token): encode_entry(TokenEntry(name, scopes, ("*",)))}, ())
+        return token
+
+
+def ask_renewal(client, token, node=""):
+    client.send(Request(9, "sessions.renew", MSGPACK, node), msgspec.msgpack.encode({"token": token}))
+    return client.frames()
+
+
+def renew(client, token, node=""):
+    """The answer, or the code of the refusal."""
+    header, body = ask_renewal(client, token, node)[-1]
+    return header.code if isinstance(header, Error) else msgspec.msgpack.decode(body, type=SessionRenewAnswer)
+
+
+@pytest.mark.parametrize(
+    ("patterns", "client_id"),
+    [
+        (("ann.*",), "ann.R"),
+        (("ann.>",), "ann.R"),
+        (("*.ann",), "R.ann"),
+        (("ann", "ann.*"), "ann.R"),
+        (("ann",), "ann"),
+        (("ann.*", "*"), "client-R"),
+        (("ann", "bob"), "client-R"),
+    ],
+)
+def test_pattern_of_the_token_gives_the_client_id(patterns, client_id):
+    assert Identity(token=TokenEntry("tok-1", (), patterns)).new_client_id("client", "R") == client_id
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"name": "blog"},
+        {"key": "k" * 32},
+        {"audience": "other"},
+        {"scopes": SHOP.scopes[1:]},
+        {"scopes": (*SHOP.scopes, "-call:cart.pay")},
+        {"max_lifetime_s": 60},
+        {"connections": 1},
+        {"messages_per_s": 10},
+        {"bytes_per_s": 10},
+    ],
+)
+def test_narrowed_entry_ends_its_sessions_and_no_others(change):
+    shop = Shop()
+    tab, other = shop.tab(signed()), shop.tab(shop.stored("tok-1", "call:*"), "other")
+    shop.list(replace(SHOP, **change))
+    assert (tab.session.ended_by.code, other.session.is_open) == ("unauthorized", True)
+
+
+def test_wider_entry_and_a_second_key_end_no_session():
+    shop, newer = Shop(), replace(SHOP, key="n" * 32)
+    renewed, idle = shop.tab(signed()), shop.tab(signed(), "shop.ann.2")
+    shop.list(newer, replace(SHOP, scopes=("subscribe:user.>", "publish:*", "call:cart.>"), connections=99))
+    assert idle.session.is_open
+    renew(renewed, signed(key=newer.key))
+    shop.list(newer)
+    assert (renewed.session.is_open, idle.session.is_open) == (True, False)
+
+
+def test_token_that_ends_between_the_upgrade_and_hello_opens_no_session():
+    shop = Shop()
+    stored = shop.stored("tok-1", "call:*")
+    shown = [shop.identify(signed()), shop.identify(stored)]
+    shop.list()
+    shop.switch.accounts.update({}, [digest_of(stored)])
+    for identity in shown:
+        with pytest.raises(Unauthorized):
+            shop.client("shop.ann.1", identity=identity)
+
+
+def test_session_ends_a_minute_after_its_own_token_unless_it_is_renewed(monkeypatch):
+    shop = Shop()
+    renewed, idle = shop.tab(signed()), shop.tab(signed(), "shop.ann.2")
+    assert renew(renewed, "").expires_in_s == 600
+    assert renew(renewed, signed(exp=WALL + 900)).expires_in_s == 900
+    for seconds, expected in ((659, [True, True]), (660, [True, False]), (960, [False, False])):
+        monkeypatch.setattr("tests.unit.gateway.world.WALL", WALL + seconds)
+        shop.switch.end_signed_sessions(shop.now)
+        assert [renewed.session.is_open, idle.session.is_open] == expected
+
+
+def test_connections_count_for_each_user_whatever_the_token():
+    shop = Shop(replace(SHOP, connections=2))
+    tabs = [shop.tab(signed(jti=name), f"shop.ann.{name}") for name in "12"]
+    assert renew(tabs[0], signed(jti="3")).expires_in_s == 600
+    with pytest.raises(LimitReached, match="2 connections"):
+        shop.tab(signed(), "shop.ann.3")
+    assert renew(shop.tab(shop.stored("tok-1", "call:*"), "shop.ann.4"), signed()) == "limit_reached"
+    assert shop.tab(signed("bob"), "shop.bob.1").session.is_open
+    shop.switch.end(tabs[0].session, shop.now)
+    assert shop.tab(signed(), "shop.ann.3").session.is_open
+
+
+@pytest.mark.parametrize("make", [lambda: Shop(replace(SHOP, messages_per_s=10)), lambda: Shop(messages_per_s=10)])
+def test_tabs_of_a_user_share_a_rate(make):
+    shop = make()
+    tabs = [shop.tab(signed(user, jti=str(at)), f"shop.{user}.{at}") for at, user in enumerate(["ann", "ann", "bob"])]
+    for tab in tabs:
+        tab.publish("room.a", *[b"m"] * 8)
+    assert [tab.session.ready_at > shop.now for tab in tabs] == [False, True, False]
+
+
+def test_renewal_does_not_fill_the_buckets_of_a_client():
+    shop = Shop(messages_per_s=10)
+    client = shop.tab(shop.stored("tok-1", "publish:*"))
+    client.publish("a", *[b"m"] * 8)
+    renew(client, shop.stored("tok-2", "publish:*"))
+    client.publish("a", *[b"m"] * 8)
+    assert client.session.ready_at > shop.now
+
+
+def test_renewal_ends_the_subscriptions_and_functions_that_the_new_token_forbids():
+    shop = Shop()
+    client, other = shop.tab(shop.stored("tok-1", "*:*")), shop.client()
+    for header in (Subscribe(0, "kept"), Subscribe(0, "lost.*", True, "q"), Register(0, "kept"), Register(0, "lost")):
+        client.send(header)
+    assert renew(client, shop.stored("tok-2", "*:kept")) == SessionRenewAnswer(
+        None, (EndedSubscription("lost.*", True, "q", "subscribe:lost.*"),), (EndedFunction("lost", "register:lost"),)
+    )
+    for topic in ("lost.a", "kept"):
+        other.publish(topic, topic.encode())
+    assert client.messages() == [b"kept"]
+    other.send(Call(1, "lost"))
+    assert other.headers()[0].fault.code == "no_provider"
+
+
+def test_renewal_ends_forbidden_calls_and_forgets_the_headers_that_were_allowed():
+    shop = Shop()
+    tab, service = shop.tab(signed()), shop.client()
+    for header in (Subscribe(0, "room.a"), Register(0, "cart.add"), Register(0, "cart.pay")):
+        service.send(header)
+    tab.send(Call(1, "cart.add"))
+    tab.send(Call(2, "cart.pay"))
+    tab.publish("room.a", b"m")
+    _, paying, _ = service.headers()
+    (ended, _), _ = ask_renewal(tab, signed(scope="call:cart.add"))
+    assert (ended.call, ended.fault.code) == (2, "permission_denied")
+    tab.send(Call(3, "cart.pay"))
+    tab.publish("room.a", b"m")
+    assert service.headers() == [Cancel(paying.call)]
+
+
+def test_renewal_ends_a_forbidden_read_that_waits():
+    shop = Shop()
+    client = shop.tab(shop.stored("tok-1", "*:*"))
+    client.send(Request(1, "tokens.list", MSGPACK))
+    client.send(Request(2, "audit.list", MSGPACK))
+    client.send(Request(3, "raft.get", MSGPACK), msgspec.msgpack.encode({"group": "g", "key": "k"}))
+    *refusals, _ = ask_renewal(client, shop.stored("tok-2", "admin:audit"))
+    assert [(error.request, error.detail["scope"]) for error, _ in refusals] == [(1, "admin:tokens"), (3, "raft:g")]
+
+
+def test_refused_renewal_leaves_the_session_as_it_was():
+    tab = Shop().tab(signed())
+    before = tab.session.identity
+    assert renew(tab, signed("bob")) == "permission_denied"
+    assert renew(tab, signed(exp=WALL - 1)) == "unauthorized"
+    assert renew(tab, signed(), node="other") == "invalid_request"
+    assert tab.session.is_open and tab.session.identity is before
+
+
+def test_session_cannot_renew_without_a_pause():
+    shop = Shop()
+    tab = shop.tab(signed())
+    assert [renew(tab, signed()) for _ in range(17)][-2:] == [SessionRenewAnswer(600), "overloaded"]
+    shop.advance(1)
+    assert renew(tab, signed()) == SessionRenewAnswer(600)
+
+
+def test_only_the_owner_learns_why_a_false_token_is_refused():
+    shop = Shop()
+    with pytest.raises(Unauthorized, match="a valid token is needed"):
+        shop.identify(signed(key="k" * 32))
+    ((_, _, reason),) = shop.switch.accounts.take_news(shop.now)
+    assert "key and algorithm of the issuer shop" in reason
