@@ -204,6 +204,13 @@ RESTART_NEEDED: Final = _declare(
     "Changed settings apply only after a restart.",
     "Restart the node, or take the change back.",
 )
+TOKENS_FULL: Final = _declare(
+    "tokens_full",
+    "problem",
+    "The node stores 10,000 active tokens, and refuses to create another one, also for `majula console`.",
+    "Revoke unused ones: `majula token list`, then `majula token revoke ID`. Give the users of a web application signed tokens "
+    "(`token_issuers`), which are not stored.",
+)
 RETAINED_NOT_SEALED: Final = _declare(
     "retained_not_sealed",
     "warning",

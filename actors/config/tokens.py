@@ -14,7 +14,7 @@ import os
 import secrets
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from math import inf
@@ -31,6 +31,7 @@ from majula.auth.operations import AuditAnswer, AuditRequest, TokenCreateAnswer,
 from majula.auth.registry import AuditNote, Change, ChangeResult, Claim, Create, MarkUsed, Revoke, TokenRegistry
 from majula.auth.store import TokenStore
 from majula.errors import MajulaError, NotFound, Overloaded
+from majula.findings import TOKENS_FULL, Finding
 from majula.messages.auth import Audit, Audited, Noted, Spend, Spent, Used
 from majula.messages.base import Address, Message, Role
 from majula.tables import Acknowledged, Effect, TableExchange, Unacknowledged
@@ -141,6 +142,12 @@ class TokenWriter:
         if self._revocations:
             return f"a restart would undo the revocation of {', '.join(islice(self._revocations, 5))}: {reason}"
         return f"a restart would lose entries of the audit: {reason}" if self._entries or self._audit_lost else ""
+
+    def findings(self) -> Iterator[Finding]:
+        """The finding of a full list of tokens."""
+        registry = self.registry
+        if registry.is_full(time.time()):
+            yield TOKENS_FULL(f"the list of tokens is full: {len(registry):,} are active, and new ones are refused")
 
     def statistics(self) -> dict[str, int | float | str]:
         return {

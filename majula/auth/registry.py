@@ -19,6 +19,7 @@ from majula.auth.scopes import CLIENTS_MOST, parse_scopes
 from majula.auth.tokens import SECRET_BYTES, digest_of, has_token, make_token, make_token_id
 from majula.datadir import FORMAT, decode_stored
 from majula.errors import InvalidRequest, LimitReached, NotFound, Unauthorized
+from majula.findings import TOKENS_FULL
 from majula.operations import rfc3339
 from majula.topics.names import check_pattern
 from majula.wire.headers import is_control
@@ -175,7 +176,7 @@ class TokenRegistry:
 
     Args:
         records: from the disk.
-        most: maximum number, including revoked and expired tokens.
+        most: maximum number, including revoked and expired tokens. A single-use token that has created the last one is extra.
     Raises:
         ValueError: a duplicate id or digest.
     """
@@ -235,6 +236,10 @@ class TokenRegistry:
         """The ids of the revoked tokens."""
         return tuple(record.id for record in self._records.values() if record.revoked_at)
 
+    def is_full(self, wall: float) -> bool:
+        """Whether a new token would be refused. Revoked, expired and used tokens make room for one."""
+        return len(self) >= self._most and sum(record.state(wall) == "active" for record in self) >= self._most
+
     # --- changes
 
     def apply(self, change: Change, wall: float, random: RandomBytes) -> ChangeResult:
@@ -269,7 +274,7 @@ class TokenRegistry:
         request = change.request
         check_request(request)
         if len(self._records) >= self._most:
-            self._remove_oldest(wall)
+            self._make_room(change.who, wall)
         token_id = make_token_id(random(8))
         while token_id in self._records:
             token_id = make_token_id(random(8))
@@ -324,18 +329,24 @@ class TokenRegistry:
                 self._records[token] = replace(record, last_used_at=used_at)
         return ChangeResult(None, None)
 
-    def _remove_oldest(self, wall: float) -> None:
+    def _make_room(self, who: str, wall: float) -> None:
         """Remove the token that was revoked or expired first. If there is none, remove the used single-use token with the oldest
         use.
+
+        The caller's own single-use token stays and does not count: its session would end before it gets the new token.
 
         Raises:
             LimitReached: all tokens are active.
         """
-        ended = [(at, record.id) for record in self._records.values() if 0 < (at := _ended_at(record)) <= wall]
-        used = [(record.last_used_at, record.id) for record in self._records.values() if record.used_at]
-        if not ended and not used:
-            raise LimitReached(f"a node has at most {self._most} tokens: revoke some first", limit="tokens")
-        del self._records[min(ended or used)[1]]
+        records = [record for record in self._records.values() if not (record.used_at and record.id == who)]
+        ended = sorted((record for record in records if record.revoked_at or record.is_expired(wall)), key=_ended_at)
+        used = sorted((record for record in records if record.state(wall) == "used"), key=lambda record: record.last_used_at)
+        removable = ended + used
+        surplus = len(records) + 1 - self._most
+        if surplus > len(removable):
+            raise LimitReached(f"a node stores at most {self._most:,} tokens. {TOKENS_FULL.next_step}", limit="tokens")
+        for record in removable[:surplus]:
+            del self._records[record.id]
 
 
 def check_request(request: TokenCreateRequest) -> None:

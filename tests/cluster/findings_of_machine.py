@@ -3,6 +3,7 @@
 import asyncio
 import os
 import re
+import secrets
 import shutil
 import signal
 import subprocess
@@ -13,7 +14,8 @@ import trustme
 
 import majula
 from majula import findings
-from majula.errors import ConfigError
+from majula.auth.registry import TOKENS_MOST, TokenRecord, TokenRegistry, encode_registry
+from majula.errors import ConfigError, LimitReached
 from majula.testing import free_ports
 from tests import small_disk
 from tests.cluster.findings_rig import (
@@ -323,3 +325,20 @@ async def only_a_restart_helps(stage):
     node.process.send_signal(signal.SIGTERM)
     assert await node.ended() == 0
     await start_again(node)
+
+
+@scene(Expected(findings.TOKENS_FULL, "config", "10,000 are active"))
+async def list_of_tokens_fills_and_one_is_revoked(stage):
+    node = stage.node()
+    stored = TokenRegistry(TokenRecord(f"tok-{number}", secrets.token_hex(32), ("call:*",)) for number in range(TOKENS_MOST - 1))
+    for folder in (node.data_dir, node.data_dir / "auth"):
+        folder.mkdir(mode=0o700, parents=True)
+    (node.data_dir / "auth/tokens.json").write_bytes(encode_registry(stored))
+    await stage.start(node)
+    client = await node.connect()
+    yield
+    await client.create_token(["call:*"])
+    with pytest.raises(LimitReached):
+        await client.create_token(["call:*"])
+    yield
+    await client.revoke_token("tok-1")

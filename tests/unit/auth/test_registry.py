@@ -128,6 +128,28 @@ def test_registry_is_bounded_and_says_so() -> None:
     with pytest.raises(LimitReached) as caught:
         create(registry)
     assert caught.value.detail == {"limit": "tokens"}
+    assert "majula token revoke" in caught.value.message and "token_issuers" in caught.value.message
+
+
+def test_only_active_tokens_make_the_registry_full() -> None:
+    assert TokenRegistry([record(1), record(2, expires_at=NOW + 1)], most=2).is_full(NOW)
+    for ended in (record(2, revoked_at=NOW), record(2, expires_at=NOW - LEEWAY_S), record(2, used_at=1.0)):
+        registry = TokenRegistry([record(1), ended], most=2)
+        assert not registry.is_full(NOW)
+        create(registry)
+        assert registry.is_full(NOW)
+
+
+def test_single_use_token_outlasts_the_creation_of_the_last_token_as_the_sign_in_of_the_console_needs() -> None:
+    registry = TokenRegistry([record(1), record(2, used_at=1.0)], most=2)
+    last = create(registry, who="tok-2").token.id
+    for who in ("tok-1", "tok-2"):
+        with pytest.raises(LimitReached):
+            create(registry, who=who, seed=2)
+    assert [found.id for found in registry] == ["tok-1", "tok-2", last] and registry.is_full(NOW)
+    registry.apply(Revoke("tok-1", "uid:1"), NOW, randomness())
+    newest = create(registry, seed=2).token.id
+    assert [found.id for found in registry] == [last, newest]
 
 
 def test_full_ledger_makes_room_by_forgetting_what_ended_first() -> None:
