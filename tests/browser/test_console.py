@@ -17,7 +17,7 @@ from majula.testing import Node
 from majula.testing.processes import free_ports
 from tests.browser.shown import Console
 from tests.cluster.mesh_rig import PATIENT
-from tests.patience import POLL_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -102,7 +102,7 @@ async def test_every_view_opens_without_a_complaint_and_fits_a_phone(console):
         assert await console.page.locator("[role=alert], .notice:has-text('this console')").all_inner_texts() == [], view
         assert await console.page.evaluate("document.documentElement.scrollWidth") <= 375, view
     await console.page.set_viewport_size(wide)
-    assert [text for text in console.complaints if "404" not in text] == []  # this node has no bridge
+    assert console.complaints == []
 
 
 async def test_figures_are_those_of_the_api(console, pair):
@@ -126,6 +126,39 @@ async def test_figures_are_those_of_the_api(console, pair):
     await console.sees("token", console.row("Settings", f"majula_servers.{pair.house.ports[0]}.auth"))
     await console.open("topics")
     await console.sees("2 KiB", console.row("Topics", "sensors.cellar"))
+
+
+async def test_topic_names_the_nodes_with_subscribers(console, pair):
+    async with majula.connect(pair.house.address()) as near, majula.connect(pair.garage.address()) as far:
+        for client, topic in ((near, "at.both"), (far, "at.both"), (far, "at.far")):
+            await client.subscribe(topic, sync=True)
+        await console.open("topics")
+        for topic, nodes in (("at.both", "house, garage"), ("at.far", "garage")):
+            await console.sees(re.compile(f"^{nodes}$"), console.row("Topics", topic).locator(".column-subscribed_at_nodes"))
+
+
+async def test_messages_come_from_a_publisher_and_go_to_a_subscriber(console, pair):
+    async def is_busy(client, column):
+        return await console.row("Clients", client).locator(f".column-{column}").inner_text() != "0"
+
+    address = pair.house.address()
+    async with majula.connect(address, client_id="speaker") as speaker, majula.connect(address, client_id="hearer") as hearer:
+        await hearer.subscribe("news", sync=True)
+        await console.open("clients")
+        async with asyncio.timeout(PATIENCE_S):
+            while not (await is_busy("speaker", "from_client_per_s") and await is_busy("hearer", "to_client_per_s")):
+                await speaker.publish("news", 1)
+                await asyncio.sleep(POLL_S)
+        assert not await is_busy("hearer", "from_client_per_s")
+
+
+async def test_bytes_of_links_and_tunnels_name_their_direction(console):
+    await console.alter("links", lambda _: {"links": [{"peer": "garage", "sent_bytes_per_s": 1, "received_bytes_per_s": 2}]})
+    await console.alter("tunnels", lambda _: {"tunnels": [{"name": "db", "sent_bytes": 1, "received_bytes": 2}]})
+    for view, title, column in (("mesh", "Links", "peer_bytes_per_s"), ("tunnels", "Tunnels", "target_bytes")):
+        await console.open(view)
+        await console.sees("1 B", console.cells(title, f"to_{column}"))
+        await console.sees("2 B", console.cells(title, f"from_{column}"))
 
 
 async def test_selector_lets_another_node_answer_and_an_error_names_the_missing_scope(console):

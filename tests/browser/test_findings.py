@@ -143,6 +143,7 @@ async def add_machines(console, reachable):
 
 async def test_unreachable_machine_is_shown_with_what_depends_on_it_and_with_what_was_not_checked(console):
     await add_machines(console, ["home"])
+    await console.alter("status", lambda status: status | {"roles": [*status["roles"], {"role": "identity"}]})
     await answer_with(console, "cluster/identity", lambda _: {"mode": "authority", "authority": "gone"})
     tunnels = {
         "n1": [{"name": MARKUP, "node": "gone", "target": "127.0.0.1:22"}, {"name": "unrelated", "node": "home"}],

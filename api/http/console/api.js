@@ -6,6 +6,9 @@ export const TOKEN_KEY = "majula.token"; // the documentation page reads it too
 const READ_MS = 12000; // a gateway gives up on an operation after 10 s, and says why
 const LATE_MS = 5000; // two refreshes were missed
 
+// The role that answers, for the operations of views that a node without it refuses.
+const OPTIONAL_ROLES = { "cluster.identity": "identity", "nats.show": "nats" };
+
 // What is known of the gateway that served the page. `app.js` sets `name` and `onUnauthorized`.
 export const gateway = { name: location.host, document: null, onUnauthorized() {} };
 
@@ -105,6 +108,21 @@ export async function ask(name, values, signal) {
   return response.status === 204 ? {} : parse(await response.text());
 }
 
+// A node counts each refusal as an error, so it is not asked about a role that its status lacks.
+async function askIfServed(name, values) {
+  const role = OPTIONAL_ROLES[name];
+  const status = role && await askShared("status.show", { node: values.node }).catch(() => null); // a token may not allow it
+  if (status?.state === "serving" && status.roles?.every((one) => one.role !== role)) throw failure("not_found", `this node has no ${role}`);
+  return ask(name, values, AbortSignal.timeout(READ_MS));
+}
+
+// Equal requests share one, so that they do not pile up at a slow node.
+function askShared(name, values) {
+  const key = JSON.stringify([name, values]);
+  if (!underWay.has(key)) underWay.set(key, askIfServed(name, values).finally(() => underWay.delete(key)));
+  return underWay.get(key);
+}
+
 // Calls a reader now and at each refresh, until `key` changes. `makeReader` gets a function that says whether it is still wanted.
 export function useRefresh(makeReader, key) {
   useLayoutEffect(() => {
@@ -116,7 +134,6 @@ export function useRefresh(makeReader, key) {
 }
 
 // `{answer, error, isLate}` of an operation, read again at each refresh. After an error the last answer stays.
-// Equal requests share one, so that they do not pile up at a slow node.
 export function useAnswer(name, values) {
   const [state, setState] = useState({});
   const key = JSON.stringify([name, values]);
@@ -128,8 +145,7 @@ export function useAnswer(name, values) {
     };
     return () => {
       if (Date.now() - heardAt > LATE_MS) setState((old) => ({ ...old, isLate: true }));
-      if (!underWay.has(key)) underWay.set(key, ask(name, values, AbortSignal.timeout(READ_MS)).finally(() => underWay.delete(key)));
-      return underWay.get(key).then((answer) => hear({ answer }), (error) => hear(({ answer }) => ({ answer, error })));
+      return askShared(name, values).then((answer) => hear({ answer }), (error) => hear(({ answer }) => ({ answer, error })));
     };
   }, key);
   return state;

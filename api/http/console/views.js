@@ -31,16 +31,22 @@ const mesh = [
   },
   {
     title: "Links", read: "links.list",
-    columns: "peer state channel way rtt_ms loss sent_bytes_per_s received_bytes_per_s queue_bytes reason",
-    rows: (link) => ({ ...link, state: link.is_slow ? "slow" : link.state, isUp: link.state === "up" }),
+    columns: "peer state channel way rtt_ms loss to_peer_bytes_per_s from_peer_bytes_per_s queue_bytes reason",
+    rows: (link) => ({
+      ...link, state: link.is_slow ? "slow" : link.state, isUp: link.state === "up",
+      to_peer_bytes_per_s: link.sent_bytes_per_s, from_peer_bytes_per_s: link.received_bytes_per_s,
+    }),
     rowActions: [actions.endLink],
   },
   { title: "Routes", read: "routes.list", columns: "destination next_hop channel hops cost path losses" },
 ];
 
 const tunnels = [{
-  title: "Tunnels", read: "tunnels.list", columns: "name state listen node target connections sent_bytes received_bytes error",
-  rows: (tunnel) => ({ ...tunnel, state: tunnel.error && tunnel.state !== "waiting" ? "with_error" : tunnel.state }),
+  title: "Tunnels", read: "tunnels.list", columns: "name state listen node target connections to_target_bytes from_target_bytes error",
+  rows: (tunnel) => ({
+    ...tunnel, state: tunnel.error && tunnel.state !== "waiting" ? "with_error" : tunnel.state,
+    to_target_bytes: tunnel.sent_bytes, from_target_bytes: tunnel.received_bytes,
+  }),
   about: ({ name }) => ({ role: "tunnel", subject: name }),
   actions: [actions.addTunnel], rowActions: actions.tunnelActions,
 }];
@@ -73,13 +79,20 @@ const transfers = [{
 
 const clients = [{
   title: "Clients", read: "clients.list", filter: "client",
-  columns: "client state surface subscriptions functions received_per_s sent_per_s waiting_bytes dropped_messages",
-  rows: (client) => ({ ...client, state: client.is_slow ? "slow" : "active" }), rowActions: [actions.disconnect],
+  columns: "client state surface subscriptions functions from_client_per_s to_client_per_s waiting_bytes dropped_messages",
+  rows: (client) => ({
+    ...client, state: client.is_slow ? "slow" : "active",
+    from_client_per_s: client.received_per_s, to_client_per_s: client.sent_per_s, // the API has the gateway's view
+  }),
+  rowActions: [actions.disconnect],
 }];
 
 const topics = [
   {
-    title: "Topics", read: "topics.list", filter: "pattern", columns: "topic subscribers nodes queues retained_bytes",
+    title: "Topics", read: "topics.list", filter: "pattern", columns: "topic subscribed_at_nodes queue_groups retained_bytes",
+    rows: ({ subscribers: gateways = [], nodes = [], queues, ...topic }, status) => (
+      { ...topic, subscribed_at_nodes: gateways.length ? [status?.node ?? "this node", ...nodes] : nodes, queue_groups: queues }
+    ),
     actions: [actions.publish],
   },
   { component: Tail },
