@@ -165,7 +165,7 @@ def _native(payload: bytes, topics: list[str]) -> dict[tuple[str, str], float]:
 
 def _json(payload: bytes, topics: list[str], codec: Codec) -> dict[tuple[str, str], float]:
     """The further steps by a WebSocket with JSON. The payload is a text of the same length."""
-    client, gateway = JsonPackages(gateway="", name="bench"), JsonDialect(batches=True, nesting=NESTING)
+    client, gateway = JsonPackages(gateway=""), JsonDialect(batches=True, nesting=NESTING)
     gateway.bind(client_id="bench", secret="", node_id="")
     (hello,) = client.render(*_reader().feed(encode_frame(Hello(1))))
     client.receive(_text_in(gateway.receive(Text(hello))[2]))

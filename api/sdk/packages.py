@@ -115,17 +115,15 @@ class JsonPackages:
 
     Args:
         gateway: name of the gateway for WELCOME, which the JSON package does not have.
-        name: client id for a HELLO without one; empty: the gateway makes it.
         limit_bytes: of one package; larger ones are refused here. 0: no limit here.
     """
 
-    def __init__(self, *, gateway: str, name: str = "", limit_bytes: int = 0) -> None:
+    def __init__(self, *, gateway: str, limit_bytes: int = 0) -> None:
         self.refused: list[bytes] = []
         """Answers to frames that cannot be translated. The connection passes them to the client after each `render`."""
         self.knows_msgpack = False
         """Whether the gateway reads `{"msgpack": "<base64>"}`."""
         self._gateway = gateway
-        self._name = name
         self.limit_bytes = limit_bytes
         self._serving: dict[int, str] = {}  # function of each call that this client is answering, for RETURN_RESULT
 
@@ -238,7 +236,7 @@ class JsonPackages:
                 asked |= {"node": header.node} if header.node else {}
                 return [_encode(asked | {"args": self._text(header.encoding, body)})]
             case headers.Hello():
-                named = {"client_id": header.client_id or self._name, "secret": header.secret, "flows": True, "msgpack": True}
+                named = {"client_id": header.client_id, "secret": header.secret, "flows": True, "msgpack": True}
                 return [_encode({"method": "REGISTER_CLIENT", "id": _HELLO, "args": named | {"hold": True}})]
             case headers.Ping():
                 return [_encode({"method": "HEARTBEAT", "id": f"{_PING}{header.number}"})]

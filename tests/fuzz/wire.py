@@ -343,7 +343,7 @@ def feed_rendering(data: bytes) -> None:
     ours makes of them is frames again, or an error of ours."""
     packages = Packages(batches=True, client_id="ann", speaks_flows=True)
     seed = Packages(batches=False, client_id="ann")
-    reader = JsonPackages(gateway="gateway:1", name="ann")
+    reader = JsonPackages(gateway="gateway:1")
     packages.receive(b'{"method":"RPC","fun":"f","invokeid":1,"args":{}}')
     for header, body in readable(data):
         for one in (packages, seed):
@@ -379,7 +379,7 @@ def readable(data: bytes) -> list[tuple[AnyHeader, bytes]]:
 
 def feed_client_json(data: bytes) -> None:
     """A gateway that lies: the client's reader refuses it in its own words."""
-    reader = JsonPackages(gateway="gateway:1", name="ann")
+    reader = JsonPackages(gateway="gateway:1")
     with suppress(MajulaError):
         chunk, spans = reader.receive(data)
         for start, body, end in spans:

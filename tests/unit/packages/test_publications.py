@@ -66,7 +66,7 @@ def gateway(*, batches=True, exact=False):
 
 
 def client(limit_bytes=0):
-    packages = JsonPackages(gateway="g", name="c", limit_bytes=limit_bytes)
+    packages = JsonPackages(gateway="g", limit_bytes=limit_bytes)
     packages.knows_msgpack = True
     return packages
 
