@@ -204,6 +204,12 @@ RESTART_NEEDED: Final = _declare(
     "Changed settings apply only after a restart.",
     "Restart the node, or take the change back.",
 )
+ISSUER_NO_KEY: Final = _declare(
+    "issuer_no_key",
+    "problem",
+    "The key file of an entry of `token_issuers` was missing or unusable when the node last read it, so its users are refused.",
+    "`majula config show` names the file. Put the key there and run `majula config reload`, or remove the entry.",
+)
 TOKENS_FULL: Final = _declare(
     "tokens_full",
     "problem",

@@ -204,6 +204,11 @@ class ConfigActor(MajulaActor):
         if problem := "; ".join(filter(None, (self._disk.problem(), self._tokens.problem()))):
             is_revocation = self._disk.problem() or self._tokens.unstored()
             yield findings.AUDIT_NOT_STORED(problem, subject=findings.REVOCATIONS if is_revocation else "")
+        for name in dict.fromkeys(entry.name for entry in self._live.config.token_issuers if not entry.key):
+            yield findings.ISSUER_NO_KEY(
+                f"an entry of the token issuer {name} has no usable key, and admits nobody", subject=name
+            )
+        yield from self._tokens.findings()
 
     def _hand_over_unstored(self) -> None:
         """A restart of this actor must not undo a revocation."""

@@ -246,6 +246,21 @@ async def data_directory_is_deleted_and_a_store_makes_it_anew(stage):
     await start_again(node)
 
 
+@scene(Expected(findings.ISSUER_NO_KEY, "config", "issuer shop has no usable key"))
+async def key_of_an_issuer_vanishes_and_returns(stage):
+    key = stage.folder / "shop.secret"
+    key.touch(0o600)
+    key.write_text(os.urandom(32).hex())
+    entry = {"name": "shop", "algorithm": "HS256", "key": f"file:{key}", "scopes": ["call:*"]}
+    client = await (await stage.start(stage.node(token_issuers=[entry]))).connect()
+    yield
+    moved = key.rename(stage.folder / "moved")
+    await client.reload_config()
+    yield
+    moved.rename(key)
+    await client.reload_config()
+
+
 @scene(
     Expected(findings.SHARE_GONE, "runner", "photos is gone"),
     Expected(findings.KEY_READABLE, "runner", "link.pem (mode 0640)"),
