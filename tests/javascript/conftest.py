@@ -27,6 +27,9 @@ from tests.patience import PATIENCE_S, POLL_S
 shared = pytest_asyncio.fixture(scope="package", loop_scope="package")
 per_test = pytest_asyncio.fixture(loop_scope="package")
 
+ISSUER_SECRET = secrets.token_hex(32)
+"""Signs the tokens of the issuer `shop`, which the node `near` lists."""
+
 _numbers = count()
 
 
@@ -67,6 +70,8 @@ async def nodes(entry, tmp_path_factory):
     both = f"token: '{secrets.token_hex(32)}'\nprocesses: compact\n"
     at_near = (
         f"channels: [{{type: server, listen_addr: '127.0.0.1:{link}', tcp: {{tls: 'off'}}}}]\n"
+        f"token_issuers: [{{name: shop, algorithm: HS256, key: '{ISSUER_SECRET}',"
+        " scopes: ['subscribe:shop.>', 'call:shop.>', 'register:shop.>']}]\n"
         "stores: [{name: jobs, attempts: 2, ack_s: 600}, {name: events, kind: log}]\n"
         f"raft: [{{group: settings, peers: [near], dbpath: '{tmp_path_factory.mktemp('raft')}/settings'}}]"
     )

@@ -105,6 +105,11 @@ class Tab(Runtime):
         assert "exceptionDetails" not in answer["result"], answer
         return answer["result"]
 
+    async def load(self, url: str, client_url: str) -> None:
+        """Go to a page, and import the client there."""
+        await self.command("Page.navigate", url=url)
+        await self.call(_START_IN_PAGE, client_url)
+
     async def call(self, function: str, argument: str) -> Any:
         expression = f"({function})({json.dumps(argument)})"
         return (await self.command("Runtime.evaluate", expression=expression, awaitPromise=True))["result"].get("value")
@@ -125,8 +130,7 @@ async def open_tab(browser: Any, origin: str, client_url: str) -> AsyncIterator[
     target = await devtools.send("Target.createTarget", {"url": "about:blank"})
     try:
         tab = Tab(devtools, (await devtools.send("Target.attachToTarget", target))["sessionId"])
-        await tab.command("Page.navigate", url=origin)
-        await tab.call(_START_IN_PAGE, client_url)
+        await tab.load(origin, client_url)
         yield tab
     finally:
         await devtools.send("Target.closeTarget", target)

@@ -1,4 +1,4 @@
-"""The guide to JavaScript, from its text: the programs in Node.js, the page in Chromium."""
+"""The guide to JavaScript, from its text: the programs in Node.js, the page in Chromium. `test_frameworks.py` runs its hooks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
-LAMP, INSTALL_AND_RUN, PAGE, SERVING, WORKER, RUN_WORKER = (block.text for block in document("docs/guides/javascript.md"))
+LAMP, INSTALL_AND_RUN, PAGE, SERVING, _, _, WORKER, RUN_WORKER = (block.text for block in document("docs/guides/javascript.md"))
 INSTALL, _, RUN_LAMP = INSTALL_AND_RUN.partition("$ MAJULA_TOKEN")
 RUN_LAMP = f"$ MAJULA_TOKEN{RUN_LAMP}"
 
@@ -62,6 +62,12 @@ async def play(guide, text):
 
 async def test_the_program_prints_what_the_guide_shows(guide):
     await play(guide, RUN_LAMP)
+
+
+async def test_the_readme_of_the_package_runs_at_a_gateway_with_tokens(guide):
+    program, commands = (block.text for block in document("api/javascript/README.md"))
+    (guide.folder / "dim.mjs").write_text(replaced(program, guide.replace))
+    await play(guide, commands)
 
 
 async def test_the_worker_runs_as_shown_and_finishes_its_job_after_sigterm(guide):
