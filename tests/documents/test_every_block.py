@@ -24,7 +24,7 @@ RUN_BY = {
     "docs/guides/cli.md": ("documents/test_guides.py", "console"),
     "docs/guides/configuration.md": ("documents/test_operation.py", "console yaml"),
     "docs/guides/elections.md": ("documents/test_groups.py", "console python"),
-    "docs/guides/http.md": ("documents/test_guides.py", "console python text"),
+    "docs/guides/http.md": ("documents/test_guides.py", "console html python text"),  # the page: browser/test_after_up.py
     "docs/guides/identity.md": ("documents/test_linking.py", "console yaml"),
     "docs/guides/insight.md": ("documents/test_operation.py", "console python"),
     "docs/guides/javascript.md": ("javascript/test_guide.py", "console html js"),
@@ -56,8 +56,10 @@ RUN_BY = {
     "docs/guides/tunnels.md": ("documents/test_from_nothing.py", "console python text yaml"),
     "docs/guides/types.md": ("documents/test_guides.py", "python text"),
     "docs/guides/web-services.md": ("documents/test_web_services.py", "console python"),
+    "docs/guides/web-users.md": ("documents/test_web_users.py", "console html python text"),
     "docs/guides/websocket.md": ("documents/test_guides.py", "console python text"),
     "docs/migration.md": ("documents/test_configurations.py", "yaml"),
+    "examples/chat/README.md": ("documents/test_web_users.py", "console"),
     "examples/shop/README.md": ("documents/test_web_services.py", "console"),
     "docs/protocol.md": ("unit/wire/test_vectors.py", "python"),
     # Made from declarations: the blocks are signatures, and an example that is loaded.

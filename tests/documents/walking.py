@@ -6,7 +6,7 @@ import asyncio
 import os
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -63,6 +63,7 @@ async def walk(
     *,
     machines: Mapping[str, Place] | None = None,
     patience_s: float = PATIENCE_S,
+    then: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
     """Save each file in the folder, run each command there, and each program whose output stands below it.
 
@@ -71,6 +72,7 @@ async def walk(
         machines: by name. A block with `terminal=NAME` runs there, and its commands end by themselves. `terminal=NAME-ANY` is a
             further terminal of that machine, for a command that stays.
         patience_s: guard against a hang.
+        then: runs after the last block, before the commands that stay are ended.
 
     Raises:
         AssertionError: a line is not what the document says.
@@ -91,6 +93,8 @@ async def walk(
             elif block.language == "python":
                 said = await said_by(*place, "-c", replaced(block.text, replace))
                 assert said == (0, after.text), f"{block.text}{said}"
+        if then is not None:
+            await then()
     finally:
         for terminal in reversed(terminals.values()):
             await terminal.close()

@@ -1,0 +1,92 @@
+"""The guide to web applications with users and the README of the chat, after `majula up`, with their pages in Chromium."""
+
+from __future__ import annotations
+
+import asyncio
+import runpy
+from contextlib import chdir
+
+import jwt
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+
+import majula
+from majula.testing import free_ports
+from tests.browser.chat import add_user, copy_chat, log_in, new_profile, say, until_shown
+from tests.browser.conftest import browser  # noqa: F401  # a fixture
+from tests.cluster.homes import Home
+from tests.documents.blocks import replaced
+from tests.documents.walking import document, environment_of, put_commands, walk
+
+pytestmark = pytest.mark.asyncio(loop_scope="package")
+
+
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    home = Home(tmp_path_factory.mktemp("h"))
+    try:
+        home.run("majula up --port $PORT")
+        yield home
+    finally:
+        home.close()
+
+
+@pytest.fixture
+def environment(home, tmp_path):
+    variables = {name: value for name, value in home.variables.items() if name != "PATH"}
+    return environment_of(put_commands(tmp_path / "bin"), CHAT_GATEWAY=f"http://127.0.0.1:{home.port}", **variables)
+
+
+@pytest.fixture
+def chromium(browser):  # noqa: F811
+    return browser
+
+
+def own_ports(home, web_port):
+    return {f"{before}{old}": f"{before}{new}" for old, new in {18080: home.port, 8000: web_port}.items() for before in ":. "}
+
+
+async def test_the_guide_to_web_applications_with_users_is_true(home, environment, here, chromium):
+    blocks = document("docs/guides/web-users.md")
+    (page,) = [block.text for block in blocks if block.language == "html"]
+
+    def token_of_ann():
+        with chdir(here):
+            return runpy.run_path("tokens.py")["token_for"]("ann@example.org")
+
+    async def web_service(request):
+        if request.path == "/token":
+            return web.Response(text=token_of_ann())
+        return web.Response(text=replaced(page, replace), content_type="text/html")
+
+    async def use_page_and_public_key():
+        async with await new_profile(chromium) as profile:
+            for additions in (1, 2):
+                await (await profile.new_page()).goto(str(site.make_url("/")))
+                await profile.pages[0].get_by_text("ann@example.org has added a bolt" * additions).wait_for()
+        change = f"--set token_issuers.0.algorithm=EdDSA --set token_issuers.0.key=file:{here}/shop.pem"
+        await asyncio.to_thread(home.run, f"majula config apply {change}")
+        claims = jwt.decode(token_of_ann(), options={"verify_signature": False})
+        token = jwt.encode(claims, (here / "shop.key").read_text(), algorithm="EdDSA")
+        async with majula.connect(f"ws://127.0.0.1:{home.port}", token=token) as client:
+            await client.call("cart.add", {"item": "nut"})
+
+    async with RawTestServer(web_service) as site:
+        replace = own_ports(home, site.port)
+        await walk(blocks, here, environment, replace, then=use_page_and_public_key)
+
+
+async def test_the_chat_works_as_its_readme_says(home, environment, tmp_path, chromium):
+    folder = copy_chat(tmp_path)
+    (port,) = free_ports(1)
+
+    async def chat():
+        async with await new_profile(chromium) as profile:
+            tab = await profile.new_page()
+            await log_in(tab, f"http://127.0.0.1:{port}", "bob", await asyncio.to_thread(add_user, folder, "bob"))
+            await say(tab, "hello")
+            await until_shown(tab, ["bob: hello"])
+
+    replace = own_ports(home, port) | {"uvicorn ": "python -m uvicorn "}
+    await walk(document("examples/chat/README.md"), folder, environment, replace, then=chat)
