@@ -189,7 +189,10 @@ def _certificate_hint() -> str:
 
 def _token_hint() -> str:
     if _given("token_from") or os.environ.get("MAJULA_TOKEN"):
-        return "The token may be revoked, expired, or one of another node: see `majula token list` there."
+        return (
+            "The token may be revoked, expired, or one of another node: see `majula token list` there."
+            " For a signed token, see `majula events auth.failed`."
+        )
     return "Give a token with MAJULA_TOKEN or --token file:PATH. `majula token create` makes one."
 
 

@@ -156,10 +156,11 @@ class Accounts:
         try:
             return self._verify(token, address) if is_signed(token) else self._find(token, address)
         except Unverified as error:
-            self._guessed(address, str(error), now)
+            self._note_wrong(address, str(error))
+            self._guessed(address, now)
             raise refusal() from None
-        except Unauthorized as error:
-            self._guessed(address, error.message, now)
+        except Unauthorized as error:  # no guess: behind a proxy, the expired tokens of all users come from one address
+            self._note_wrong(address, error.message)
             raise
 
     def has_ended(self, identity: Identity) -> bool:
@@ -217,12 +218,15 @@ class Accounts:
         issuer, entry, grants = self._verifier.verify(token, self._wall_clock())
         return Identity(entry.id, grants, entry, address, issuer)
 
-    def _guessed(self, address: str, reason: str, now: float) -> None:
+    def _note_wrong(self, address: str, reason: str) -> None:
         self._wrong += 1
         key = _network(address)
         if key in self._untold or len(self._untold) < _NEWS:
             times, _ = self._untold.get(key, (0, ""))
             self._untold[key] = (times + 1, reason)
+
+    def _guessed(self, address: str, now: float) -> None:
+        key = _network(address)
         bucket = self._guesses.get(key)
         if bucket is None:
             bucket = self._guesses[key] = Bucket(_GUESSES / _GUESSES_S, _GUESSES)

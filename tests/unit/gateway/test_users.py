@@ -212,3 +212,12 @@ def test_only_the_owner_learns_why_a_false_token_is_refused():
         shop.identify(signed(key="k" * 32))
     ((_, _, reason),) = shop.switch.accounts.take_news(shop.now)
     assert "key and algorithm of the issuer shop" in reason
+
+
+def test_false_tokens_count_as_guesses_and_an_expired_one_still_gets_its_cause():
+    shop = Shop()
+    for error in [Unauthorized] * 10 + [LimitReached]:
+        with pytest.raises(error):
+            shop.identify(signed(key="k" * 32))
+    with pytest.raises(Unauthorized, match="expired"):
+        shop.identify(signed(exp=WALL - 1))
