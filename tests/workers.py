@@ -27,6 +27,7 @@ LONG_FILES = (
     "tests/security/test_gateway_document.py",
     "tests/cluster/test_removal.py",
     "tests/browser/test_console.py",
+    "tests/browser/test_chat.py",
     "tests/cluster/test_stalls.py",
     "tests/cluster/test_store_events.py",
     "tests/netns/test_machines.py",
