@@ -8,6 +8,7 @@ import msgspec
 
 from majula.auth.issuers import Algorithm, Issuer
 from majula.auth.scopes import SCOPES_MOST, likely_slip, parse_scope
+from majula.auth.tokens import Secret
 from majula.config.decode import Places
 from majula.config.document import Problems, quote
 from majula.config.plain import HIDDEN
@@ -69,7 +70,7 @@ def warn_of_issuers(config: NodeConfig, places: Places, warned: Problems) -> Non
             )
     for at, entry in enumerate(config.token_issuers):
         here = ("token_issuers", at)
-        if entry.key and entry.key == config.token:
+        if entry.key and Secret(entry.key) == Secret(config.token):
             text = f"the secret of {quote(entry.name)} is the token of the mesh, so that issuer can link as a node: make another"
             warned.add(places.mark(*here, "key"), text)
         for position, scope in enumerate(entry.scopes):
