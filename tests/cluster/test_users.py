@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 
 import majula
-from majula.errors import Unauthorized
+from majula.errors import Conflict, Unauthorized
 from majula.gateway.operations import RENEW, SessionRenewRequest
 from majula.testing import Node
 from tests.local_gateway import RawWebSocket
@@ -32,6 +32,14 @@ async def register(port, token, **args):
     socket = await RawWebSocket.open(port, protocols=f"majula.v1.json, majula.bearer.{token}")
     socket.send_json({"method": "REGISTER_CLIENT", "args": args, "id": 1})
     return socket, await socket.receive_json()
+
+
+async def until_router_knows_renewal(node, client_id, former_token):
+    """The second gateway learns it from the router, and then refuses the id as a label of the former token."""
+    headers = {"Authorization": f"Bearer {former_token}"}
+    async with asyncio.timeout(PATIENCE_S), aiohttp.ClientSession(node.url(1), headers=headers) as http:
+        while (await http.get(f"/majula/pub/{client_id}?topic=a&msg=1")).status != 409:
+            await asyncio.sleep(POLL_S)
 
 
 async def test_plain_request_acts_under_an_id_of_its_token_and_under_no_other(node):
@@ -67,14 +75,25 @@ async def test_renewal_spends_a_single_use_token(node):
 
 async def test_renewed_session_is_listed_and_taken_over_with_its_new_token(node):
     owner = await node.connect()
-    old, new = [await owner.create_token(["call:*"]) for _ in range(2)]
+    old, new = [await owner.create_token(["publish:*"]) for _ in range(2)]
     socket, welcome = await register(node.ports[0], old.secret, client_id="phone")
     socket.send_json({"method": "REQUEST", "operation": "sessions.renew", "args": {"token": new.secret}, "id": 2})
     assert (await socket.receive_json())["method"] == "REPLY"
     async with asyncio.timeout(PATIENCE_S):
         while [line.token for line in (await owner.clients("phone")).clients] != [new.token.id]:
             await asyncio.sleep(POLL_S)
+    await until_router_knows_renewal(node, "phone", old.secret)
     again, _ = await register(node.ports[0], new.secret, client_id="phone", secret=welcome["result"]["secret"])
     assert await socket.close_code() == 4409  # not for a ping that it has left unanswered
     socket.close()
     again.close()
+
+
+async def test_session_that_renews_to_a_token_for_exactly_its_id_keeps_it_against_another_such_token(node):
+    owner = await node.connect()
+    old, new, rival = [await owner.create_token(["publish:*"], clients=[pattern]) for pattern in ("*", "till", "till")]
+    async with majula.connect(node.url(), token=old.secret, client_id="till", timeout_s=PATIENCE_S) as till:
+        await till.ask(RENEW, SessionRenewRequest(new.secret))
+        await until_router_knows_renewal(node, "till", old.secret)
+        with pytest.raises(Conflict):
+            await majula.connect(node.url(), token=rival.secret, timeout_s=PATIENCE_S)

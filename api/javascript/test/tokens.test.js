@@ -185,3 +185,30 @@ test("the limit of a user's connections fails a first connect, and only delays a
   await gateway.pass(1000);
   assert.equal(client.state.name, "connected");
 });
+
+test("an outage after a logout does not bring the last token back", async (t) => {
+  const { gateway, service } = await connected(t, 60);
+  service.answer = () => Promise.reject(new Unauthorized("logged out"));
+  await gateway.pass(41_000, 1000);
+  service.answer = OUTAGES.throws;
+  gateway.socket.close();
+  await gateway.pass(2000);
+  assert.equal(gateway.sockets.length, 1);
+});
+
+test("a connection that began without a token asks for no renewal", async (t) => {
+  const gateway = new FakeGateway(t);
+  await gateway.connect({ token: () => "" });
+  await gateway.pass(1000);
+  assert.deepEqual(gateway.frames, []);
+});
+
+test("the refusal of the last token does not begin the time of refusals", async (t) => {
+  const { gateway, service, client } = await connected(t, null);
+  const answers = [OUTAGES.throws, () => new Promise((resolve) => setTimeout(resolve, 8000, JWT))];
+  service.answer = () => answers.shift()?.() ?? JWT;
+  gateway.refusalOf = () => REFUSAL;
+  gateway.socket.close();
+  await gateway.pass(15_000);
+  assert.notEqual(client.state.name, "closed");
+});

@@ -193,6 +193,11 @@ def test_first_issuer_applies_at_once(files: Files) -> None:
     assert ([item.effect for item in outcome.answer.items], keys_in(outcome.settings[GATEWAY])) == (["applied"], [SECRET])
 
 
+def test_gateway_without_tokens_gets_no_key(files: Files) -> None:
+    place = Place(files.directory, text(entry()).replace("auth: token", "auth: none"))
+    assert keys_in(place.change({"limits": {"connections": 70}}).settings[GATEWAY]) == []
+
+
 def test_restarted_config_actor_keeps_variables_and_reloads_files(files: Files) -> None:
     files.environment["SHOP_SECRET"] = SECRET
     path = files.secret("shop.secret", SECRET)

@@ -10,7 +10,8 @@ from majula.errors import LimitReached, Unauthorized
 from majula.gateway.accounts import Identity
 from majula.gateway.operations import EndedFunction, EndedSubscription, SessionRenewAnswer
 from majula.gateway.settings import GatewayLimits
-from majula.wire.headers import MSGPACK, Call, Cancel, Error, Register, Request, Subscribe
+from majula.wire.frames import encode_frame, encode_run
+from majula.wire.headers import MSGPACK, Call, Cancel, Error, Publish, Register, Request, Subscribe
 from tests.signing import SHOP, WALL, signed
 from tests.unit.gateway.world import Node
 
@@ -221,3 +222,59 @@ def test_false_tokens_count_as_guesses_and_an_expired_one_still_gets_its_cause()
             shop.identify(signed(key="k" * 32))
     with pytest.raises(Unauthorized, match="expired"):
         shop.identify(signed(exp=WALL - 1))
+
+
+def test_second_renewal_is_refused_while_the_first_is_under_way():
+    shop = Shop()
+    shop.switch.renewals.begin = lambda *_: None
+    tab = shop.tab(signed())
+    assert ask_renewal(tab, signed()) == []
+    assert renew(tab, signed()) == "overloaded"
+
+
+def test_token_that_is_revoked_during_its_renewal_is_refused():
+    shop, begun = Shop(), []
+    shop.switch.renewals.begin = lambda *renewal: begun.append(renewal)
+    token = shop.stored("tok-1", "*:*")
+    ask_renewal(shop.tab(signed()), token)
+    shop.switch.accounts.update({}, [digest_of(token)])
+    with pytest.raises(Unauthorized):
+        shop.switch.renewals.finish(*begun[0])
+
+
+def test_session_that_has_needed_no_token_ignores_a_new_one():
+    assert renew(Shop().client("shop.ann.1"), signed()) == SessionRenewAnswer(None)
+
+
+def test_session_without_an_id_of_its_own_cannot_renew():
+    shop = Shop()
+    assert renew(shop.client("shop.ann.1", identity=shop.identify(signed()), is_claimed=False), signed()) == "invalid_request"
+
+
+def test_rate_of_the_new_token_applies():
+    shop = Shop(replace(SHOP, messages_per_s=10))
+    client = shop.tab(shop.stored("tok-1", "publish:*"))
+    renew(client, signed())
+    client.publish("room.a", *[b"m"] * 16)
+    assert client.session.ready_at > shop.now
+
+
+def test_connection_counts_for_the_user_of_its_present_token():
+    shop = Shop(replace(SHOP, connections=1))
+    stored = shop.stored("tok-1", "call:*")
+    client = shop.tab(stored)
+    renew(client, signed())
+    with pytest.raises(LimitReached):
+        shop.tab(signed(), "shop.ann.2")
+    renew(client, stored)
+    assert shop.tab(signed(), "shop.ann.2").session.is_open
+
+
+def test_publication_behind_a_finished_renewal_in_the_same_read_has_the_new_rights():
+    shop = Shop()
+    tab, reader = shop.tab(signed()), shop.client()
+    reader.send(Subscribe(0, "room.a"))
+    tab.publish("room.a", b"before")
+    renewal = encode_frame(Request(9, "sessions.renew", MSGPACK), msgspec.msgpack.encode({"token": signed(scope="call:*")}))
+    tab.send_bytes(renewal + encode_frame(Publish("room.a", 0, 0, 0), encode_run([b"after"])))
+    assert reader.messages() == [b"before"]

@@ -189,3 +189,12 @@ def test_pauses_follow_the_remaining_life_within_their_bounds(monkeypatch):
         assert 300 <= renewal.renewal_pause_s(600, random) <= 400
         assert renewal.renewal_pause_s(0, random) == 1
         assert all(1 <= renewal.retry_pause_s(left_s, random) <= 30 for left_s in (-60, 0, 5, 1e9))
+
+
+async def test_an_outage_after_a_logout_does_not_bring_the_last_token_back(service):
+    token = tokens.TokenFunction(service)
+    token.note_accepted("mjl_old")
+    for answer, error in [(Unauthorized("logged out"), Unauthorized), (OSError(), tokens.NoToken)]:
+        service.answer = answer
+        with pytest.raises(error):
+            await token.renew()
