@@ -86,6 +86,8 @@ class ChangingToken(Secret, ABC):
         if not isinstance(text, str):
             raise NoToken(f"{self._origin} has returned {type(text).__name__} instead of str")
         token = text.strip()
+        if token.startswith(('"', "{")):
+            raise NoToken(f"{self._origin} gives JSON: return the token alone, without quotation marks")
         if not is_one_word(token) or (self._checks_shape and not _SHAPE.fullmatch(token)):
             raise NoToken(f"{self._origin} gives a text that is no token")
         self._is_reported = False

@@ -15,7 +15,7 @@ from majula.errors import InvalidRequest
 Algorithm = Literal["HS256", "RS256", "ES256", "EdDSA"]
 
 USER_VERBS = ("publish", "subscribe", "call", "register", "send")
-"""The verbs of an issuer's scopes. The others start things that outlast a session, and that only a revocation ends."""
+"""The verbs of an issuer's scopes. The others observe or change a node, or start things that a revocation must end."""
 
 SUB = "{sub}"
 """The level of a pattern that stands for the user."""
@@ -55,6 +55,14 @@ class Issuer(Struct, frozen=True, kw_only=True):
             and (self.messages_per_s or inf) >= (other.messages_per_s or inf)
             and (self.bytes_per_s or inf) >= (other.bytes_per_s or inf)
         )
+
+
+def deciding(issuers: Iterable[Issuer]) -> list[Issuer]:
+    """The entries that give rights: of those that accept the same tokens, only the first."""
+    first: dict[tuple[str, ...], Issuer] = {}
+    for issuer in issuers:
+        first.setdefault((issuer.name, issuer.algorithm, issuer.key, issuer.audience), issuer)
+    return list(first.values())
 
 
 def parse_issuer_scope(text: str) -> Scope:

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from majula.auth.book import LEEWAY_S, RANDOM_CHARACTERS, TokenEntry
 from majula.auth.grants import Grants
 from majula.auth.issuers import Algorithm, Issuer, check_placeholder, for_user, narrowed, parse_issuer_scope
-from majula.auth.scopes import Scope, parse_scopes
+from majula.auth.scopes import Scope, likely_slip, parse_scopes
 from majula.auth.tokens import Unverified
 from majula.errors import InvalidRequest, Unauthorized
 from majula.wire.headers import NAME_BYTES
@@ -66,7 +66,7 @@ def load_key(algorithm: Algorithm, text: str) -> Key:
     try:
         key = load_pem_public_key(data)
     except (ValueError, UnsupportedAlgorithm):
-        raise ValueError(f"{algorithm} takes a public key in PEM, which begins with -----BEGIN PUBLIC KEY-----") from None
+        raise ValueError(f"{algorithm} takes a public key in PEM: several lines, the first -----BEGIN PUBLIC KEY-----") from None
     if algorithm == "RS256" and isinstance(key, rsa.RSAPublicKey) and key.key_size in _RSA_BITS:
         return key
     if algorithm == "ES256" and isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1):
@@ -125,6 +125,8 @@ def _accept(issuer: Issuer, limit: list[Scope], claims: Mapping[str, object], wa
     scopes = for_user(limit, level)
     if "scope" in claims:
         scopes = narrowed(scopes, for_user(_claimed_scopes(claims["scope"]), level))
+    elif "scopes" in claims:  # to ignore it would give all rights to a user who was meant to have few
+        raise _invalid("has a claim `scopes`: name it `scope`")
     entry = TokenEntry(
         id=f"user:{issuer.name}.{level}",
         scopes=tuple(map(str, scopes)),
@@ -175,6 +177,8 @@ def _claimed_scopes(claim: object) -> tuple[Scope, ...]:
         scopes = parse_scopes(tuple(texts))
         for scope in scopes:
             check_placeholder(scope)
+            if slip := likely_slip(scope):
+                raise InvalidRequest(slip)
     except InvalidRequest as error:
         raise _invalid(f"has an invalid `scope`: {error.message}") from None
     return scopes

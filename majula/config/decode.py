@@ -212,8 +212,9 @@ def _scalar(kind: inspect.Type, value: object, reader: str | None) -> object:
     if isinstance(kind, inspect.LiteralType):
         if value not in kind.values or isinstance(value, bool):
             choices = [str(choice) for choice in kind.values]
-            near = get_close_matches(str(value)[:64].lower(), choices, n=1, cutoff=0.55)
-            meant = f" (did you mean '{near[0]}'?)" if near else ""
+            by_lower = {choice.lower(): choice for choice in choices}
+            near = get_close_matches(str(value)[:64].lower(), by_lower, n=1, cutoff=0.55)
+            meant = f" (did you mean '{by_lower[near[0]]}'?)" if near else ""
             raise ValueError(f"expected {_alternatives(choices)}, got {quote(value)}{meant}")
         return value
     if isinstance(kind, inspect.BoolType):

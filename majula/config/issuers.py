@@ -53,6 +53,8 @@ def check_key(algorithm: Algorithm, key: str) -> None:
         return
     if "\n" in key or "\r" in key:  # the issuer would likely sign with other bytes
         raise ValueError("a secret for HS256 is one line, without a line break: make one by `openssl rand -hex 32`")
+    if key != key.strip():
+        raise ValueError("the secret begins or ends with white space, which its issuer may leave out: remove it")
     if is_unfilled(key):
         raise ValueError("the secret is a placeholder that was never filled in: make one by `openssl rand -hex 32`")
 

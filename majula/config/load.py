@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -42,6 +43,8 @@ majula_servers:
     auth: none
 """
 """The built-in configuration, the text of `cluster_configs/single.yaml`."""
+
+_MISSPELLED_REFERENCE = re.compile(r"\s*(?:file|env)\s*:.*|.*\.(?:secret|key|txt|pem)", re.IGNORECASE)
 
 _NATS_FILES = {"ca_file": False, "cert_file": False, "key_file": True, "credentials_file": True}  # whether each is a secret
 
@@ -356,6 +359,8 @@ def _issuer_key(entry: TokenIssuer, around: Surroundings) -> str:
         key = around.secrets.get(key, around.environment.get(key.removeprefix("env:"), ""))
         if not key:  # the stand-in of a backup, which does not have the node's environment
             return ""
+    elif _MISSPELLED_REFERENCE.fullmatch(key) or os.path.isfile(around.directory / key):
+        raise ValueError("this looks like the place of a key, and would itself be the secret: write file:PATH or env:NAME")
     check_key(entry.algorithm, key)
     return key
 

@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 
 from msgspec.structs import replace
 
-from majula.auth.issuers import Issuer
+from majula.auth.issuers import Issuer, deciding
 from majula.auth.remote_policy import DEFAULT, RemoteRule
 from majula.auth.scopes import parse_scopes
 from majula.config.children import remote_policy
@@ -25,7 +25,7 @@ def only_withdraws(before: NodeConfig, after: NodeConfig) -> bool:
         set(after.tunnel.rules) <= set(before.tunnel.rules)
         and all(_was_exposed(entry, before) for entry in after.tunnel.expose)
         and all(_was_shared(folder, before) for folder in after.files)
-        and all(_was_accepted(issuer, before) for issuer in _deciding(after))
+        and all(_was_accepted(issuer, before) for issuer in deciding(issuers_of(after)))
         and _allows_less(remote_policy(before) or DEFAULT, remote_policy(after) or DEFAULT)
     )
 
@@ -46,15 +46,7 @@ def _was_shared(folder: SharedFolder, before: NodeConfig) -> bool:
 
 
 def _was_accepted(issuer: Issuer, before: NodeConfig) -> bool:
-    return any(old.includes(issuer) for old in _deciding(before))
-
-
-def _deciding(config: NodeConfig) -> list[Issuer]:
-    """Of entries that accept the same tokens, only the first gives rights. So its removal may give more."""
-    first: dict[tuple[str, ...], Issuer] = {}
-    for issuer in issuers_of(config):
-        first.setdefault((issuer.name, issuer.algorithm, issuer.key, issuer.audience), issuer)
-    return list(first.values())
+    return any(old.includes(issuer) for old in deciding(issuers_of(before)))
 
 
 def _exposes_less(old: TunnelExpose, new: TunnelExpose) -> bool:

@@ -446,6 +446,9 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
         for position, origin in enumerate(gateway.origins):
             if "*" in origin:
                 found.add(places.mark(*here, "origins", position), f"{quote(origin)} admits no page: {NO_WILDCARD}")
+            elif not origin.isascii():
+                advice = "browsers send such a host in Punycode, so write it with xn--"
+                found.add(places.mark(*here, "origins", position), f"{quote(origin)} admits no page: {advice}")
         if gateway.insecure and gateway.tls is None and exposed_hosts(gateway, here, places):
             found.add(
                 places.mark(*here, "insecure"),

@@ -241,6 +241,10 @@ def origin(value: object) -> str:
         cause = ": local files have the origin null, which every site can send too; serve the page by HTTP"
     elif parts.scheme in ("ws", "wss"):
         cause = ": name the address of the page, not that of the WebSocket"
+    elif parts.path == "/":
+        cause = ": remove the last slash"
+    elif not text.startswith(parts.scheme) and text.lower().startswith(parts.scheme):
+        cause = ": write the scheme in lower case"
     raise ValueError(
         f"expected an origin such as https://app.example.org or capacitor://localhost, without a path, got {quote(text)}{cause}"
     )

@@ -387,6 +387,16 @@ async def test_configuration_is_previewed_changed_rolled_back_and_reloaded(conso
     assert (await pair.client.config()).document["limits"]["messages_per_s"] == 60000
 
 
+async def test_second_entry_of_a_token_issuer_is_changed(console, pair):
+    entries = [{"name": "shop", "algorithm": "HS256", "key": key * 32, "scopes": ["call:a"]} for key in "ab"]
+    await pair.client.change_config({"token_issuers": entries})
+    await console.open("configuration")
+    await console.begin(console.row("Settings", "token_issuers.1.scopes"), "Change", {"Value": "call:b"})
+    await console.finish("Preview", "Apply")
+    assert [one["scopes"] for one in (await pair.client.config()).document["token_issuers"]] == [["call:a"], ["call:b"]]
+    await pair.client.change_config({"token_issuers": None})
+
+
 # --- tokens
 
 

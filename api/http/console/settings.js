@@ -5,7 +5,8 @@ import { ANY, LIKE_JSON, LINES, NAME, NUMBER, unquoted } from "./fields.js";
 const BOOLEANS = new Map([["yes", true], ["true", true], ["no", false], ["false", false]]);
 
 const isSection = (value) => value?.constructor === Object;
-const entryName = (entry, at) => String(entry.port ?? entry.name ?? entry.id ?? entry.group ?? at); // as `config.change` takes it
+// As `config.change` takes it. Token issuers may share a name, and go by position.
+const entryName = (entry, at, [section]) => String(section === "token_issuers" ? at : entry.port ?? entry.name ?? entry.id ?? entry.group ?? at);
 
 function written(value) {
   if (Array.isArray(value)) return LINES.write(value.map(String));
@@ -14,7 +15,7 @@ function written(value) {
 
 export function settingsOf(given, path = []) {
   if (isSection(given)) return Object.entries(given).flatMap(([key, one]) => settingsOf(one, [...path, key]));
-  if (Array.isArray(given) && isSection(given[0])) return given.flatMap((one, at) => settingsOf(one, [...path, entryName(one, at)]));
+  if (Array.isArray(given) && isSection(given[0])) return given.flatMap((one, at) => settingsOf(one, [...path, entryName(one, at, path)]));
   return [{ setting: path.join("."), value: written(given), path, given }];
 }
 

@@ -65,7 +65,8 @@ export class Address {
     const said = await response.json().catch(() => undefined); // a proxy answers with a page of its own
     // After some invalid tokens from one address the gateway says so instead. This question has just added another.
     if (said?.code === Unauthorized.code || said?.detail?.limit === "wrong_tokens") {
-      const fault = said.detail?.reason === "invalid_claims" ? said.error : "it is wrong, expired or revoked";
+      const hidden = token.includes(".") ? "the node's event auth.failed has the cause" : "it is wrong, expired or revoked";
+      const fault = said.detail?.reason === "invalid_claims" ? said.error : hidden;
       const cause = token ? `refuses the token: ${fault}` : "needs a token; pass the option token";
       return new Unauthorized(`${this} ${cause}`, said.detail);
     }

@@ -105,6 +105,8 @@ def test_token_that_no_issuer_has_signed_is_refused(case):
         ({"sub": "\ud800"}, "invalid `sub`"),
         ({"sub": "a" * 111}, "room for 110"),
         ({"scope": {"a": 1}}, "invalid `scope`"),
+        ({"scope": "call:cart.a, call:cart.b"}, "write each scope by itself"),
+        ({"scopes": ["call:cart.a"]}, "name it `scope`"),
         ({"scope": "openid"}, "invalid `scope`"),
         ({"scope": "call:cart.x{sub}"}, "invalid `scope`"),
     ],

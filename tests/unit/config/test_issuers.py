@@ -81,6 +81,7 @@ def test_key_files_are_read_as_editors_save_them(files: Files, end: str, encodin
         ([entry(name="shop.example")], "1 to 32 characters"),
         ([entry(name="s" * 33)], "1 to 32 characters"),
         ([entry(algorithm="none")], "HS256"),
+        ([entry(algorithm="hs256")], "did you mean 'HS256'"),
         ([entry(scopes=[])], "1 to 128 scopes"),
         ([entry(scopes=["call:a"] * 129)], "1 to 128 scopes"),
         ([entry(scopes=["admin:*"])], "the verbs of signed tokens"),
@@ -103,6 +104,7 @@ def test_invalid_entry_is_reported_in_its_line(files: Files, entries: list[dict[
         ("HS256", SECRET, 0o644, "other users have access"),
         ("HS256", f"{SECRET}\n{OTHER}\n", 0o600, "one line"),
         ("HS256", "${THE_SECRET_OF_THE_SHOP_FOR_MAJULA}", 0o600, "placeholder"),
+        ("HS256", f"{SECRET} \n", 0o600, "white space"),
         ("HS256", PEM, 0o600, "a key of a pair"),
         ("ES256", PEM, 0o644, "P-256"),
         ("RS256", SECRET, 0o600, "a public key in PEM"),
@@ -112,6 +114,13 @@ def test_unfit_key_is_refused_without_being_shown(files: Files, algorithm: str, 
     files.secret("shop.secret", content, mode=mode)
     (refusal,) = files.refusals(text(entry(FILE, algorithm=algorithm)))
     assert refusal.startswith("4:13: ") and words in refusal and "c4n4ry" not in refusal
+
+
+@pytest.mark.parametrize("form", ["{}", "File:{}", "/etc/{}.secret"])
+def test_place_of_a_key_does_not_become_the_secret(files: Files, form: str) -> None:
+    files.secret("k" * 32, SECRET)
+    (refusal,) = files.refusals(text(entry(form.format("k" * 32))))
+    assert "write file:PATH" in refusal
 
 
 @pytest.mark.parametrize("written", [f"*{SECRET}", f"!{SECRET}", f"&{SECRET}", "1234567890" * 4])

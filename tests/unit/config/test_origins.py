@@ -40,7 +40,8 @@ def test_listed_origin_of_an_app_is_the_only_one_that_matches(files: Files, orig
         ("file://localhost", "every site can send"),
         ("wss://app.example.org", "the address of the page"),
         ("htps://app.example.org", "such as https://"),
-        ("capacitor://localhost/", "without a path"),
+        ("capacitor://localhost/", "remove the last slash"),
+        ("HTTP://localhost", "lower case"),
         ("*", "matches nothing"),
         ("*.example.org", "matches nothing"),
         ("http://localhost:*", "matches nothing"),
@@ -52,6 +53,7 @@ def test_unfit_origin_is_refused_with_its_cause(files: Files, origin: str, cause
     assert problem.startswith("2:55: ") and cause in problem
 
 
-def test_host_with_a_star_gets_a_warning(files: Files) -> None:
-    (warning,) = files.warnings(listing("https://*.example.org"))
-    assert warning.startswith("2:55: ") and "matches nothing" in warning
+@pytest.mark.parametrize(("host", "cause"), [("*.example.org", "matches nothing"), ("b\\u00fccher.example", "Punycode")])
+def test_host_that_no_browser_sends_gets_a_warning(files: Files, host: str, cause: str) -> None:
+    (warning,) = files.warnings(listing(f"https://{host}"))
+    assert warning.startswith("2:55: ") and cause in warning

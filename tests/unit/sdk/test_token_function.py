@@ -198,3 +198,9 @@ async def test_an_outage_after_a_logout_does_not_bring_the_last_token_back(servi
         service.answer = answer
         with pytest.raises(error):
             await token.renew()
+
+
+async def test_a_token_in_json_is_named_as_such(service):
+    service.answer = '"mjl_new"'
+    with pytest.raises(tokens.NoToken, match="quotation marks"):
+        await tokens.TokenFunction(service).renew()
