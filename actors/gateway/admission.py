@@ -30,7 +30,7 @@ from majula.errors import (
     Unavailable,
     from_code,
 )
-from majula.gateway.accounts import Identity, refusal
+from majula.gateway.accounts import ANYBODY, Identity, refusal
 from majula.gateway.builtin import PROVIDER
 from majula.gateway.session import Connection, ConnectRequest, Session
 from majula.gateway.settings import GatewaySettings
@@ -211,9 +211,10 @@ class SessionAdmission:
         self._note_use(identity)
         if record != former:
             gateway.put(SESSIONS, *self._claims.opened(record))
+        # A signed token allows nothing at those roles, and may have more scopes than they would parse.
+        scopes = identity.token.scopes if identity.token is not None and identity.issuer is None else ()
         for role in session.watched_by:  # after the flush, which sends the requests that have the former token
-            renewed = SessionRenewed(session.name, identity.who, tuple(map(str, identity.grants.scopes)))
-            gateway.loop.call_soon(gateway.send_role, role, renewed)
+            gateway.loop.call_soon(gateway.send_role, role, SessionRenewed(session.name, identity.who, scopes))
 
     def _record_of(self, session: Session) -> SessionRecord:
         """Raises ConnectionLost if the session has lost its client id."""
@@ -373,8 +374,14 @@ class SessionAdmission:
             raise PermissionDenied("a single-use token is for a session that owns its client id; this request has none")
         self._gateway.switch.load.check()
         self._note_use(identity)
-        request = replace(request, client_id=label or _new_client_id(identity, request.surface), agent=_printable(request.agent))
+        request = replace(request, client_id=label or self._new_label(identity, request.surface), agent=_printable(request.agent))
         return self._gateway.switch.open(connection, request, is_claimed=False, now=self._gateway.loop.time())
+
+    def _new_label(self, identity: Identity, surface: str) -> str:
+        """An id that the token gives, unless that stands for the node or for a client of another identity."""
+        label = _new_client_id(identity, surface)
+        is_taken = label in _RESERVED or self._claims.of_another(label, identity.who) is not None
+        return _new_client_id(ANYBODY, surface) if is_taken else label
 
     def _note_use(self, identity: Identity) -> None:
         if identity.token is not None and identity.issuer is None:

@@ -85,9 +85,11 @@ class StartedCalls:
         exchange = Exchange(self._context.switch)
         exchange.open(attach_for(self._context, http, exchange))
         who = exchange.session.who
-        if who and self._of[who] >= _CALLS_OF_ONE:
+        issuer = exchange.session.identity.issuer
+        most = _CALLS_OF_ONE if issuer is None else min(_CALLS_OF_ONE, issuer.connections)
+        if who and self._of[who] >= most:
             self._end_session(exchange)
-            raise LimitReached(f"{_CALLS_OF_ONE} started calls of this token are kept", limit="calls")
+            raise LimitReached(f"{most} started calls of this token or user are kept", limit="calls")
         call = StartedCall(secrets.token_urlsafe(16), who)
         call.exchange = exchange
         self._calls[call.name] = call

@@ -266,15 +266,21 @@ class WebSocketConnection(asyncio.Protocol):
     def _serve(self, chunk: bytes, spans: list[Span], first: int, is_goodbye: bool, now: float) -> None:
         session, end = self._session, first + TURN_FRAMES
         assert session is not None
+        # The tabs of a user share their rates. If a burst were served at once, its debt would stall all of them.
+        is_paced = session.meter.counts_messages and session.identity.issuer is not None
+        if is_paced:
+            end = first + int(max(1, min(TURN_FRAMES, session.meter.messages_left(now))))
         if spans:
             self._context.switch.client_ingress.receive(session, chunk, spans[first:end], now)
             self._context.wake()
             if end < len(spans) and self._closing_at is None:
                 self._waiting.appendleft(_Rest(chunk, spans, end, is_goodbye))
-                self._hold(now)
+                self._hold(session.ready_at if is_paced else now)
                 return
             if session.ready_at > now:
                 self._hold(session.ready_at)
+                if is_paced:  # further messages of this read wait too
+                    self._waiting.appendleft(_Rest(b"", [], 0, False))
         if is_goodbye:
             self._close(CloseCode.NORMAL, "")
 

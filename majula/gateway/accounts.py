@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from majula.auth import ALL, Grants, grants_of
 from majula.auth.book import TokenBook, TokenEntry, Turned
-from majula.auth.issuers import Issuer
+from majula.auth.issuers import Issuer, deciding
 from majula.auth.tokens import Unverified
 from majula.errors import LimitReached, PermissionDenied, Unauthorized, Unavailable
 from majula.rates import Bucket
@@ -174,7 +174,7 @@ class Accounts:
             return self._book is not None and self._book.get(token.id) is None
         is_listed = self._is_listed.get(issuer)
         if is_listed is None:
-            is_listed = self._is_listed[issuer] = any(entry.includes(issuer) for entry in self._issuers)
+            is_listed = self._is_listed[issuer] = any(entry.includes(issuer) for entry in deciding(self._issuers))
         return not is_listed
 
     def expires_in_s(self, identity: Identity) -> float | None:

@@ -281,7 +281,7 @@ class ClientIngress:
         if len(body) > MESSAGE_PREFIX_BYTES + self._limits.message_bytes:
             self._check_long(session, header, len(body))
         if session.grants is not None:
-            check_frame(session.grants, header)
+            check_frame(session.grants, header, is_user=session.identity.issuer is not None)
         match header:
             case Call():
                 self._calls.call(session, header, body, now)

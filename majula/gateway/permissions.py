@@ -23,9 +23,11 @@ KEPT_HEADERS = 1_024
 KEPT_HEADER_BYTES = 512
 
 
-def check_frame(grants: Grants, header: Header) -> None:
+def check_frame(grants: Grants, header: Header, *, is_user: bool = False) -> None:
     """Check the scope of a frame's header. A REQUEST is checked by `check_operation`, when its body is decoded.
 
+    Args:
+        is_user: the session has a signed token.
     Raises:
         PermissionDenied: `scope` names the missing scope.
     """
@@ -37,6 +39,8 @@ def check_frame(grants: Grants, header: Header) -> None:
         case Subscribe():
             check_subscribe(grants, header.topic, pattern=header.pattern)
             _check_reserved(grants, header.queue)
+            if is_user and header.queue:  # else any reader of a topic could take messages away from the service's workers
+                grants.require("register", header.queue)
         case Register():
             grants.require("register", header.function)
             _check_reserved(grants, header.function)

@@ -8,6 +8,7 @@ could be slowed; it gets 429 while there is a debt.
 from __future__ import annotations
 
 from collections import OrderedDict
+from math import inf
 
 from msgspec import Struct
 
@@ -70,6 +71,10 @@ class Meter:
             self._controls.take(controls, now)
             wait_s = max(wait_s, self._controls.wait_for_debt_s(now))
         return wait_s
+
+    def messages_left(self, now: float) -> float:
+        """How many messages may come now without a debt; inf: they are not limited."""
+        return min((bucket.tokens(now) for bucket in self._messages), default=inf)
 
     def check(self, now: float) -> None:
         """For a request that cannot be slowed.

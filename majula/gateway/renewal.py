@@ -90,7 +90,7 @@ class Renewals:
 
 def _missing_scope(session: Session, header: Header) -> str:
     try:
-        check_frame(session.identity.grants, header)
+        check_frame(session.identity.grants, header, is_user=session.identity.issuer is not None)
     except PermissionDenied as error:
         return str(error.detail["scope"])
     return ""

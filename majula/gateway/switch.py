@@ -65,6 +65,9 @@ from majula.wire.headers import (
     Welcome,
 )
 
+# A user who sends at the full rate is always a little in debt, and may still open a tab.
+_DEBT_S = 2.0
+
 
 class Switch:
     """One gateway.
@@ -278,6 +281,8 @@ class Switch:
         )
         if not is_claimed:
             session.meter.check(now)
+        elif session.identity.issuer is not None:
+            _check_debt(session.meter, now)
         self.sessions[session.number] = session
         self._count_user(session.identity, 1)
         if is_claimed:
@@ -612,6 +617,14 @@ class Switch:
             "gateway": self.role,
             "clients": len(self.sessions),
         }
+
+
+def _check_debt(meter: Meter, now: float) -> None:
+    """The first frames of a session are served before its meter is asked, so a user could outrun the rates by reconnecting."""
+    debt_s = meter.charge(messages=0, size=0, controls=0, now=now)
+    if debt_s > _DEBT_S:
+        reason = f"this user has sent more than messages_per_s or bytes_per_s allows, and must wait {debt_s:.0f} s"
+        raise Overloaded(reason, retry_after_s=round(debt_s, 3), limit="user_rate")
 
 
 def _token_ended() -> Unauthorized:

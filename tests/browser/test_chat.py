@@ -20,7 +20,7 @@ from tests.patience import PATIENCE_S, POLL_S
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 ANN, BOB = "ann@example.org", "bob"
-SHORT_LIFETIME_S = 6
+SHORT_LIFETIME_S = 12  # a page must connect within it, also on a loaded machine
 WITH_CLIENT = """async (given) => {
     const client = await (await import("/chat.js")).started;
     return %s;

@@ -159,7 +159,7 @@ async def test_what_the_new_token_forbids_ends(site, way, kind):
     service, function = Service(await site.token(kind)), f"page.{way}-{kind}"
     async with site.connect(way, service) as client:
         kept = await client.subscribe("news.kept")
-        ended = [await client.subscribe("news.other"), await client.subscribe("news.jobs.*", queue="workers")]
+        ended = [await client.subscribe("news.other"), await client.subscribe("news.jobs.*", queue="page.workers")]
         await client.register(function, lambda: "here", sync=True)
         stream = client.stream("shop.follow", {"topic": "news.quiet"})
         await anext(stream)

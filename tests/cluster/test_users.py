@@ -9,6 +9,7 @@ import pytest
 import pytest_asyncio
 
 import majula
+from majula.election import operations as election
 from majula.errors import Conflict, Unauthorized
 from majula.gateway.operations import RENEW, SessionRenewRequest
 from majula.testing import Node
@@ -97,3 +98,22 @@ async def test_session_that_renews_to_a_token_for_exactly_its_id_keeps_it_agains
         await until_router_knows_renewal(node, "till", old.secret)
         with pytest.raises(Conflict):
             await majula.connect(node.url(), token=rival.secret, timeout_s=PATIENCE_S)
+
+
+@pytest.mark.parametrize(("client_id", "source"), [("free", "free"), ("worker", "http"), ("init", "http")])
+async def test_plain_request_without_a_label_never_acts_as_another_client_or_the_node(node, client_id, source):
+    async with majula.connect(node.address(), client_id="worker", timeout_s=PATIENCE_S) as worker:
+        token = await worker.create_token(["call:cart.*"], clients=[client_id])
+        async with aiohttp.ClientSession(node.url(), headers={"Authorization": f"Bearer {token.secret}"}) as http:
+            called = await http.post("/majula/v1/calls", json={"function": "cart.who"})
+            assert (await called.json())["result"].partition("-")[0] == source
+
+
+async def test_renewal_to_a_signed_token_with_very_many_scopes_removes_a_candidate(node):
+    owner = await node.connect()
+    stored = await owner.create_token(["*:*"])
+    wide = signed(exp=time.time() + 600, scope=[f"*:*.r{number}" for number in range(100)])
+    async with majula.connect(node.url(), token=stored.secret, client_id="shop.ann.1", timeout_s=PATIENCE_S) as client:
+        await client.ask(election.JOIN, election.ElectionJoinRequest("night", candidate="c", base_overtime_ms=600_000))
+        await client.ask(RENEW, SessionRenewRequest(wide))
+        assert (await owner.ask(election.LIST, election.ElectionsRequest())).candidates == ()

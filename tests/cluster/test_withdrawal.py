@@ -150,6 +150,9 @@ async def test_what_a_session_holds_passes_to_its_new_token(world: World, end: s
         stack.callback(service.close)
 
         await guest.ask(RENEW, SessionRenewRequest(new.secret))
+        # The answer does not wait for the roles. Each answers the session's next request after it has the news.
+        await world._replace(owner=guest).alive(end)
+        await guest.ask(tunnel.OPEN, tunnel.TunnelOpenRequest("here", world.port, for_s=0, name="none"))
         await world.owner.revoke_token(old)
         service.write(b"x")
         assert (await world.alive(end), await program.read(1)) == (ALL - {"transfer"}, b"x")

@@ -91,7 +91,7 @@ async def test_a_renewal_ends_what_the_token_forbids_and_loses_nothing_else(js, 
     await js.run(RENEWING, first=await new_token())
     script = """
         const heard = await client.subscribe(kept);
-        const forbidden = [await client.subscribe(gone), await client.subscribe(`${gone}.*`, { queue: "q" })];
+        const forbidden = [await client.subscribe(gone), await client.subscribe(`${gone}.*`, { queue: "shop.q" })];
         await client.register(`${gone}.own`, () => 1);
         const other = client.stream(gone, { topic: gone });
         await other.next();

@@ -1,11 +1,14 @@
 """Signed tokens at the sockets of a gateway."""
 
+import json
+
 import pytest
+from msgspec.structs import replace
 
 from majula.inbound.meter import VERIFICATION_COST_BYTES
 from majula.wire.headers import Hello
-from tests.local_gateway import RawWebSocket, exchange, request, status_of
-from tests.security.guarded import bearer, serve_guarded
+from tests.local_gateway import RawWebSocket, client_frame, exchange, request, status_of
+from tests.security.guarded import JSON, bearer, serve_guarded
 from tests.signing import SHOP, WALL, signed
 from tests.unit.auth.test_signed import UNVERIFIED
 
@@ -46,3 +49,27 @@ async def test_verifications_use_up_the_budget_of_a_stranger(guarded):
         return (await exchange(guarded.port, sent * 100)).count(b"HTTP/1.1 4")
 
     assert await answered("a.b.c") <= (80 << 10) // VERIFICATION_COST_BYTES < await answered("a-b-c")
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+async def test_burst_of_a_user_is_served_in_order_and_leaves_no_debt_for_other_tabs(tmp_path, is_batch):
+    calls = [{"method": "RPC", "fun": "cart.add", "invokeid": number} for number in range(300)]
+    messages = [{"method": "BATCH", "packages": calls}] if is_batch else calls
+    async with serve_guarded(tmp_path, token_issuers=(replace(SHOP, messages_per_s=200),)) as guarded:
+        tab = await RawWebSocket.open(guarded.port, protocols=f"majula.v1.json, majula.bearer.{signed()}")
+        tab.writer.write(b"".join(client_frame(1, json.dumps(message).encode()) for message in messages))
+        answered = []
+        while len(answered) < len(calls):
+            package = await tab.receive_json()
+            answered += [one["invokeid"] for one in package.get("packages", [package])]
+            (session,) = guarded.gateway.switch.sessions.values()
+            assert session.meter.messages_left(guarded.gateway.loop.time()) > -3
+        tab.close()
+    assert answered == list(range(300))
+
+
+async def test_gateway_keeps_few_started_calls_of_one_user(tmp_path):
+    async with serve_guarded(tmp_path, token_issuers=(replace(SHOP, connections=2),)) as guarded:
+        body = b'{"function": "cart.add", "wait": false}'
+        sent = [request("POST", "/majula/v1/calls", JSON, bearer(signed(user)), body=body) for user in "aaab"]
+        assert [status_of(await exchange(guarded.port, one)) for one in sent] == [202, 202, 429, 202]

@@ -31,23 +31,23 @@ async function start() {
   // The client calls this before it connects, and before its token expires.
   async function token() {
     const response = await fetch("/token", { method: "POST" });
-    if (response.status === 401) throw new Unauthorized("logged out"); // this closes the client
-    if (!response.ok) throw new Error(`/token answered ${response.status}`); // the client tries again
+    if (response.status === 401) throw new Unauthorized("logged out"); // the client does not reconnect then
+    if (!response.ok) throw new Error(`/token answered ${response.status}`); // a connected client asks again
     return response.text();
   }
 
-  function onState({ name, code }) {
+  function onState({ name }) {
     if (name !== "slow") $("#state").textContent = name;
     if (!isSubscribed) return;
     if (name === "connected" || name === "slow") catchUp();
-    if (name === "closed" && code === "unauthorized") showLogin();
+    if (name === "closed") showLogin(); // logged out, or logged in as another user
   }
 
   // A topic does not keep messages for a page that is away.
   const catchUp = () => client.call("chat.history", { direct }).then(showMessages, showProblem);
 
   $("#user").textContent = user;
-  const client = await connect(gateway.replace(/^http/, "ws"), { token, onState });
+  const client = await connect(gateway.replace(/^http/, "ws"), { token, onState, timeoutMs: 30_000 });
   const topic = direct ? `chat.user.${encodeUser(user)}` : "chat.room";
   await client.subscribe(topic, ({ payload }) => showMessages([payload]), { sync: true });
   isSubscribed = true;

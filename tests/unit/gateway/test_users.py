@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from majula.auth import TokenEntry, digest_of, make_token
 from majula.auth.book import encode_entry
-from majula.errors import LimitReached, Unauthorized
+from majula.errors import LimitReached, Overloaded, Unauthorized
 from majula.gateway.accounts import Identity
 from majula.gateway.operations import EndedFunction, EndedSubscription, SessionRenewAnswer
 from majula.gateway.settings import GatewayLimits
@@ -278,3 +278,27 @@ def test_publication_behind_a_finished_renewal_in_the_same_read_has_the_new_righ
     renewal = encode_frame(Request(9, "sessions.renew", MSGPACK), msgspec.msgpack.encode({"token": signed(scope="call:*")}))
     tab.send_bytes(renewal + encode_frame(Publish("room.a", 0, 0, 0), encode_run([b"after"])))
     assert reader.messages() == [b"before"]
+
+
+def test_narrower_entry_before_the_former_one_ends_its_sessions():
+    shop = Shop()
+    tab = shop.tab(signed())
+    shop.list(replace(SHOP, scopes=SHOP.scopes[:1]), SHOP)
+    assert not tab.session.is_open
+
+
+def test_user_joins_only_queue_groups_that_it_may_register():
+    tab = Shop(replace(SHOP, scopes=("subscribe:room", "register:tabs.{sub}"))).tab(signed())
+    for queue in ("archive", "tabs.ann"):
+        tab.send(Subscribe(0, "room", queue=queue))
+    assert [error.detail["scope"] for error in tab.headers()] == ["register:archive"]
+    assert [ended.queue for ended in renew(tab, signed(scope="subscribe:room")).ended_subscriptions] == ["tabs.ann"]
+
+
+def test_user_cannot_outrun_the_rate_by_reconnecting():
+    shop = Shop(replace(SHOP, messages_per_s=10))
+    shop.tab(signed()).publish("room.a", *[b"m"] * 100)
+    with pytest.raises(Overloaded, match="must wait 9 s"):
+        shop.tab(signed(), "shop.ann.2")
+    shop.advance(8)
+    assert shop.tab(signed(), "shop.ann.2").session.is_open
