@@ -50,11 +50,12 @@ class Renewals:
     def finish(self, session: Session, identity: Identity, now: float) -> None:
         """Give an open session its new identity, and end what that forbids. Raises as `Switch.replace_identity`."""
         switch = self._switch
-        has_other_scopes = identity.grants.scopes != session.identity.grants.scopes
+        former = session.identity
+        has_other_rights = identity.grants.scopes != former.grants.scopes or identity.issuer != former.issuer
         switch.replace_identity(session, identity)
         subscriptions: tuple[EndedSubscription, ...] = ()
         functions: tuple[EndedFunction, ...] = ()
-        if has_other_scopes:
+        if has_other_rights:
             subscriptions, functions = self._end_subscriptions(session, now), self._end_functions(session, now)
             switch.calls.end_forbidden(session, now)
             switch.local_requests.end_forbidden(session, now)

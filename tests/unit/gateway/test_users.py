@@ -302,3 +302,10 @@ def test_user_cannot_outrun_the_rate_by_reconnecting():
         shop.tab(signed(), "shop.ann.2")
     shop.advance(8)
     assert shop.tab(signed(), "shop.ann.2").session.is_open
+
+
+def test_stored_token_hands_no_queue_group_to_a_user_with_equal_scopes():
+    shop = Shop(replace(SHOP, scopes=("subscribe:room",)))
+    tab = shop.tab(shop.stored("tok-1", "subscribe:room"))
+    tab.send(Subscribe(0, "room", queue="archive"))
+    assert [ended.queue for ended in renew(tab, signed()).ended_subscriptions] == ["archive"]
