@@ -25,7 +25,7 @@ _NAMED_OF_NODE = 20
 _PASSWORD = re.compile(r"://[^/]*@")
 
 # The lists of the configuration whose entries the audit names in `stored` and `removed`.
-_NAMED_LISTS = ("tunnel.rules", "tunnel.expose", "files", "raft", "channels", "mesh.remote_policy")
+_NAMED_LISTS = ("tunnel.rules", "tunnel.expose", "files", "raft", "channels", "mesh.remote_policy", "token_issuers")
 
 
 class Withdrawals:

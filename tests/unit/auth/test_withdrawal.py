@@ -50,3 +50,11 @@ def test_many_requests_to_one_node_hide_no_other_node(tmp_path: Path) -> None:
 def test_forwarded_request_is_named_without_a_password() -> None:
     entry = forwarded("tok-a", "b", "mappings.start", MappedPath("/a", "b", "http://ann:secret@127.0.0.1"))
     assert entry.detail["request"] == "mappings.start path=/a to=b url=http://127.0.0.1"
+
+
+def test_issuer_is_listed_once_and_only_until_it_is_removed(tmp_path: Path) -> None:
+    store = TokenStore(tmp_path, secrets.token_bytes)
+    store.note([AuditNote("tok-a", "config.change", {"keys": ["token_issuers"], "stored": ["token issuer shop"]})], 1.0)
+    assert store.left_by("tok-a", 2.0) == ("token issuer shop",)
+    store.note([AuditNote("tok-a", "config.change", {"keys": ["token_issuers"], "removed": ["token issuer shop"]})], 3.0)
+    assert store.left_by("tok-a", 4.0) == ()
