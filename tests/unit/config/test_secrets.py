@@ -104,10 +104,13 @@ def test_secret_that_is_only_named_is_shown_by_its_name_as_the_file_says_it(file
     assert without_secrets(with_defaults(loaded.config))["token"] == "***"
 
 
-def test_every_secret_of_the_schema_is_a_key_that_messages_hide() -> None:
+def test_every_secret_of_the_schema_is_a_key_that_messages_hide(files: Files) -> None:
     places = {"NodeConfig.token": ("token",), "Nats.password": ("nats", "password"), "TokenIssuer.key": ("token_issuers", "key")}
     secrets = [places[name] for name, found in metadata(inspect.type_info(NodeConfig)) if (found.extra or {})["kind"] == "secret"]
     assert {without_secrets("a secret", place) for place in secrets} == {"***"}
+    assert SECRET in "".join(files.problems(f"node_id: *{SECRET}"))
+    for *_, key in secrets:
+        assert SECRET not in "".join(files.problems(f"{key}: *{SECRET}"))
 
 
 def test_problem_elsewhere_in_the_file_does_not_show_the_secret(files: Files) -> None:
