@@ -1,4 +1,4 @@
-"""One browser for all pages."""
+"""The browsers that tests open pages in."""
 
 from __future__ import annotations
 
@@ -21,3 +21,15 @@ async def browser():
         started = await tool.chromium.launch(executable_path=chromium, args=_WITHOUT_GPU)
         yield started
         await started.close()
+
+
+@pytest_asyncio.fixture(loop_scope="package")
+async def caching_browser(browser):
+    """Chromium with its back/forward cache, which Playwright turns off and the headless shell lacks."""
+    chromium = shutil.which("chromium") or shutil.which("chromium-browser") or pytest.skip("pages need Debian's chromium")
+    options = {
+        "args": [*_WITHOUT_GPU, "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
+        "ignore_default_args": ["--disable-back-forward-cache"],
+    }
+    async with await browser.browser_type.launch(executable_path=chromium, **options) as launched:
+        yield launched

@@ -2,7 +2,6 @@
 
 import asyncio
 import secrets
-import shutil
 from contextlib import AsyncExitStack
 from itertools import count
 
@@ -75,18 +74,6 @@ async def chat(tmp_path_factory):
         await worker.play("$ python worker.py\nready")
         await chat.start_web()
         yield chat
-
-
-@pytest_asyncio.fixture(loop_scope="package")
-async def caching_browser(browser):
-    """Chromium with its back/forward cache, which Playwright turns off and the headless shell lacks."""
-    chromium = shutil.which("chromium") or shutil.which("chromium-browser") or pytest.skip("pages need Debian's chromium")
-    options = {
-        "args": ["--disable-gpu", "--disable-software-rasterizer", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
-        "ignore_default_args": ["--disable-back-forward-cache"],
-    }
-    async with await browser.browser_type.launch(executable_path=chromium, **options) as launched:
-        yield launched
 
 
 @pytest_asyncio.fixture(loop_scope="package")
@@ -300,7 +287,7 @@ async def until_renewed(tab, times):
     before_s = await expires_in_s(tab)
     async with asyncio.timeout(PATIENCE_S):
         while times:
-            await asyncio.sleep(10 * POLL_S)
+            await asyncio.sleep(POLL_S)
             left_s = await expires_in_s(tab)
             if left_s > before_s:
                 times -= 1

@@ -20,7 +20,7 @@ from aiohttp.test_utils import TestServer
 import majula
 from majula.errors import NotFound, NotNow, ProviderLost
 from majula.testing import Node, free_ports
-from tests.browser.conftest import browser  # noqa: F401  # a fixture
+from tests.browser.conftest import browser, caching_browser  # noqa: F401  # fixtures
 from tests.javascript.runtimes import HERE, Scripts, new_node_js, old_node_js, open_tab, start_node_js
 from tests.patience import PATIENCE_S, POLL_S
 

@@ -1,7 +1,5 @@
 """A site of several pages, in a Chromium whose back/forward cache is in use."""
 
-import shutil
-
 import pytest
 import pytest_asyncio
 
@@ -22,14 +20,8 @@ PAGE = """
 
 
 @pytest_asyncio.fixture(loop_scope="package")
-async def tab(browser, origin, nodes):
-    """Playwright turns the cache off by default, and the headless shell does not use it."""
-    chromium = shutil.which("chromium") or shutil.which("chromium-browser") or pytest.skip("pages need Debian's chromium")
-    arguments = ["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
-    launched = await browser.browser_type.launch(
-        executable_path=chromium, args=arguments, ignore_default_args=["--disable-back-forward-cache"]
-    )
-    async with launched, open_tab(launched, origin, f"{nodes.near.url()}/majula/client.js") as opened:
+async def tab(caching_browser, origin, nodes):
+    async with open_tab(caching_browser, origin, f"{nodes.near.url()}/majula/client.js") as opened:
         yield opened
 
 
