@@ -136,7 +136,7 @@ SHARE_GONE: Final = _declare(
 KEY_READABLE: Final = _declare(
     "key_readable",
     "problem",
-    "Other users of the machine have access to a private key.",
+    "Other users of the machine have access to a private key, or to a secret that `file:` names.",
     "Run the command that the finding names, and replace the key if somebody may have read it.",
 )
 FILE_DAMAGED: Final = _declare(

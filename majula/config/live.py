@@ -615,7 +615,7 @@ class LiveConfiguration:
     def _encoded(self, config: NodeConfig) -> dict[Role, bytes]:
         # Of both: the node uses some files of its start until it restarts, and then those of the newest revision.
         own_paths = (*self._started.own_paths, *self._newest.own_paths, *([str(self._file)] if self._file else []))
-        runner = RunnerSettings(config.drain_s, listening_of(config), watched_paths(config))
+        runner = RunnerSettings(config.drain_s, listening_of(config), watched_paths(config, self._newest.secret_files))
         found = {**self._derive(config, own_paths=own_paths), roles.RUNNER: runner}
         if isinstance(tunnel := found.get(roles.TUNNEL), TunnelSettings):
             found[roles.TUNNEL] = self.temporary.with_rights(tunnel)

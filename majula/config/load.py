@@ -74,6 +74,8 @@ class LoadedConfig:
     """Why the files of a listener's certificate cannot be used, in the form of `warnings`. That listener stays closed."""
     missing_keys: dict[str, str] = field(default_factory=dict)
     """The warnings about issuers whose key file is missing, by reference (`file:PATH`). Such an entry admits nobody."""
+    secret_files: tuple[str, ...] = ()
+    """The files that `file:` names for secrets. A start is refused if other users have access to one."""
 
     def secrets(self) -> dict[str, str]:
         """The secrets that the file refers to, by reference (`file:PATH`, `env:NAME`)."""
@@ -184,9 +186,11 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     given = (plain_values(tree) or {}) if tree is not None else {}
     config = None if tree is None else _decode(tree, problems, places, around)
     variables: tuple[str, ...] = ()
-    references: list[str] = []
+    public_keys: list[str] = []
+    secrets: list[str] = []
     if config is not None:
-        references = [config.token, config.signaling_server.key, *(peer.key for peer in config.mesh.peers)]
+        secrets = [config.token]
+        public_keys = [config.signaling_server.key, *(peer.key for peer in config.mesh.peers)]
         if not config.node_id and not problems.found:
             if keeps_name:
                 read_node_config(data, name, around)  # an invalid file must not leave a stored name behind
@@ -197,12 +201,13 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
             check_nats(nats, places, problems)
             if config.majula_servers and all(entry.native.unix == "off" for entry in config.majula_servers):
                 problems.add(places.mark("nats"), "the bridge needs a gateway with a Unix socket: remove one 'unix: off'")
-            references.append(nats.password)
+            secrets.append(nats.password)
             password, read = _resolve_secret(nats.password, places.mark("nats", "password"), around, problems)
             config = replace(config, nats=replace(nats, password=password))
             variables += read
         check_issuers(config, places, problems)
-        references += [entry.key for entry in config.token_issuers]
+        secrets += [entry.key for entry in config.token_issuers if entry.algorithm == "HS256"]
+        public_keys += [entry.key for entry in config.token_issuers if entry.algorithm != "HS256"]
         variables += _issuer_variables(config, places, around, problems)
         config = _resolve_keys(config, places, around, problems)
         config = _resolve_rules(config)
@@ -230,9 +235,10 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
         text=data,
         given=given,
         secret_variables=variables,
-        own_paths=_own_paths(config, references, around),
+        own_paths=_own_paths(config, _files_of([*secrets, *public_keys], around)),
         unreadable_tls=_unreadable_tls(config, places, name),
         missing_keys=missing_keys,
+        secret_files=_files_of(secrets, around),
     )
 
 
@@ -439,15 +445,21 @@ def client_files(config: NodeConfig) -> dict[tuple[str, str], tuple[str, bool]]:
     return {place: file for place, file in found.items() if file[0]}
 
 
-def _own_paths(config: NodeConfig, references: list[str], around: Surroundings) -> tuple[str, ...]:
-    """references: the values that may be `file:PATH`, as they were written."""
-    found = [config.data_dir, config.run_dir, config.proxy.ca_file, config.signaling_server.ca_file]
-    found += [getattr(config.nats, name, "") for name in _NATS_FILES]
-    found += [group.dbpath for group in config.raft]
-    for value in references:
+def _files_of(values: list[str], around: Surroundings) -> tuple[str, ...]:
+    """The paths of those values that are `file:PATH`."""
+    found = []
+    for value in values:
         if value.startswith("file:"):
             with suppress(ValueError):  # `refusals` has the invalid path of an issuer's key
                 found.append(str(around.path(value.removeprefix("file:"))))
+    return tuple(found)
+
+
+def _own_paths(config: NodeConfig, referenced: tuple[str, ...]) -> tuple[str, ...]:
+    found = [config.data_dir, config.run_dir, config.proxy.ca_file, config.signaling_server.ca_file]
+    found += [getattr(config.nats, name, "") for name in _NATS_FILES]
+    found += [group.dbpath for group in config.raft]
+    found += referenced
     for tls in (*(one.tls for one in config.majula_servers), *(one.tcp.tls for one in config.channels)):
         if isinstance(tls, Tls):
             found += (tls.cert_file, tls.key_file)

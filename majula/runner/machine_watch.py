@@ -36,10 +36,17 @@ class MachineWatch:
     Args:
         report: gets the findings every few seconds, and at each change.
         modules: that a start of the node imports.
+        secret_files: as in `LoadedConfig`.
     """
 
-    def __init__(self, config: NodeConfig, report: Callable[[tuple[Finding, ...]], None], modules: Sequence[str] = ()) -> None:
-        self.paths = watched_paths(config)
+    def __init__(
+        self,
+        config: NodeConfig,
+        report: Callable[[tuple[Finding, ...]], None],
+        modules: Sequence[str] = (),
+        secret_files: tuple[str, ...] = (),
+    ) -> None:
+        self.paths = watched_paths(config, secret_files)
         """By the configuration in force."""
         self._data_dir, self._run_dir = Path(config.data_dir), Path(config.run_dir)
         self._running = checks.installation()._replace(version=majula.__version__)

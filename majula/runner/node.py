@@ -83,7 +83,9 @@ class Node(ABC):
         self._reloader = ConfigReloader(drain_s=self._config.drain_s, send=self._send)
         self._had_terminal = has_terminal()
         self._reports = TelemetryReports(self._config, began_at=self._started_at, send=self._send)
-        self._machine = MachineWatch(self._config, self._reports.set_findings, imported_at_start(self._config, plan))
+        self._machine = MachineWatch(
+            self._config, self._reports.set_findings, imported_at_start(self._config, plan), loaded.secret_files
+        )
         self._board = StatusBoard(self._config, plan.listeners, self._machine, began_at=self._started_at)
 
     def run(self) -> int:

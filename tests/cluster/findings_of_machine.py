@@ -246,12 +246,16 @@ async def data_directory_is_deleted_and_a_store_makes_it_anew(stage):
     await start_again(node)
 
 
-@scene(Expected(findings.ISSUER_NO_KEY, "config", "issuer shop has no usable key"))
-async def key_of_an_issuer_vanishes_and_returns(stage):
-    key = stage.folder / "shop.secret"
+def issuer_in(folder):
+    key = folder / "shop.secret"
     key.touch(0o600)
     key.write_text(os.urandom(32).hex())
-    entry = {"name": "shop", "algorithm": "HS256", "key": f"file:{key}", "scopes": ["call:*"]}
+    return key, {"name": "shop", "algorithm": "HS256", "key": f"file:{key}", "scopes": ["call:*"]}
+
+
+@scene(Expected(findings.ISSUER_NO_KEY, "config", "issuer shop has no usable key"))
+async def key_of_an_issuer_vanishes_and_returns(stage):
+    key, entry = issuer_in(stage.folder)
     client = await (await stage.start(stage.node(token_issuers=[entry]))).connect()
     yield
     moved = key.rename(stage.folder / "moved")
@@ -259,6 +263,16 @@ async def key_of_an_issuer_vanishes_and_returns(stage):
     yield
     moved.rename(key)
     await client.reload_config()
+
+
+@scene(Expected(findings.KEY_READABLE, "runner", "shop.secret (mode 0644)"))
+async def secret_of_an_issuer_becomes_readable(stage):
+    key, entry = issuer_in(stage.folder)
+    await stage.start(stage.node(token_issuers=[entry]))
+    yield
+    key.chmod(0o644)
+    yield
+    key.chmod(0o600)
 
 
 @scene(

@@ -207,6 +207,15 @@ def test_gateway_without_tokens_gets_no_key(files: Files) -> None:
     assert keys_in(place.change({"limits": {"connections": 70}}).settings[GATEWAY]) == []
 
 
+def test_files_of_secrets_are_watched_and_those_of_public_keys_are_not(files: Files) -> None:
+    token, secret, public = files.secret("mesh.token", OTHER), files.secret("shop.secret", SECRET), files.secret("shop.pem", PEM)
+    live = open_live(config_settings(files.load(HEAD)), "n1", lambda cert_file, key_file: "")
+    live.begin(is_first=True, at=1.0)
+    files.load(text(entry(f"file:{secret}"), entry(f"file:{public}", algorithm="EdDSA")) + f"token: file:{token}")
+    settings = msgspec.msgpack.decode(live.reload(who="", at=2.0).settings["runner"])
+    assert settings["watched"]["keys"] == [str(token), str(secret)]
+
+
 def test_restarted_config_actor_keeps_variables_and_reloads_files(files: Files) -> None:
     files.environment["SHOP_SECRET"] = SECRET
     path = files.secret("shop.secret", SECRET)
