@@ -421,6 +421,9 @@ async def test_token_is_created_signs_in_and_leads_back_to_the_question_when_it_
     await console.press(console.dialog, "Revoke")
     await console.sees("unauthorized", console.page.locator(".entrance"))
     assert (await pair.client.token(token.id)).state == "revoked"
+    late = "import('/majula/console/api.js').then((api) => api.ask('nats.show', {})).catch((error) => error.status)"
+    assert await console.page.evaluate(late) == 401  # a reader's second request leaves after the sign-out
+    assert "unauthorized" in await console.page.locator(".entrance").inner_text()
     assert await console.page.evaluate("sessionStorage.length + localStorage.length") == 0
 
 

@@ -132,7 +132,10 @@ async function enter() {
   return start();
 }
 
-gateway.onUnauthorized = signOut;
+gateway.onUnauthorized = (error) => {
+  // A request that left after the sign-out must not erase its reason from the form.
+  if (sessionStorage.getItem(TOKEN_KEY) || !document.querySelector("form.entrance")) signOut(error);
+};
 setInterval(refresh, REFRESH_MS);
 document.addEventListener("visibilitychange", refresh);
 addEventListener("hashchange", () => hasSignIn() && enter()); // pasted into a tab that shows the console
