@@ -134,7 +134,7 @@ async function enter() {
 
 gateway.onUnauthorized = (error) => {
   // A request that left after the sign-out must not erase its reason from the form.
-  if (sessionStorage.getItem(TOKEN_KEY) || !document.querySelector("form.entrance")) signOut(error);
+  if (sessionStorage.getItem(TOKEN_KEY) || !document.getElementById("token")) signOut(error);
 };
 setInterval(refresh, REFRESH_MS);
 document.addEventListener("visibilitychange", refresh);
