@@ -1,6 +1,6 @@
 """This process: its event loop, memory, limits and signals.
 
-Figures and memory come from `linux` or `other`; signals and limits from `posix` or `windows`.
+Figures and memory come from `linux` or `other`; signals and limits from `posix` or `windows`; the event loop from `loop`.
 """
 
 from __future__ import annotations
@@ -99,13 +99,10 @@ def on_fork(**hooks: Callable[[], object]) -> None:
 def new_loop() -> asyncio.AbstractEventLoop:
     """A loop of uvloop, or of winloop on Windows, if that is installed. Else one of asyncio that can watch sockets."""
     try:
-        if sys.platform == "win32":
-            from winloop import new_event_loop  # noqa: PLC0415 - most commands need no loop
-        else:
-            from uvloop import new_event_loop  # noqa: PLC0415
+        from majula.system.process.loop import LibuvLoop  # noqa: PLC0415 - most commands need no loop
     except ImportError:
         from asyncio import SelectorEventLoop  # noqa: PLC0415
 
         return SelectorEventLoop()
-    loop: asyncio.AbstractEventLoop = new_event_loop()
+    loop: asyncio.AbstractEventLoop = LibuvLoop()
     return loop
