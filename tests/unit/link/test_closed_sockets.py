@@ -10,6 +10,7 @@ from majula.actors.link.sockets import LinkSocket, dial
 from majula.actors.link.tls import Certificate, client_context
 from majula.identity.certificate import self_signed, to_pem
 from majula.identity.keys import NodeKeys
+from majula.system.process import new_loop
 
 with_and_without_tls = pytest.mark.parametrize("is_encrypted", [True, False])
 
@@ -112,7 +113,10 @@ def test_dial_that_is_cancelled_in_any_turn_leaves_no_connection():
             await owner.use_until_closed()
         return dialing.cancelled() or dialing.result()
 
-    assert {uvloop.run(cancel_after(turns)) for turns in range(12)} == {True, ""}
+    turns = 0
+    while (result := uvloop.run(cancel_after(turns), loop_factory=new_loop)) is True:  # until the cancellation is too late
+        turns += 1
+    assert turns > 1 and result == ""
 
 
 async def test_closed_socket_does_not_keep_its_kcp_transport_alive():
