@@ -9,7 +9,7 @@ export const TOKEN_IS_LATE = "the function for tokens did not return";
 const TOKEN_FUNCTION_MS = 10_000;
 const REFUSALS_MS = 10_000; // a function whose tokens are refused has so long to bring a valid one
 const TOKEN_CHARACTERS = 4096;
-// The header of a JWT is a JSON object with `alg`, in base64url. So a host name or a version is none.
+// The header of a JWT is a JSON object with `alg`, in base64url. So a host name or a version does not match.
 const TOKEN_SHAPE = /^(mjl_[\w-]+|e[wy][\w-]{14,}\.[\w-]+\.[\w-]*)$/;
 
 export class Tokens {
