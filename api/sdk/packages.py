@@ -123,6 +123,9 @@ class JsonPackages:
         """Answers to frames that cannot be translated. The connection passes them to the client after each `render`."""
         self.knows_msgpack = False
         """Whether the gateway reads `{"msgpack": "<base64>"}`."""
+        self.second_hello = b""
+        """A frame that the connection must write after `receive`: a gateway of 0.1.0 wants to hear the id that it has made."""
+        self._is_unnamed = False  # the last HELLO had no client id
         self._gateway = gateway
         self.limit_bytes = limit_bytes
         self._serving: dict[int, str] = {}  # function of each call that this client is answering, for RETURN_RESULT
@@ -236,6 +239,7 @@ class JsonPackages:
                 asked |= {"node": header.node} if header.node else {}
                 return [_encode(asked | {"args": self._text(header.encoding, body)})]
             case headers.Hello():
+                self._is_unnamed = not header.client_id
                 named = {"client_id": header.client_id, "secret": header.secret, "flows": True, "msgpack": True}
                 return [_encode({"method": "REGISTER_CLIENT", "id": _HELLO, "args": named | {"hold": True}})]
             case headers.Ping():
@@ -342,6 +346,9 @@ class JsonPackages:
                 request = package.id if isinstance(package.id, int) else 0
                 encoding, payload = _payload(package.result)
                 return encode_frame(headers.Reply(request, encoding), payload)
+            case "ERROR" if package.id == _HELLO and self._is_unnamed and package.detail.get("client_id"):
+                self.second_hello = encode_frame(headers.Hello(headers.PROTOCOL_VERSION, str(package.detail["client_id"])))
+                return b""
             case "ERROR":
                 message = msgspec.json.decode(package.error) if package.error else ""
                 request = package.id if isinstance(package.id, int) else 0

@@ -179,6 +179,9 @@ class WebSocketConnection:
                     chunk, spans = self._incoming.feed(message.data)
                 elif message.type is aiohttp.WSMsgType.TEXT and self._packages is not None:
                     chunk, spans = self._packages.receive(message.data)
+                    if hello := self._packages.second_hello:
+                        self._packages.second_hello = b""
+                        self.write(hello)
                 else:
                     raise ProtocolError("a message of the wrong kind")
                 if spans and not self._ended:
