@@ -8,16 +8,11 @@
   - `directories` and `lock`: one node for each data directory; `process`: its environment, and systemd.
   - `listeners`: binds the sockets; `first_listeners`: those that a start needs; `socket_passing`: passes them to their actors.
   - `readiness`: whether the node is ready; `status`: `majula status`; `control`: the control socket.
-  - `machine_checks`: the findings of disks, keys and files; `machine_watch`: runs those checks.
+  - `machine_checks`: the findings of disks, keys and files; `machine_watch`: runs those checks;
+    `stored_files`: damage in the data directory; `next_start`: whether the installation would start again.
   - `reloading`: changes of the configuration; `telemetry_reports`: events for telemetry.
   - `node_log`: the log; `log_relay` and `log_writer`: a process that waits for its disk in place of the node.
 - `exits`: the exit codes. `examples`: the secret and the working directory of the examples in a clone.
-- `commands`: what else `python -m majula.runner` does. `tokens`: creates a token while the node is stopped; `joining`:
-  certificates of a mesh; `cluster` and `layout`: run all nodes of a folder on this machine.
-- `machine`: `majula up`, `join`, `restart` and `down`. `own_node`: how they change the node; `machine_file`: what they write;
-  `background` and `service`: how it runs; `login_service`: the service of macOS and Windows;
-  `restart`: how a running one is replaced, in a process of `detached`;
-  `uplink`: its proxy, and its link to the public node; `moving`: a new address of the public node.
-- `backup`: `majula backup`; `databases`: its copies of stores and Raft groups; `archive`: its format.
-  `restore`: `majula restore`; `left_to_do`: what that prints.
+
+The other commands of `python -m majula.runner` are in `majula.admin`.
 """

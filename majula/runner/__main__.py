@@ -1,4 +1,4 @@
-"""`python -m majula.runner [CONFIG]`: run a node in the foreground, or one of `commands`."""
+"""`python -m majula.runner [CONFIG]`: run a node in the foreground, or one of `majula.admin.commands`."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def main(arguments: list[str] | None = None) -> None:
         sys.exit(USAGE)
     try:
         if is_command:
-            from majula.runner.commands import COMMANDS  # noqa: PLC0415 - a running node does not need it
+            from majula.admin.commands import COMMANDS  # noqa: PLC0415 - a running node does not need it
 
             raise_interrupts()
             with output_errors():

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from majula.admin.machine import background, commands
 from majula.api.local_sockets import holder_of
-from majula.runner import background, machine
 from majula.runner.exits import NodeExit
 from majula.testing import free_ports
 from tests.crashes import STATE_LOG, watch_log
@@ -65,7 +65,7 @@ class Home:
             for name, value in (self.variables | {"INVITE": invite}).items():
                 patch.setenv(name, value)
             with pytest.raises(NodeExit) as refused:
-                machine.run(["join", json.dumps({"source": "env:INVITE", "port": self.port, **options})])
+                commands.run(["join", json.dumps({"source": "env:INVITE", "port": self.port, **options})])
         return refused.value
 
     def close(self) -> None:

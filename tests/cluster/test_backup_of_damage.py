@@ -20,12 +20,12 @@ import msgspec
 import pytest
 
 import majula
+from majula.admin.backup.create import BackupOptions, backup
+from majula.admin.backup.restore import RestoreOptions, place_files
 from majula.datadir import FILES, load_file, open_log
 from majula.errors import Unavailable
 from majula.raft.store import Store, read_state
-from majula.runner.backup import BackupOptions, backup
 from majula.runner.exits import INCOMPLETE, NodeExit
-from majula.runner.restore import RestoreOptions, place_files
 from majula.storage import read_file
 from majula.store.engine import Record
 from majula.testing import Node

@@ -16,9 +16,9 @@ import pytest
 import trustme
 
 import majula
+from majula.admin.machine import machine_file
 from majula.errors import ConfigError, Unavailable
 from majula.proxy import operations as proxy
-from majula.runner import machine_file
 from majula.testing import free_ports
 from majula.tunnel import operations as tunnel
 from tests.cluster.findings_of_proxies import nginx

@@ -16,10 +16,10 @@ from itertools import count, product
 import aiohttp
 import pytest
 
+from majula.admin.joining import fetch_certificates
 from majula.api.cli.control import ask
 from majula.identity.files import init_authority, store_certificates
 from majula.identity.invites import read_invitation
-from majula.runner.joining import fetch_certificates
 from majula.testing import Node, free_ports
 from tests.cluster.passing_names import (
     GROUPS,

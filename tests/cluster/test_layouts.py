@@ -16,10 +16,10 @@ from pathlib import Path
 import pytest
 
 import majula
+from majula.admin.local_cluster_files import node_files, prepare
 from majula.config import load_node_config
 from majula.errors import MajulaError
 from majula.runner.examples import prepare_example
-from majula.runner.layout import node_files, prepare
 from majula.system.programs import child_command
 from majula.testing import free_ports
 from tests.crashes import read_line

@@ -14,11 +14,11 @@ from contextlib import closing
 import pytest
 from msgspec.structs import replace
 
+from majula.admin.machine import commands
 from majula.config.editing import edited
 from majula.config.plain import given_values
 from majula.identity import files
 from majula.identity.invites import make_invite, read_invitation, write_invitation
-from majula.runner import machine
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY, USAGE
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
@@ -120,7 +120,7 @@ def test_founding_that_was_killed_after_any_file_is_finished_by_the_same_command
         monkeypatch.setenv(name, value)
     monkeypatch.chdir(home.folder)
     monkeypatch.setattr(os, "execv", lambda *_: None)
-    machine.up(machine.Options(name="vps", port=home.port, public=public_address(), foreground=True))
+    commands.up(commands.Options(name="vps", port=home.port, public=public_address(), foreground=True))
     authority = files.load_authority(home.data_dir)
     assert (authority.keys.public, len(authority.register.members)) == (begun.keys.public, 1)
     assert all(files.load_certificates(home.data_dir))
@@ -146,7 +146,7 @@ def test_node_that_cannot_start_says_why(home: Home) -> None:
 
 def test_join_without_a_link_is_no_success(home: Home, vps: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     invite = vps.invite("cut-off")
-    monkeypatch.setattr(machine, "JOIN_LINK_S", 1)
+    monkeypatch.setattr(commands, "JOIN_LINK_S", 1)
     vps.run("majula channels remove public")
     try:
         refusal = home.refusal(invite)

@@ -11,11 +11,11 @@ from contextlib import ExitStack, closing
 
 import pytest
 
+from majula.admin.machine import background, commands
 from majula.config.editing import edited
 from majula.config.plain import given_values
 from majula.errors import ConfigError
 from majula.identity.invites import read_invitation
-from majula.runner import background, machine
 from majula.runner.exits import BAD_CONFIG, NOT_READY, NodeExit
 from majula.testing import free_ports
 from tests.cluster.homes import JOIN, Home, public_address
@@ -27,7 +27,7 @@ def command(home: Home, name: str, /, **options: object) -> None:
     with pytest.MonkeyPatch.context() as patch:
         for variable, value in home.variables.items():
             patch.setenv(variable, value)
-        machine.run([name, json.dumps(options)])
+        commands.run([name, json.dumps(options)])
 
 
 def join(home: Home, invite: str) -> None:

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
+from majula.admin.machine import background, commands, own_node, restart
 from majula.config import load_node_config
 from majula.config.editing import edited
 from majula.datadir import copy_of
-from majula.runner import background, machine, own_node, restart
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
@@ -47,7 +47,7 @@ def failure(home: Home, command: str, **options: object) -> NodeExit:
     with pytest.MonkeyPatch.context() as patch, pytest.raises(NodeExit) as failed:
         for name, value in home.variables.items():
             patch.setenv(name, value)
-        machine.run([command, json.dumps(options)])
+        commands.run([command, json.dumps(options)])
     return failed.value
 
 
@@ -144,7 +144,7 @@ def test_restart_cures_a_deleted_run_directory_and_a_node_that_hangs(home: Home,
     monkeypatch.setattr(restart, "_HUNG_S", 0)
     for name, value in home.variables.items():
         monkeypatch.setenv(name, value)
-    machine.run(["restart", "{}"])
+    commands.run(["restart", "{}"])
     assert not is_alive(pid)
     assert home.run("majula status").startswith("node home: serving")
 

@@ -13,8 +13,8 @@ import pytest
 from majula.runner.exits import INCOMPLETE
 from tests.cluster.homes import Home
 from tests.patience import PATIENCE_S, POLL_S
-from tests.unit.runner.test_archive_check import ENTRIES, STORED, WRONG_ROW
-from tests.unit.runner.test_backup import repacked
+from tests.unit.admin.backup.test_archive_check import ENTRIES, STORED, WRONG_ROW
+from tests.unit.admin.backup.test_backup import repacked
 
 
 @pytest.fixture

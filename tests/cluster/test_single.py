@@ -13,9 +13,9 @@ import pytest
 import pytest_asyncio
 
 import majula
+from majula.admin.machine import background
 from majula.api.cli.control import ask
 from majula.errors import Unauthorized
-from majula.runner import background
 from majula.runner.exits import ALREADY_RUNNING, CANNOT_BIND, CRASHED
 from majula.supervision.budget import BudgetLimits
 from majula.testing import Node

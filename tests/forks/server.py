@@ -32,7 +32,8 @@ from tests.netns.space import enter
 REPOSITORY = Path(__file__).parents[2]
 
 _PRELOADED = """
-    runner.__main__ runner.commands runner.forked_node runner.single runner.machine runner.backup runner.restore api.sdk.client
+    runner.__main__ runner.forked_node runner.single api.sdk.client
+    admin.commands admin.machine.commands admin.backup.create admin.backup.restore
     actors.supervisor actors.config.actor actors.telemetry actors.router actors.topic_manager actors.rpc_broker
     actors.election_group actors.identity.actor actors.gateway.actor actors.link.actor actors.tunnel.actor actors.proxy.actor
     actors.transfer.actor actors.signaling.link actors.signaling.server actors.raft.actor actors.store.actor actors.stores

@@ -20,8 +20,8 @@ import pytest
 import yaml
 
 import majula
+from majula.admin.commands import check
 from majula.api.http.javascript_client import join_modules
-from majula.runner.commands import check
 from tests.cluster.node_rig import REPOSITORY, free_ports
 from tests.patience import PATIENCE_S
 

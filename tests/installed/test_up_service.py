@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from majula.admin.machine import background, commands, systemd
+from majula.admin.machine.commands import Options
 from majula.api import folders
 from majula.api.local_sockets import holder_of
-from majula.runner import background, machine, service
 from majula.runner.exits import NodeExit
-from majula.runner.machine import Options
 from majula.testing import free_ports
 
 ANALYZE = shutil.which("systemd-analyze")
@@ -42,18 +42,18 @@ def fake_systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own_surroundin
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "my config"))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
-    monkeypatch.setattr(service, "SYSTEM_UNITS", tmp_path / "system")
+    monkeypatch.setattr(systemd, "SYSTEM_UNITS", tmp_path / "system")
 
 
 def test_service_takes_over_from_the_background_once_and_down_stops_it(tmp_path: Path) -> None:
     pids = []
     try:
         for options in (f'{{"port": {free_ports(1)[0]}}}', '{"service": true}', '{"service": true}'):
-            machine.run(["up", options])
+            commands.run(["up", options])
             pids.append(holder_of(folders.data_dir()))
         assert pids[0] != pids[1] == pids[2]
         assert (tmp_path / "active").exists()
-        machine.down(Options())
+        commands.down(Options())
         assert holder_of(folders.data_dir()) is None
         assert not (tmp_path / "active").exists()
     finally:
@@ -62,7 +62,7 @@ def test_service_takes_over_from_the_background_once_and_down_stops_it(tmp_path:
 
 @pytest.mark.skipif(not ANALYZE, reason="needs Debian's systemd")
 def test_user_gets_a_unit_that_needs_no_privileges_and_outlasts_the_login(tmp_path: Path) -> None:
-    service.Service(folders.node_file(), uid=4242).install()
+    systemd.Service(folders.node_file(), uid=4242).install()
     calls = [line for line in (tmp_path / "calls").read_text().splitlines() if "show" not in line]
     assert calls == ["--user daemon-reload", "--user enable majula.service", "--no-ask-password enable-linger 4242"]
     unit = tmp_path / "my config/systemd/user/majula.service"
@@ -75,31 +75,31 @@ def test_user_gets_a_unit_that_needs_no_privileges_and_outlasts_the_login(tmp_pa
 
 def test_user_is_told_if_the_service_would_end_at_logout(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "loginctl").unlink()
-    service.Service(folders.node_file(), uid=4242).install()
+    systemd.Service(folders.node_file(), uid=4242).install()
     assert "sudo loginctl enable-linger 4242" in capsys.readouterr().err
 
 
 def test_unit_of_another_node_is_not_overwritten() -> None:
-    service.Service(folders.node_file().with_name("other.yaml"), os.getuid()).install()
+    systemd.Service(folders.node_file().with_name("other.yaml"), os.getuid()).install()
     with pytest.raises(NodeExit, match="unit of another node"):
-        machine.up(Options(service=True))
+        commands.up(Options(service=True))
 
 
 def test_without_systemd_nothing_is_written(tmp_path: Path) -> None:
     (tmp_path / "systemctl").unlink()
     with pytest.raises(NodeExit, match="leave out --service"):
-        machine.up(Options(service=True))
+        commands.up(Options(service=True))
     assert not folders.config_home().exists()
 
 
 def test_unit_follows_a_moved_interpreter_and_keeps_the_operators_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    unit = service.Service(folders.node_file(), os.getuid())
+    unit = systemd.Service(folders.node_file(), os.getuid())
     with monkeypatch.context() as patch:
         patch.setattr(sys, "executable", str(tmp_path / "100% gone/python"))
         unit.install()
     unit.path.write_text(unit.path.read_text() + "# mine\n")
     with pytest.raises(NodeExit, match="100% gone/python, which is gone: `majula up --service`"):
-        machine.up(Options())
+        commands.up(Options())
     unit.install()
     text = unit.path.read_text()
     assert f'ExecStart=":{sys.executable}"' in text and "# mine" in text and "% gone" not in text

@@ -33,7 +33,7 @@ CODE = (*FOLDERS.values(), ROOT / "tests", ROOT / "benchmarks")
 NOT_SOURCES = ("__pycache__", "node_modules")
 
 # Packages that may touch the world: the system base, the main process, parts of the client, and what tests run nodes with.
-EXEMPT = {f"majula.{room}" for room in ("actorsystem", "inbound", "otel", "runner", "sync", "system", "testing")}
+EXEMPT = {f"majula.{room}" for room in ("actorsystem", "admin", "inbound", "otel", "runner", "sync", "system", "testing")}
 LINES = 800
 
 
@@ -280,7 +280,7 @@ def test_only_the_package_system_asks_which_system_this_is() -> None:
 
 def test_commands_and_hints_use_the_terminal_of_the_system() -> None:
     """On Windows `isatty` is true for NUL, and cmd does not know the quotes of `shlex`."""
-    exempt = {"majula.runner.service"}
+    exempt = {"majula.admin.machine.systemd"}
     names = {module_name(path): path for path in sources(*FOLDERS.values())}
     shared = [name for name in names if not (is_linux_only(name) or name.startswith("majula.system") or name in exempt)]
     assert [name for name in shared if re.search(r"isatty\(|\bshlex\b", names[name].read_text())] == []

@@ -1,7 +1,7 @@
 """Start a node whenever its user logs in: by an agent of launchd (`macos`), or a task of the Task Scheduler (`windows`).
 
 `shared` has what both have in common, and `task` is the program that the task runs. Linux uses none of this: see
-`majula.runner.service` for the unit of systemd.
+`majula.admin.machine.systemd` for the unit of systemd.
 """
 
 from __future__ import annotations

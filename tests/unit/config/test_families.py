@@ -3,9 +3,9 @@
 import pytest
 
 from majula import roles
+from majula.admin.machine.machine_file import as_public
 from majula.config.children import listening_of, mesh_settings
 from majula.errors import ConfigError
-from majula.runner.machine_file import as_public
 
 PROXY = "proxy: {http: '[::]:80', https: '[0::0]:443'}"
 

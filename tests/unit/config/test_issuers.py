@@ -12,6 +12,9 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from majula.admin.backup.archive import stand_ins
+from majula.admin.backup.create import named_files
+from majula.admin.commands import check
 from majula.api import folders
 from majula.auth.issuers import Issuer
 from majula.config.actor import config_settings
@@ -24,9 +27,6 @@ from majula.config.operations import ConfigShowRequest
 from majula.config.plain import given_values
 from majula.errors import ConfigError
 from majula.gateway.settings import GatewaySettings
-from majula.runner.archive import stand_ins
-from majula.runner.backup import named_files
-from majula.runner.commands import check
 from tests.unit.config.files import NAME, Files
 from tests.unit.config.test_live import Place
 

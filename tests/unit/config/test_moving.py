@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from majula.admin.machine import machine_file
 from majula.config.children import listening_of
 from majula.config.editing import edited
 from majula.config.families import listening_hosts
@@ -12,7 +13,6 @@ from majula.config.moving import following, strands_members
 from majula.config.plain import with_defaults
 from majula.config.signaling_schema import Public
 from majula.errors import ConfigError
-from majula.runner import machine_file
 
 OLD, NEW = "old.example:18443", "new.example:19000"
 FIRST = machine_file.first_text("node", Path("/nonexistent"))

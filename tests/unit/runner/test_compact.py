@@ -5,8 +5,8 @@ import ssl
 
 import pytest
 
+from majula.admin.machine import machine_file
 from majula.config.plain import given_values
-from majula.runner import machine_file
 from majula.runner.process import without_authorities
 from majula.telemetry.operations import RoleLine
 from majula.telemetry.roles import LoadMeter

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from majula.admin.machine import machine_file
 from majula.api import folders
 from majula.config import load_node_config
-from majula.runner import listeners, machine_file
+from majula.runner import listeners
 from majula.runner.exits import CANNOT_BIND, NodeExit
 from majula.runner.first_listeners import open_at_start
 from majula.runner.listeners import Listener, Listeners

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
+from majula.admin.backup import archive
+from majula.admin.backup.archive_check import check_archive
+from majula.admin.backup.create import BackupOptions, backup
+from majula.admin.backup.restore import RestoreOptions, place_files
 from majula.api import folders
 from majula.config import load_node_config
 from majula.config.files import replace_file
 from majula.raft.store import Store, read_state
-from majula.runner import archive
-from majula.runner.archive_check import check_archive
-from majula.runner.backup import BackupOptions, backup
 from majula.runner.exits import NodeExit
-from majula.runner.restore import RestoreOptions, place_files
 from majula.storage import write_file
 from majula.system import files
 from tests.named import REPOSITORY

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from majula.admin.machine import commands
 from majula.api.cli import machine as machine_commands
 from majula.api.cli import node as node_commands
 from majula.api.cli.reference import render
 from majula.config import load_node_config, rules
 from majula.errors import ConfigError, InvalidRequest
 from majula.identity.operations import invite_command
-from majula.runner import machine
 from majula.runner.exits import WRONG_SYSTEM, NodeExit
 from majula.system import HAS_ALL_PARTS, files, terminal
 from majula.testing import Mesh, Node, SyncNode
@@ -36,9 +36,9 @@ def test_two_layouts_are_refused(command) -> None:
 def test_compact_is_refused_elsewhere_before_anything_is_written(tmp_path: Path, monkeypatch, command: str) -> None:
     for name in ("CONFIG", "DATA", "STATE"):
         monkeypatch.setenv(f"XDG_{name}_HOME", str(tmp_path / "home"))
-    monkeypatch.setattr(machine, "HAS_ALL_PARTS", False)
+    monkeypatch.setattr(commands, "HAS_ALL_PARTS", False)
     with pytest.raises(NodeExit, match="--compact needs Linux") as refused:
-        machine.run([command, json.dumps({"compact": True})])
+        commands.run([command, json.dumps({"compact": True})])
     assert refused.value.code == WRONG_SYSTEM and not (tmp_path / "home").exists()
 
 

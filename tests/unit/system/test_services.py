@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from majula.admin.machine import background, commands, login_service
+from majula.admin.machine.login_service import LoginService
 from majula.api import folders
 from majula.api.local_sockets import holder_of
-from majula.runner import background, login_service, machine
 from majula.runner.exits import NodeExit
-from majula.runner.login_service import LoginService
 from majula.system import NAME
 from majula.system.clock import lasts
 from majula.system.services import Launch, LoginJob
@@ -88,11 +88,11 @@ def test_job_needs_no_administrator_and_is_stopped_by_neither_time_nor_batteries
 def test_job_of_another_node_is_not_overwritten(tmp_path: Path) -> None:
     LoginService(tmp_path / "other" / "majula.yaml").install()
     with pytest.raises(NodeExit, match="of another node"):
-        machine.up(machine.Options(service=True))
+        commands.up(commands.Options(service=True))
     assert not folders.node_file().exists()
     is_task = LoginService.KIND == "scheduled task"
     with pytest.raises(NodeExit, match="in the Task Scheduler" if is_task else "starts another file"):
-        machine.down(machine.Options(disable=True))
+        commands.down(commands.Options(disable=True))
 
 
 def test_job_follows_a_moved_interpreter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,14 +119,14 @@ def test_refusal_of_the_manager_is_told(manager: Path) -> None:
 def test_without_a_login_at_the_screen_nothing_is_written(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LoginJob, "has_desktop", False)
     with pytest.raises(NodeExit, match="needs a login at the screen"):
-        machine.up(machine.Options(service=True))
+        commands.up(commands.Options(service=True))
     assert not folders.config_home().exists()
 
 
 @pytest.mark.long
 def test_job_takes_over_once_and_restart_and_down_go_through_it(manager: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def run(command: str, **options: object) -> int | None:
-        machine.run([command, json.dumps(options)])
+        commands.run([command, json.dumps(options)])
         return holder_of(folders.data_dir())
 
     def service() -> LoginService:

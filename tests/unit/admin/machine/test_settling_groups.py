@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from majula import findings
+from majula.admin.machine import background
 from majula.raft.member_operations import BEING_READ
-from majula.runner import background
 
 
 def status(*found):

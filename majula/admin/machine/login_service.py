@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from majula.admin.machine import background
+from majula.admin.machine.systemd import Service
 from majula.api import folders
 from majula.config import NodeConfig
 from majula.config.files import replace_file
-from majula.runner import background
 from majula.runner.exits import BAD_CONFIG, NOT_READY, USAGE, NodeExit
 from majula.runner.process import LOG_FILE
-from majula.runner.service import Service
 from majula.system import HAS_ALL_PARTS, files
 from majula.system.programs import open_log
 from majula.system.services import Launch, LoginJob, Refused

@@ -15,6 +15,7 @@ from typing import Any, BinaryIO
 import msgspec
 
 import majula
+from majula.admin.machine.machine_file import CHANNEL
 from majula.api.cli import control
 from majula.api.local_sockets import LOCK, find_sockets, holder_of, locks_of, run_roots
 from majula.config import NodeConfig
@@ -23,7 +24,6 @@ from majula.findings import RAFT_NO_LEADER, RAFT_NOT_WORKING, Finding
 from majula.raft.member_operations import BEING_READ
 from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
-from majula.runner.machine_file import CHANNEL
 from majula.runner.process import LOG_FILE
 from majula.system import files, holders, programs
 from majula.telemetry.operations import COMMAND_AGENT

@@ -19,6 +19,7 @@ from typing import IO, Any, Final, TypeVar
 
 import majula
 from majula import roles
+from majula.admin.machine import background
 from majula.api.sdk.client import Client
 from majula.api.sdk.store_operations import STEP_S, read_copy, report_damage
 from majula.config import NodeConfig
@@ -28,7 +29,6 @@ from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.raft import operations as raft
 from majula.raft.restore import read_member, verify_file
 from majula.raft.store import FILE, Damaged
-from majula.runner import background
 from majula.sqlite_file import has_broken_end, log_of
 from majula.storage import not_stored
 from majula.store.backup import find_damage

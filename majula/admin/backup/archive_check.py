@@ -14,6 +14,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from zlib import crc32
 
+from majula.admin.backup import archive
+from majula.admin.backup.archive import BadArchive, Manifest
+from majula.admin.backup.archive_contents import Contents, as_in_archive, unpack_verified
+from majula.admin.backup.create import named_files
+from majula.admin.backup.restore import with_change
 from majula.api.cli.output import print_fields, printable, seconds
 from majula.auth.registry import decode_registry
 from majula.config import NodeConfig
@@ -30,12 +35,7 @@ from majula.identity.keys import fingerprint
 from majula.identity.settings import IdentitySettings
 from majula.operations import rfc3339
 from majula.proxy.entries import decode_entries
-from majula.runner import archive
-from majula.runner.archive import BadArchive, Manifest
-from majula.runner.archive_contents import Contents, as_in_archive, unpack_verified
-from majula.runner.backup import named_files
 from majula.runner.exits import BAD_ARCHIVE, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
-from majula.runner.restore import with_change
 from majula.runner.stored_files import damaged_files
 from majula.system import HAS_ALL_PARTS, files
 from majula.system.folders import HAS_SHARES

@@ -12,15 +12,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from majula.admin.backup import archive
+from majula.admin.backup.archive import BadArchive, Manifest
+from majula.admin.backup.create import named_files
+from majula.admin.backup.databases import STORES
 from majula.api.local_sockets import LOCK
 from majula.config.plain import given_values
 from majula.errors import MajulaError
 from majula.raft.restore import verify_parts
 from majula.raft.state import Summary
-from majula.runner import archive
-from majula.runner.archive import BadArchive, Manifest
-from majula.runner.backup import named_files
-from majula.runner.databases import STORES
 from majula.runner.exits import USAGE, NodeExit
 from majula.runner.stored_files import damaged_files
 from majula.store.backup import verify_store

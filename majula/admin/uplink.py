@@ -14,12 +14,12 @@ from urllib.parse import urlsplit
 import msgspec
 
 from majula.actors.io import proxy_file
+from majula.admin.machine import background, machine_file
 from majula.config import NodeConfig
 from majula.errors import MajulaError
 from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED
 from majula.link.settings import SIGNALING
 from majula.routing.operations import LinkLine
-from majula.runner import background, machine_file
 from majula.runner.exits import BAD_CONFIG, NodeExit
 from majula.signaling.forward_proxy import ProxyVariables, read_proxy, variables_of
 from majula.system.files import quoted

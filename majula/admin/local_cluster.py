@@ -13,9 +13,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import majula
+from majula.admin.local_cluster_files import Member, node_files, prepare
 from majula.runner.examples import CLUSTERS
 from majula.runner.exits import OK, USAGE, NodeExit
-from majula.runner.layout import Member, node_files, prepare
 from majula.system.files import quoted
 from majula.system.programs import HAS_SIGNALS, child_command
 from majula.system.terminal import SHUTDOWN_SIGNALS, command_line, on_stop_signals

@@ -17,6 +17,12 @@ from typing import Any, Final
 
 import msgspec
 
+from majula.admin.backup import archive
+from majula.admin.backup.archive import BadArchive, Manifest
+from majula.admin.backup.archive_contents import STAGE, Contents, unpack_verified
+from majula.admin.backup.create import named_files
+from majula.admin.backup.next_steps import left_to_do
+from majula.admin.machine import commands
 from majula.api import folders
 from majula.api.cli.output import printable
 from majula.api.local_sockets import LOCK
@@ -30,12 +36,7 @@ from majula.identity.files import load_authority, store_register
 from majula.operations import rfc3339
 from majula.raft.restore import restore as restore_group
 from majula.raft.store import RETURNING
-from majula.runner import archive, machine
-from majula.runner.archive import BadArchive, Manifest
-from majula.runner.archive_contents import STAGE, Contents, unpack_verified
-from majula.runner.backup import named_files
 from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit, unusable
-from majula.runner.left_to_do import left_to_do
 from majula.runner.lock import DirectoryLock
 from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
 from majula.storage import UNCHANGED, make_file, sync_directory, write_file
@@ -70,7 +71,7 @@ def restore(options: RestoreOptions) -> None:
     lacking = "".join(f"\n  {printable(part)}" for part in manifest.missing)
     has_service = False
     try:
-        machine.run(["up", json.dumps({"port": options.port, "service": options.service})])
+        commands.run(["up", json.dumps({"port": options.port, "service": options.service})])
         has_service = options.service
     except NodeExit as error:
         advice = f"The files are restored: remove that cause, then run `{_up_command(options)}`"

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from majula.admin.local_cluster_files import prepare
 from majula.errors import ConfigError
-from majula.runner.layout import prepare
 from majula.testing import free_ports
 
 

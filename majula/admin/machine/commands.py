@@ -18,6 +18,12 @@ from pathlib import Path
 
 import msgspec
 
+from majula.admin import uplink
+from majula.admin.joining import JoinFailed, fetch_certificates, read_invite
+from majula.admin.machine import address_change, background, machine_file
+from majula.admin.machine.login_service import AnyService, service_of
+from majula.admin.machine.own_node import Options, OwnNode
+from majula.admin.machine.restart import stop
 from majula.api import folders
 from majula.config.channels import has_links
 from majula.config.load import Surroundings
@@ -30,12 +36,7 @@ from majula.identity.files import init_authority, store_certificates
 from majula.identity.invites import Invitation
 from majula.identity.keys import fingerprint
 from majula.operations import rfc3339
-from majula.runner import background, machine_file, moving, uplink
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, WRONG_SYSTEM, NodeExit, unusable
-from majula.runner.joining import JoinFailed, fetch_certificates, read_invite
-from majula.runner.login_service import AnyService, service_of
-from majula.runner.own_node import Options, OwnNode
-from majula.runner.restart import stop
 from majula.storage import DISK_FAULTS, read_file
 from majula.system import HAS_ALL_PARTS, files, needs_linux, programs
 
@@ -80,14 +81,14 @@ def up(options: Options) -> None:
     elif node.certificate and not node.authority and not has_links(node.config):
         raise NodeExit(USAGE, f"this machine has begun to join a mesh: finish with `majula join`. {node.how_to_leave()}")
     else:
-        moving.refuse_edited_address(node)
+        address_change.refuse_edited_address(node)
     may_move = options.public is not None and node.authority is not None and node.config.public is not None
-    config = moving.checked(node, text) if may_move else node.check(text)
+    config = address_change.checked(node, text) if may_move else node.check(text)
     uplink.keep_proxy(node.config)
     founds = options.public is not None and node.authority is None
     awaited: tuple[str, ...] = ()
     if options.public is not None and may_move and not options.foreground:
-        awaited = moving.move_running(node, _as_public(node, node.stored, options.public))
+        awaited = address_change.move_running(node, _as_public(node, node.stored, options.public))
         node = OwnNode(options)  # its file may have the address now
         text = _as_public(node, node.text_with(options.name), options.public)
     node.apply(text, partial(init_authority, node.data_dir, config.node_id, secrets.token_bytes, time.time()) if founds else None)
@@ -100,7 +101,7 @@ def up(options: Options) -> None:
     if options.foreground:
         node.become()
     if options.public is not None:
-        moving.announce(node, awaited)
+        address_change.announce(node, awaited)
 
 
 def restart(options: Options) -> None:
@@ -108,7 +109,7 @@ def restart(options: Options) -> None:
     node = OwnNode(options)
     if not node.stored:
         raise NodeExit(USAGE, "this machine has no node yet: `majula up` or `majula join` makes one")
-    moving.refuse_edited_address(node)
+    address_change.refuse_edited_address(node)
     node.apply(node.stored, restarts=True)
     _say_link(node)
 
@@ -127,7 +128,7 @@ def _as_public(node: OwnNode, text: bytes, given: str) -> bytes:
     if node.authority is None and node.is_in_mesh:
         raise NodeExit(USAGE, f"this machine is in a mesh already: `majula up` starts its node. {node.how_to_leave()}")
     if former is not None and node.authority is not None:
-        return moving.moved_text(node, text, address)
+        return address_change.moved_text(node, text, address)
     if former is not None and former.address == address:
         return text
     return machine_file.as_public(text, address)
@@ -138,7 +139,7 @@ def join(options: Options) -> None:
     node = OwnNode(options)
     invitation = read_invite(options.source)
     _check_invite(node, invitation, options.name)
-    invitation = moving.at_present_address(node, invitation)
+    invitation = address_change.at_present_address(node, invitation)
     text = machine_file.as_member(node.text_with(invitation.node_id or options.name), invitation.address)
     name = node.check(text).node_id
     is_member = bool(node.certificate) and text == node.stored

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from majula.admin.tokens import create_token
 from majula.api import folders
 from majula.api.listener import server_context
 from majula.auth.operations import TokenCreateRequest
@@ -19,7 +20,6 @@ from majula.config.load import Surroundings, load_node_config, read_node_config
 from majula.config.template import first_node_file, node_template, signaling_template
 from majula.errors import ConfigError
 from majula.runner.exits import BAD_CONFIG, OK, USAGE, NodeExit
-from majula.runner.tokens import create_token
 from majula.system.files import quoted
 from majula.system.terminal import HANGUP_SIGNALS, command_line
 from majula.wire.backup import read_backup
@@ -90,43 +90,43 @@ def init(arguments: list[str]) -> int:
 
 
 def authority(arguments: list[str]) -> int:
-    """`authority [CONFIG]`: see `majula.runner.joining`."""
-    from majula.runner.joining import init_cluster  # noqa: PLC0415 - few commands need cryptography
+    """`authority [CONFIG]`: see `majula.admin.joining`."""
+    from majula.admin.joining import init_cluster  # noqa: PLC0415 - few commands need cryptography
 
     return init_cluster(arguments)
 
 
 def join(arguments: list[str]) -> int:
-    """`join ADDRESS [CONFIG] [--token SOURCE]`: see `majula.runner.joining`."""
-    from majula.runner.joining import join_cluster  # noqa: PLC0415 - likewise
+    """`join ADDRESS [CONFIG] [--token SOURCE]`: see `majula.admin.joining`."""
+    from majula.admin.joining import join_cluster  # noqa: PLC0415 - likewise
 
     return join_cluster(arguments)
 
 
 def run_cluster(arguments: list[str]) -> int:
-    """`cluster FOLDER [--data FOLDER]`: see `majula.runner.cluster`."""
-    from majula.runner.cluster import cluster  # noqa: PLC0415 - likewise
+    """`cluster FOLDER [--data FOLDER]`: see `majula.admin.local_cluster`."""
+    from majula.admin.local_cluster import cluster  # noqa: PLC0415 - likewise
 
     return cluster(arguments)
 
 
 def machine(arguments: list[str]) -> int:
-    """`machine up|join|restart|down OPTIONS`: see `majula.runner.machine`."""
-    from majula.runner.machine import run  # noqa: PLC0415 - it needs cryptography
+    """`machine up|join|restart|down OPTIONS`: see `majula.admin.machine.commands`."""
+    from majula.admin.machine.commands import run  # noqa: PLC0415 - it needs cryptography
 
     return run(arguments)
 
 
 def archive(arguments: list[str]) -> int:
     """`archive backup|restore OPTIONS`, with the options of these modules as JSON; or `archive check FILE`, also JSON."""
-    from majula.runner import archive_check, backup, restore  # noqa: PLC0415 - they need SQLite and cryptography
+    from majula.admin.backup import archive_check, create, restore  # noqa: PLC0415 - they need SQLite and cryptography
 
     for number in (signal.SIGTERM, *HANGUP_SIGNALS):
         if signal.getsignal(number) == signal.SIG_DFL:  # not under nohup
             signal.signal(number, signal.default_int_handler)  # so that no unfinished file with keys stays
     match arguments:
         case ["backup", options]:
-            backup.backup(backup.BackupOptions(**json.loads(options)))
+            create.backup(create.BackupOptions(**json.loads(options)))
         case ["restore", options]:
             restore.restore(restore.RestoreOptions(**json.loads(options)))
         case ["check", file]:

@@ -9,17 +9,17 @@ from pathlib import Path
 
 import pytest
 
+from majula.admin.backup import archive_check, restore
+from majula.admin.backup.archive import NamedFile
+from majula.admin.backup.archive_check import check_archive
+from majula.admin.backup.restore import RestoreOptions, place_files
 from majula.api import folders
 from majula.datadir import with_checksum
 from majula.raft.store import RETURNING
-from majula.runner import archive_check, restore
-from majula.runner.archive import NamedFile
-from majula.runner.archive_check import check_archive
 from majula.runner.exits import BAD_ARCHIVE, CANNOT_WRITE, INCOMPLETE, OK, USAGE, NodeExit
-from majula.runner.restore import RestoreOptions, place_files
 from tests.named import REPOSITORY
 from tests.small_disk import mounted
-from tests.unit.runner.test_backup import enter, entries_of, refusal, repacked  # noqa: F401
+from tests.unit.admin.backup.test_backup import enter, entries_of, refusal, repacked  # noqa: F401
 
 pytestmark = pytest.mark.slow
 

@@ -9,6 +9,8 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from majula.actors.io import proxy_file
+from majula.admin.backup import archive
+from majula.admin.backup.archive import Manifest
 from majula.api import folders
 from majula.config import NodeConfig
 from majula.config.channels import has_links
@@ -20,8 +22,6 @@ from majula.identity.files import AUTHORITY_KEY
 from majula.proxy.entries import decode_entries
 from majula.proxy.installation import missing_programs
 from majula.routing.settings import PUBLIC_CHANNEL
-from majula.runner import archive
-from majula.runner.archive import Manifest
 from majula.signaling.forward_proxy import read_proxy, variables_of
 from majula.system import HAS_ALL_PARTS
 from majula.system.files import AND_THEN, command_for, quoted

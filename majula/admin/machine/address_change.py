@@ -14,6 +14,8 @@ from copy import copy
 
 from msgspec.structs import replace
 
+from majula.admin.machine import background, machine_file
+from majula.admin.machine.own_node import OwnNode
 from majula.api.cli.output import printable
 from majula.config import NodeConfig
 from majula.config.files import has_members, replace_file, shown
@@ -27,9 +29,7 @@ from majula.identity.files import load_address_book
 from majula.identity.invites import Invitation
 from majula.identity.settings import FORMER_ADDRESSES
 from majula.routing.settings import PUBLIC_CHANNEL
-from majula.runner import background, machine_file
 from majula.runner.exits import BAD_CONFIG, NOT_READY, USAGE, NodeExit
-from majula.runner.own_node import OwnNode
 from majula.storage import read_file
 from majula.system.files import AND_THEN
 from majula.system.terminal import command_line

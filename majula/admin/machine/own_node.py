@@ -14,6 +14,9 @@ from typing import Any
 import msgspec
 
 from majula import findings, roles
+from majula.admin.machine import background, machine_file
+from majula.admin.machine.login_service import service_of
+from majula.admin.machine.restart import Restart, Way, check_restart, start, stop
 from majula.api import folders
 from majula.api.console_address import console_url
 from majula.config import NodeConfig
@@ -27,14 +30,11 @@ from majula.errors import ConfigError
 from majula.identity.certificate import read_certificate
 from majula.identity.files import load_authority, load_certificates, unfinished_authority
 from majula.identity.operations import NodeId
-from majula.runner import background, machine_file
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, USAGE, NodeExit
 from majula.runner.first_listeners import unbindable
 from majula.runner.listeners import not_free
 from majula.runner.lock import DirectoryLock
-from majula.runner.login_service import service_of
 from majula.runner.plan import make_plan
-from majula.runner.restart import Restart, Way, check_restart, start, stop
 from majula.runner.stored_files import refuse_vanished_certificate
 from majula.storage import read_file
 from majula.system import files, programs

@@ -23,6 +23,12 @@ import pytest
 from msgspec import inspect
 
 from majula.actors.io import proxy_file
+from majula.admin.backup import archive, restore
+from majula.admin.backup.create import LEFT_OUT, BackupOptions, backup, named_files
+from majula.admin.backup.databases import Databases
+from majula.admin.backup.next_steps import left_to_do
+from majula.admin.backup.restore import RestoreOptions, place_files
+from majula.admin.machine import background
 from majula.api import folders
 from majula.config import NodeConfig, load_node_config
 from majula.config.editing import edited
@@ -32,12 +38,7 @@ from majula.identity.files import load_authority
 from majula.identity.keys import SEED_BYTES, NodeKeys
 from majula.raft.effects import Write
 from majula.raft.store import RETURNING, Store, read_state
-from majula.runner import archive, background, restore
-from majula.runner.backup import LEFT_OUT, BackupOptions, backup, named_files
-from majula.runner.databases import Databases
 from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
-from majula.runner.left_to_do import left_to_do
-from majula.runner.restore import RestoreOptions, place_files
 from majula.signaling.forward_proxy import ProxyVariables
 from majula.system import files
 from tests.named import REPOSITORY

@@ -22,6 +22,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from majula.admin import uplink
 from majula.config.files import read_secret
 from majula.config.load import load_node_config
 from majula.config.reach import shown_address
@@ -32,7 +33,6 @@ from majula.identity.invites import LONG_PREFIX, Invitation, accept, join_reques
 from majula.identity.keys import fingerprint
 from majula.identity.operations import JOIN, JoinAnswer
 from majula.operations import rfc3339
-from majula.runner import uplink
 from majula.runner.exits import BAD_CONFIG, OK, USAGE, NodeExit
 from majula.runner.lock import DirectoryLock
 from majula.system import files, terminal

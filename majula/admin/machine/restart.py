@@ -22,6 +22,9 @@ import msgspec
 from majula import findings
 from majula.actorsystem.process import describe
 from majula.actorsystem.rundir import RunDirError, needs_spare_root, prepare
+from majula.admin.machine import background, machine_file
+from majula.admin.machine.detached import run_detached
+from majula.admin.machine.login_service import AnyService
 from majula.api import folders
 from majula.api.cli.start import paused_collector
 from majula.api.local_sockets import LOCK
@@ -30,10 +33,7 @@ from majula.config.channels import has_links
 from majula.config.files import replace_file, unusable
 from majula.errors import DiskFull, MajulaError
 from majula.identity.settings import NODE_CERTIFICATE
-from majula.runner import background, machine_file
-from majula.runner.detached import run_detached
 from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
-from majula.runner.login_service import AnyService
 from majula.runner.plan import imported_at_start, make_plan
 from majula.runner.process import without_authorities
 from majula.runner.stored_files import damaged_files

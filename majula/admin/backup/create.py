@@ -30,6 +30,10 @@ import psutil
 
 import majula
 from majula import findings
+from majula.admin.backup import archive
+from majula.admin.backup.archive import ArchiveWriter, Manifest, NamedFile
+from majula.admin.backup.databases import STORES, Databases
+from majula.admin.machine import background
 from majula.api import folders
 from majula.api.local_sockets import LOCK
 from majula.api.sdk.backup_file import why_of_a_node
@@ -42,9 +46,6 @@ from majula.config.stores import with_dead_letters
 from majula.errors import DiskFull, MajulaError
 from majula.identity.files import KEY, has_foreign_certificate
 from majula.inventory import group_entry, store_entry
-from majula.runner import archive, background
-from majula.runner.archive import ArchiveWriter, Manifest, NamedFile
-from majula.runner.databases import STORES, Databases
 from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
 from majula.runner.stored_files import damaged_files, missing_files
 from majula.storage import not_stored

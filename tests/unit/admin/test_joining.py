@@ -13,9 +13,9 @@ from typing import TextIO
 
 import pytest
 
+from majula.admin.joining import join_cluster, read_invite
 from majula.identity.invites import Invitation, make_invite, write_invitation
 from majula.runner.exits import USAGE, NodeExit
-from majula.runner.joining import join_cluster, read_invite
 from majula.storage import write_file
 
 

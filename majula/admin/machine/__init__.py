@@ -1,0 +1,8 @@
+"""The one node that a user has on this machine. Modules in reading order:
+
+- `commands`: `majula up`, `join`, `restart` and `down`.
+- `own_node`: how they change the node; `machine_file`: what they write into its file.
+- `background`: a node that outlives its command; `systemd`: its unit on Linux; `login_service`: its job on macOS and Windows.
+- `restart`: how a running node is replaced, in a process of `detached`.
+- `address_change`: a new address of the public node.
+"""

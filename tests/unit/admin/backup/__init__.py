@@ -1,0 +1,1 @@
+"""`majula backup` and `majula restore`."""

@@ -1,0 +1,1 @@
+"""`majula up`, `join`, `restart` and `down`."""
