@@ -3,9 +3,9 @@
 Delivering a message never waits for it: gateways use their copy of the table `tokens`. After a restart it reads its files and
 publishes the table again. `tokens` has the part for tokens and the audit.
 
-The configuration changes by its file (checked once a second, and at SIGHUP) and by operations. `majula.config.live` makes one
-transaction of each change. Then this actor sends the new settings to each role whose settings differ, and to its supervisor for
-the next start. A role that starts after a change gets the newest settings at once.
+The configuration changes by its file (checked once a second, and at SIGHUP) and by operations. `majula.config.changes.live` makes
+one transaction of each change. Then this actor sends the new settings to each role whose settings differ, and to its supervisor
+for the next start. A role that starts after a change gets the newest settings at once.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ from majula.auth.registry import AuditNote, Revoke
 from majula.auth.store import TokenStore
 from majula.config import operations
 from majula.config.actor import ConfigActorSettings
+from majula.config.changes.entries import changed_entries, named_entries
+from majula.config.changes.live import LiveConfiguration, UnstoredRevision, open_live
+from majula.config.changes.outcome import Outcome, confirmed_except
+from majula.config.changes.temporary import TemporaryTunnels
 from majula.config.children import VARYING, ChildChange, child_changes, remote_policy
-from majula.config.entries import changed_entries, named_entries
-from majula.config.live import LiveConfiguration, UnstoredRevision, open_live
 from majula.config.offers import offers_of
-from majula.config.outcome import Outcome, confirmed_except
-from majula.config.temporary import TemporaryTunnels
 from majula.errors import ConfigError, MajulaError
 from majula.findings import Finding
 from majula.messages.auth import Unstored, Withdrawn

@@ -15,7 +15,7 @@ from tempfile import TemporaryFile
 
 from majula.actors.io.late_write import LateWrite
 from majula.actorsystem.actor import MajulaActor
-from majula.config.live import LiveConfiguration
+from majula.config.changes.live import LiveConfiguration
 from majula.errors import MajulaError
 from majula.system import files
 

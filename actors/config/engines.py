@@ -1,4 +1,4 @@
-"""Asks the stores how many messages wait, for `majula.config.engines`. Part of the config actor."""
+"""Asks the stores how many messages wait, for `majula.config.changes.engines`. Part of the config actor."""
 
 from __future__ import annotations
 

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
 from majula.auth.registry import AuditNote
-from majula.config.learners import default_directory
-from majula.config.live import LiveConfiguration
-from majula.config.outcome import Outcome
-from majula.config.schema import RaftGroup
+from majula.config.changes.learners import default_directory
+from majula.config.changes.live import LiveConfiguration
+from majula.config.changes.outcome import Outcome
+from majula.config.schema.node import RaftGroup
 from majula.errors import ConfigError, Conflict, Unavailable
 from majula.messages.config import GroupDestroyed
 from majula.raft.copies import Copy, find_copy, folders_aside, put_aside

@@ -1,4 +1,4 @@
-"""Temporary tunnels. Part of the config actor; the rules are in `majula.config.temporary`."""
+"""Temporary tunnels. Part of the config actor; the rules are in `majula.config.changes.temporary`."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from majula import roles
 from majula.actorsystem.actor import MajulaActor
 from majula.auth.registry import AuditNote
 from majula.auth.withdrawal import Withdrawals
-from majula.config.live import LiveConfiguration
-from majula.config.outcome import confirmed_except
-from majula.config.temporary import TemporaryTunnels, temporary_name
+from majula.config.changes.live import LiveConfiguration
+from majula.config.changes.outcome import confirmed_except
+from majula.config.changes.temporary import TemporaryTunnels, temporary_name
 from majula.errors import Conflict, MajulaError, PermissionDenied
 from majula.messages.base import Role
 from majula.messages.operations import Caller, SessionRenewed

@@ -1,7 +1,7 @@
 """Messages that wait in the engine which a store no longer uses.
 
-A running node refuses such a change (`majula.config.engines`). But the node's file may be edited while it is stopped, and a store
-may be removed and added again. Then the store starts, and reports what it hides.
+A running node refuses such a change (`majula.config.changes.engines`). But the node's file may be edited while it is stopped, and
+a store may be removed and added again. Then the store starts, and reports what it hides.
 
 A file of SQLite is opened and counted. The servers of a stream may be unknown by then, so a store on JetStream notes its count
 when it stops. The note `NAME.left-in-ENGINE` has that number, or 0 once the operator has given these messages up.

@@ -19,7 +19,7 @@ from majula.api.cli.output import print_table
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options, print_answer, show
 from majula.auth.operations import REMOTE_SCOPES
 from majula.config import operations as config
-from majula.config.tunnels import exposed_service
+from majula.config.changes.tunnels import exposed_service
 from majula.errors import NotFound, PermissionDenied, Unavailable
 from majula.operations import Operation
 from majula.routing import operations as routing

@@ -1,7 +1,7 @@
 """A command asks before it cuts the remote login in which it is typed: its user may have no other way to that machine.
 
 Only a login through a tunnel of the connected node is at stake. That node says for which node it has dialled the login, and a dry
-run says what a change would do. `majula.config.logins` has the rules.
+run says what a change would do. `majula.config.changes.logins` has the rules.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def confirm_change(options: NodeOptions, operation: Operation, request: Any, *, 
         return
     warning = ""
     if connections := _connections():
-        from majula.config.logins import risky_changes  # noqa: PLC0415  # slow to import
+        from majula.config.changes.logins import risky_changes  # noqa: PLC0415  # slow to import
 
         answer: config.ConfigChangeAnswer = ask(options, operation, replace(request, dry_run=True))
         if changes := risky_changes(answer.items):
@@ -116,7 +116,7 @@ def _carried(here: NodeOptions, connections: Iterable[SshConnection]) -> Iterato
 
 
 def _losses(options: NodeOptions, changes: Sequence[config.ConfigItem], carried: _Carried) -> Iterator[str]:
-    from majula.config.logins import Login, losses  # noqa: PLC0415  # slow to import
+    from majula.config.changes.logins import Login, losses  # noqa: PLC0415  # slow to import
 
     before = ask(options, config.SHOW, config.ConfigShowRequest()).document
     changed, node, origin = before["node_id"], carried.path[0], carried.origin

@@ -14,7 +14,7 @@ from majula.admin.tokens import create_token
 from majula.api import folders
 from majula.api.listener import server_context
 from majula.auth.operations import TokenCreateRequest
-from majula.config.check import CLOSED, REFUSED, Checked, check_file
+from majula.config.checks.check import CLOSED, REFUSED, Checked, check_file
 from majula.config.files import generated_name, replace_file, shown
 from majula.config.load import Surroundings, load_node_config, read_node_config
 from majula.config.template import first_node_file, node_template, signaling_template

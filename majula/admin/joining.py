@@ -23,9 +23,9 @@ from urllib.parse import urlsplit
 import msgspec
 
 from majula.admin import uplink
+from majula.config.checks.reach import shown_address
 from majula.config.files import read_secret
 from majula.config.load import load_node_config
-from majula.config.reach import shown_address
 from majula.errors import ConfigError
 from majula.identity.certificate import CertificateError, read_certificate
 from majula.identity.files import init_authority, load_keys, store_certificates

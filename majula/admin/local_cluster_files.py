@@ -16,11 +16,11 @@ from typing import Any
 from msgspec import Struct
 
 from majula.config import LoadedConfig, load_node_config
+from majula.config.checks.reach import shown_address
 from majula.config.files import read_limited, shown
 from majula.config.load import Surroundings
 from majula.config.plain import given_values
-from majula.config.reach import shown_address
-from majula.config.signaling_server import ServerNode
+from majula.config.schema.signaling_server import ServerNode
 from majula.errors import ConfigError
 from majula.identity.certificate import issue, read_certificate
 from majula.identity.files import init_authority, load_authority, load_certificates, load_keys, store_certificates, store_register

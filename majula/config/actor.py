@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from majula.config.load import DEFAULT_NAME, DEFAULT_NODE_FILE, LoadedConfig, Surroundings
-from majula.config.signaling_server import ServerNode
+from majula.config.schema.signaling_server import ServerNode
 
 
 class ConfigActorSettings(Struct, frozen=True):

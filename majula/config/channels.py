@@ -15,7 +15,7 @@ from majula.config.operations import (
     ConfigChangeRequest,
 )
 from majula.config.plain import given_values
-from majula.config.schema import Channel, NodeConfig
+from majula.config.schema.node import Channel, NodeConfig
 from majula.config.values import split_address
 from majula.errors import Conflict, InvalidRequest, NotFound
 

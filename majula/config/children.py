@@ -11,14 +11,14 @@ import msgspec
 from majula import roles
 from majula.auth.remote_policy import RemoteRule
 from majula.config.channels import AUTO, has_links, listens_at
+from majula.config.checks.reach import shown_address
+from majula.config.checks.rules import is_loopback_host, signaling_host
 from majula.config.families import listening_hosts, usable_address
 from majula.config.files import has_certificate
 from majula.config.moving import former_listeners
 from majula.config.nats import bridge_settings
-from majula.config.reach import shown_address
-from majula.config.rules import is_loopback_host, signaling_host
-from majula.config.schema import Channel, NodeConfig, RaftGroup, Tls
-from majula.config.signaling_server import server_of, server_settings
+from majula.config.schema.node import Channel, NodeConfig, RaftGroup, Tls
+from majula.config.schema.signaling_server import server_of, server_settings
 from majula.config.stores import store_roles
 from majula.config.values import split_address, split_ports
 from majula.identity.settings import IdentityRoleSettings, IdentitySettings

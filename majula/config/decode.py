@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from msgspec import Struct, inspect
 
 from majula.config.document import Located, Mark, Problems, number_in, quote
-from majula.config.schema import NodeConfig
+from majula.config.schema.node import NodeConfig
 from majula.config.values import READERS
 
 Path = tuple[str | int, ...]

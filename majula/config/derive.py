@@ -10,8 +10,8 @@ from majula import roles
 from majula.config.channels import has_links
 from majula.config.children import children_of, has_tunnels, mesh_settings, remote_policy, takes_relayed_links
 from majula.config.issuers import issuers_of
-from majula.config.schema import Gateway, NodeConfig
-from majula.config.signaling_server import ServerNode, server_of
+from majula.config.schema.node import Gateway, NodeConfig
+from majula.config.schema.signaling_server import ServerNode, server_of
 from majula.config.stores import store_names
 from majula.election.core import ElectionSettings
 from majula.gateway.settings import GatewayLimits, GatewaySettings

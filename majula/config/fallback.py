@@ -15,12 +15,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from majula.config.check import certificates_of
+from majula.config.changes.revisions import RevisionStore
+from majula.config.checks.check import certificates_of
 from majula.config.files import has_members, replace_file, unusable
 from majula.config.load import LoadedConfig, client_files, load_node_config, read_regular_file
 from majula.config.moving import strands_members
-from majula.config.revisions import RevisionStore
-from majula.config.schema import NodeConfig
+from majula.config.schema.node import NodeConfig
 from majula.errors import ConfigError
 from majula.storage import sync_directory
 from majula.system import files

@@ -9,11 +9,11 @@ import msgspec
 from majula.auth.issuers import Algorithm, Issuer
 from majula.auth.scopes import SCOPES_MOST, likely_slip, parse_scope
 from majula.auth.tokens import Secret
+from majula.config.checks.rules import is_unfilled
 from majula.config.decode import Places
 from majula.config.document import Problems, quote
 from majula.config.plain import HIDDEN
-from majula.config.rules import is_unfilled
-from majula.config.schema import NodeConfig
+from majula.config.schema.node import NodeConfig
 
 MOST_ISSUERS = 64
 

@@ -13,18 +13,25 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from majula.config import files, rules, rundir
+from majula.config import files, rundir
 from majula.config.channels import channel_name
+from majula.config.checks import rules
+from majula.config.checks.file_names import check_file_names
+from majula.config.checks.policy_warnings import warn_of_policy
 from majula.config.decode import Places, decode, decode_node
 from majula.config.document import Located, Mark, Problems, quote, read_document
-from majula.config.file_names import check_file_names
 from majula.config.issuers import check_issuers, check_key, warn_of_issuers
-from majula.config.issuers_schema import TokenIssuer
 from majula.config.nats import check_nats
 from majula.config.plain import plain_values
-from majula.config.policy_warnings import warn_of_policy
-from majula.config.schema import Channel, Gateway, MeshOptions, NodeConfig, Tls
-from majula.config.signaling_server import DEFAULT_SERVER_FILE, SignalingServerConfig, check_server, is_server_file, node_of
+from majula.config.schema.issuers import TokenIssuer
+from majula.config.schema.node import Channel, Gateway, MeshOptions, NodeConfig, Tls
+from majula.config.schema.signaling_server import (
+    DEFAULT_SERVER_FILE,
+    SignalingServerConfig,
+    check_server,
+    is_server_file,
+    node_of,
+)
 from majula.config.stores import check_stores
 from majula.config.values import public_key
 from majula.errors import ConfigError

@@ -15,8 +15,8 @@ from majula.config.values import split_address
 from majula.routing.settings import PUBLIC_CHANNEL
 
 if TYPE_CHECKING:
-    from majula.config.schema import Channel, NodeConfig
-    from majula.config.signaling_schema import Public
+    from majula.config.schema.node import Channel, NodeConfig
+    from majula.config.schema.signaling import Public
 
 
 def canonical(address: str) -> str:

@@ -6,10 +6,10 @@ import re
 from urllib.parse import urlsplit
 
 from majula.auth.scopes import overlaps
+from majula.config.checks.rules import is_loopback_host
 from majula.config.decode import Places
 from majula.config.document import Problems, quote
-from majula.config.nats_schema import Nats
-from majula.config.rules import is_loopback_host
+from majula.config.schema.nats import Nats
 from majula.nats.settings import BridgeSettings, NatsSettings
 from majula.nats.subjects import is_reserved
 

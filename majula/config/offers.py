@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from majula.auth.remote_policy import RemotePolicy
 from majula.config.children import remote_policy
 from majula.config.operations import SHOW, ConfigShowRequest, ExposedLine, OffersAnswer, SharedLine
-from majula.config.schema import NodeConfig
+from majula.config.schema.node import NodeConfig
 
 
 def offers_of(config: NodeConfig, who: str) -> OffersAnswer:

@@ -12,8 +12,8 @@ from majula.config.channels import has_links
 from majula.config.decode import Places
 from majula.config.document import Problems, quote
 from majula.config.nats import MOST_PATTERNS, connection_settings
-from majula.config.schema import NodeConfig
-from majula.config.stores_schema import Store
+from majula.config.schema.node import NodeConfig
+from majula.config.schema.stores import Store
 from majula.messages.base import Role
 from majula.store.operations import DEAD
 from majula.store.settings import CatalogSettings, StoreRoleSettings, StoreSettings

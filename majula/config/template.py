@@ -12,17 +12,17 @@ from typing import Any
 
 from msgspec import Struct, inspect
 
-from majula.config.files_schema import SharedFolder
-from majula.config.issuers_schema import TokenIssuer
-from majula.config.keys import unwrapped
-from majula.config.nats_schema import Nats
-from majula.config.proxy_schema import ProxyAcme, ProxyCertificate, ProxyOptions
 from majula.config.reference import shown_bytes, shown_number, shown_type
-from majula.config.schema import Channel, Gateway, MeshPeer, NativePort, NodeConfig, RaftGroup, RemoteRule, Tls
-from majula.config.signaling_schema import Public
-from majula.config.signaling_server import SignalingServerConfig
-from majula.config.stores_schema import Store
-from majula.config.tunnel_schema import Tunnel, TunnelExpose, TunnelListen, TunnelRule
+from majula.config.schema.files import SharedFolder
+from majula.config.schema.issuers import TokenIssuer
+from majula.config.schema.keys import unwrapped
+from majula.config.schema.nats import Nats
+from majula.config.schema.node import Channel, Gateway, MeshPeer, NativePort, NodeConfig, RaftGroup, RemoteRule, Tls
+from majula.config.schema.proxy import ProxyAcme, ProxyCertificate, ProxyOptions
+from majula.config.schema.signaling import Public
+from majula.config.schema.signaling_server import SignalingServerConfig
+from majula.config.schema.stores import Store
+from majula.config.schema.tunnel import Tunnel, TunnelExpose, TunnelListen, TunnelRule
 
 _WIDTH = 110
 _NODE = "node1"

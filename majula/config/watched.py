@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from majula.config.schema import NodeConfig, Tls
+from majula.config.schema.node import NodeConfig, Tls
 from majula.messages.config import WatchedPaths
 
 

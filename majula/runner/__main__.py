@@ -28,7 +28,7 @@ with paused_collector():
     from majula.config import LoadedConfig, NodeConfig, load_node_config
     from majula.config.channels import has_links
     from majula.config.fallback import fallback_of
-    from majula.config.signaling_server import ServerNode
+    from majula.config.schema.signaling_server import ServerNode
     from majula.errors import ConfigError, DiskFull, MajulaError
     from majula.identity.boot_epoch import count_boot
     from majula.identity.settings import NODE_CERTIFICATE

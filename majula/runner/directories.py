@@ -9,7 +9,7 @@ from pathlib import Path
 from majula.actorsystem.rundir import RunDirError, prepare
 from majula.api.local_sockets import mark_server
 from majula.config import NodeConfig
-from majula.config.signaling_server import ServerNode
+from majula.config.schema.signaling_server import ServerNode
 from majula.datadir import remove_unfinished
 from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, NodeExit
 from majula.runner.lock import DirectoryLock

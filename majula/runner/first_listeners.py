@@ -10,7 +10,7 @@ from majula import roles
 from majula.api.listener import server_context
 from majula.config import LoadedConfig, NodeConfig
 from majula.config.derive import gateway_role
-from majula.config.signaling_server import ServerNode
+from majula.config.schema.signaling_server import ServerNode
 from majula.errors import ConfigError
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit

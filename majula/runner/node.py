@@ -20,7 +20,7 @@ from majula import roles
 from majula.actorsystem.process import describe, error_of_callback, freeze
 from majula.api.cli.start import paused_collector
 from majula.config import LoadedConfig
-from majula.config.signaling_server import ServerNode, server_of
+from majula.config.schema.signaling_server import ServerNode, server_of
 from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Condition, Listening, Prepare, Prepared, RunnerSettings, Settings

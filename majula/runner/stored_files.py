@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from majula.auth.registry import decode_registry
-from majula.config.revisions import decode_revision
+from majula.config.changes.revisions import decode_revision
 from majula.datadir import Edited, copy_of, effect_of_loss, find_damage
 from majula.identity.settings import NODE_CERTIFICATE
 from majula.inventory import FileEntry, Loss, find_losses

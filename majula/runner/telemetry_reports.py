@@ -11,7 +11,7 @@ from typing import Final
 import majula
 from majula import roles
 from majula.config import NodeConfig
-from majula.config.signaling_server import ServerNode
+from majula.config.schema.signaling_server import ServerNode
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.supervision import Figure, RoleEntry

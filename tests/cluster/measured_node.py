@@ -10,7 +10,7 @@ from msgspec.structs import force_setattr
 
 from majula.actors import telemetry
 from majula.actorsystem import inspector
-from majula.config import signaling_server
+from majula.config.schema import signaling_server
 from majula.runner import plan
 from majula.runner.__main__ import main
 from majula.runner.control import ControlSocket

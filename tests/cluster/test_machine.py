@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from majula.admin.machine import commands
-from majula.config.editing import edited
+from majula.config.changes.editing import edited
 from majula.config.plain import given_values
 from majula.identity import files
 from majula.identity.invites import make_invite, read_invitation, write_invitation

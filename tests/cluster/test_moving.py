@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from majula.admin.machine import background, commands
-from majula.config.editing import edited
+from majula.config.changes.editing import edited
 from majula.config.plain import given_values
 from majula.errors import ConfigError
 from majula.identity.invites import read_invitation

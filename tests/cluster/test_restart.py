@@ -17,7 +17,7 @@ import pytest
 
 from majula.admin.machine import background, commands, own_node, restart
 from majula.config import load_node_config
-from majula.config.editing import edited
+from majula.config.changes.editing import edited
 from majula.datadir import copy_of
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
 from majula.testing import free_ports

@@ -24,7 +24,7 @@ def _page(module: str, function: str = "render") -> Callable[[], str]:
 
 def _configuration_guide() -> str:
     """The guide is written by hand, except for its table of effects."""
-    table = import_module("majula.config.reference").effects_table(import_module("majula.config.schema").NodeConfig)
+    table = import_module("majula.config.reference").effects_table(import_module("majula.config.schema.node").NodeConfig)
     text = (REPOSITORY / "docs/guides/configuration.md").read_text(encoding="utf-8")
     return re.sub(r"\| effect \| keys \|\n(?:\|.*\n)+", table, text)
 

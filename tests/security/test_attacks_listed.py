@@ -136,7 +136,7 @@ ELSEWHERE = {
     34: (f"{EXPOSE}::test_name_is_dialled_at_those_of_its_addresses_that_are_exposed",),
     35: (
         f"{EXPOSE}::test_ports_of_the_node_itself_are_never_reached",
-        "unit/config/test_tunnel.py::test_every_port_of_the_node_is_known_as_its_own",
+        "unit/config/schema/test_tunnel.py::test_every_port_of_the_node_is_known_as_its_own",
     ),
     36: (
         f"{EXPOSE}::test_entry_counts_for_its_ports_and_nodes",

@@ -28,7 +28,7 @@ import pytest
 
 INSIDE: Mapping[str, tuple[str, ...]] = {
     "operations": ("majula.operations:all_operations",),
-    "configuration": ("majula.config.schema:NodeConfig",),
+    "configuration": ("majula.config:NodeConfig",),
     "headers of clients' frames": ("majula.wire.headers",),
     "headers of links' frames": ("majula.wire.mesh",),
     "JSON package": ("majula.wire.package:Package", "majula.api.packages.package:Package"),

@@ -18,8 +18,8 @@ from majula.actors.io.last_seen import LastSeenFile
 from majula.auth.operations import AuditRequest, TokenCreateRequest
 from majula.auth.registry import AuditNote, Create
 from majula.auth.store import TokenStore
+from majula.config.changes.revisions import Entry, RevisionStore
 from majula.config.files import stored_name
-from majula.config.revisions import Entry, RevisionStore
 from majula.datadir import CACHES, FILES, copy_of, find_damage, load_file, open_log, remove_unfinished, store_file
 from majula.errors import ConfigError
 from majula.identity.boot_epoch import count_boot

@@ -22,8 +22,8 @@ from majula.admin.backup.restore import with_change
 from majula.api.cli.output import print_fields, printable, seconds
 from majula.auth.registry import decode_registry
 from majula.config import NodeConfig
+from majula.config.changes.editing import Change
 from majula.config.channels import has_links
-from majula.config.editing import Change
 from majula.config.files import shown
 from majula.config.load import LoadedConfig, Surroundings, read_node_config
 from majula.config.plain import given_values

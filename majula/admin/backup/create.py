@@ -37,11 +37,11 @@ from majula.admin.machine import background
 from majula.api import folders
 from majula.api.local_sockets import LOCK
 from majula.api.sdk.backup_file import why_of_a_node
-from majula.config.compare import NAMED_BY, entry_name
+from majula.config.changes.compare import NAMED_BY, entry_name
 from majula.config.files import shown
 from majula.config.load import LoadedConfig, Surroundings, read_file, read_node_config
 from majula.config.plain import given_values
-from majula.config.signaling_server import ServerNode
+from majula.config.schema.signaling_server import ServerNode
 from majula.config.stores import with_dead_letters
 from majula.errors import DiskFull, MajulaError
 from majula.identity.files import KEY, has_foreign_certificate

@@ -24,7 +24,7 @@ from majula.api.sdk.client import Client
 from majula.api.sdk.store_operations import STEP_S, read_copy, report_damage
 from majula.config import NodeConfig
 from majula.config.files import file_signature
-from majula.config.schema import RaftGroup
+from majula.config.schema.node import RaftGroup
 from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.raft import operations as raft
 from majula.raft.restore import read_member, verify_file

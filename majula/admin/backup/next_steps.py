@@ -14,7 +14,7 @@ from majula.admin.backup.archive import Manifest
 from majula.api import folders
 from majula.config import NodeConfig
 from majula.config.channels import has_links
-from majula.config.schema import RaftGroup
+from majula.config.schema.node import RaftGroup
 from majula.config.values import split_address
 from majula.datadir import load_file
 from majula.errors import ConfigError

@@ -27,7 +27,7 @@ from majula.api import folders
 from majula.api.cli.output import printable
 from majula.api.local_sockets import LOCK
 from majula.config import NodeConfig
-from majula.config.editing import Change, edited, merged
+from majula.config.changes.editing import Change, edited, merged
 from majula.config.files import shown
 from majula.config.load import Surroundings, read_node_config
 from majula.config.plain import given_values

@@ -18,10 +18,10 @@ from majula.admin.machine import background, machine_file
 from majula.admin.machine.own_node import OwnNode
 from majula.api.cli.output import printable
 from majula.config import NodeConfig
+from majula.config.changes.revisions import RevisionStore
 from majula.config.files import has_members, replace_file, shown
 from majula.config.load import Surroundings, read_node_config
 from majula.config.moving import canonical, link_address, public_channel, signaling_keys, strands_members
-from majula.config.revisions import RevisionStore
 from majula.config.values import split_address
 from majula.errors import ConfigError, MajulaError
 from majula.identity.address_operations import ANNOUNCE, AnnounceAnswer, AnnounceRequest, MemberAddress

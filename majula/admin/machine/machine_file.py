@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from majula.config.editing import Change, edited, merged
+from majula.config.changes.editing import Change, edited, merged
+from majula.config.checks.reach import shown_address
 from majula.config.moving import link_address, signaling_keys
 from majula.config.plain import given_values
-from majula.config.reach import shown_address
-from majula.config.signaling_schema import Public
+from majula.config.schema.signaling import Public
 from majula.routing.settings import PUBLIC_CHANNEL
 
 CHANNEL = PUBLIC_CHANNEL

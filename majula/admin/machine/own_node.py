@@ -20,12 +20,12 @@ from majula.admin.machine.restart import Restart, Way, check_restart, start, sto
 from majula.api import folders
 from majula.api.console_address import console_url
 from majula.config import NodeConfig
+from majula.config.changes.compare import active_config
+from majula.config.changes.revisions import RevisionStore
 from majula.config.channels import has_links
-from majula.config.compare import active_config
 from majula.config.fallback import fallback_of
 from majula.config.files import host_name, replace_file, shown
 from majula.config.load import Surroundings, read_node_config
-from majula.config.revisions import RevisionStore
 from majula.errors import ConfigError
 from majula.identity.certificate import read_certificate
 from majula.identity.files import load_authority, load_certificates, unfinished_authority

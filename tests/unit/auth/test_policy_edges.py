@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from majula.auth.remote_policy import RemoteRule
-from majula.config import schema
-from majula.config.narrowing import only_withdraws
+from majula.config.changes.narrowing import only_withdraws
+from majula.config.schema import node
 from majula.tables.mesh import mesh_key
 from majula.topics.retained import REMOVAL
 from majula.topics.retained_order import HERE, Unopened
@@ -45,6 +45,6 @@ def test_events_of_a_node_need_no_allowance_but_a_denial_stops_them(deny, expect
 
 
 def test_denying_everything_in_place_of_a_narrower_denial_is_a_withdrawal():
-    before = schema.NodeConfig(mesh=schema.MeshOptions(remote_policy=(schema.RemoteRule(deny=("register:*",)),)))
-    after = msgspec.structs.replace(before, mesh=schema.MeshOptions(remote_policy=(schema.RemoteRule(deny=("*:*",)),)))
+    before = node.NodeConfig(mesh=node.MeshOptions(remote_policy=(node.RemoteRule(deny=("register:*",)),)))
+    after = msgspec.structs.replace(before, mesh=node.MeshOptions(remote_policy=(node.RemoteRule(deny=("*:*",)),)))
     assert only_withdraws(before, after) and not only_withdraws(after, before)

@@ -7,7 +7,7 @@ from benchmarks.machine import Machine
 from benchmarks.peers.cases import CASES
 from benchmarks.rows import ROWS
 from benchmarks.turn import Part
-from majula.config.schema import SlowConsumer
+from majula.config.schema.node import SlowConsumer
 
 
 def line_of(*rounds: tuple[float, float, float], case: str = "topic128", figure: str = "deliveries/s") -> str:

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from majula.api.cli.config import show_changes
-from majula.config.schema import Channel
+from majula.config.schema.node import Channel
 from majula.operations import ConfigChangeAnswer, ConfigItem
 
 

@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
+from majula.config.changes.editing import edited
+from majula.config.changes.live import LiveConfiguration
+from majula.config.changes.revisions import RevisionStore
 from majula.config.channels import ChannelChange, change_of
-from majula.config.editing import edited
-from majula.config.live import LiveConfiguration
 from majula.config.load import LoadedConfig, Surroundings, read_node_config
 from majula.config.operations import (
     ChannelAddRequest,
@@ -18,7 +19,6 @@ from majula.config.operations import (
     ConfigChangeRequest,
 )
 from majula.config.plain import given_values
-from majula.config.revisions import RevisionStore
 from majula.errors import ConfigError, Conflict, InvalidRequest, NotFound
 
 TEXT = b"""\

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from majula.config.children import child_changes, children_of, listening_of
 from majula.config.derive import settings_of
-from majula.config.schema import Channel, Gateway, MeshOptions, MeshPeer, NodeConfig, RaftGroup, RemoteRule, TcpOptions
+from majula.config.schema.node import Channel, Gateway, MeshOptions, MeshPeer, NodeConfig, RaftGroup, RemoteRule, TcpOptions
 from majula.gateway.settings import GatewaySettings
 from majula.link.settings import LinkSettings
 from majula.messages.supervision import ChildSpec

@@ -11,10 +11,10 @@ import pytest
 
 from majula.config import fallback
 from majula.config.actor import config_settings
+from majula.config.changes.live import LiveConfiguration, open_live
+from majula.config.changes.revisions import RevisionStore
 from majula.config.fallback import fallback_of
-from majula.config.live import LiveConfiguration, open_live
 from majula.config.load import load_node_config
-from majula.config.revisions import RevisionStore
 from majula.datadir import copy_of, store_file
 from majula.errors import ConfigError, DiskFull
 from majula.identity.files import init_authority

@@ -18,17 +18,17 @@ from majula.admin.commands import check
 from majula.api import folders
 from majula.auth.issuers import Issuer
 from majula.config.actor import config_settings
-from majula.config.check import check_file
+from majula.config.changes.live import open_live
+from majula.config.changes.narrowing import only_withdraws
+from majula.config.checks.check import check_file
 from majula.config.issuers import issuers_of
-from majula.config.live import open_live
 from majula.config.load import Surroundings, read_node_config
-from majula.config.narrowing import only_withdraws
 from majula.config.operations import ConfigShowRequest
 from majula.config.plain import given_values
 from majula.errors import ConfigError
 from majula.gateway.settings import GatewaySettings
+from tests.unit.config.changes.test_live import Place
 from tests.unit.config.files import NAME, Files
-from tests.unit.config.test_live import Place
 
 SECRET, OTHER = "c4n4ry-Hq3Vd8Kx5Tn2Wm7Ls4Pz9Rb6Yc1", "c4n4ry-Zt7LmPw2Rb8YcNf4kV3xq5Jd0Ga"
 PEM = (

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from majula.config import DEFAULT_NODE_FILE, Limits, NativePort, SlowConsumer, load_node_config
 from majula.config.derive import settings_of
 from majula.config.document import MAX_BYTES
-from majula.config.schema import Tls
+from majula.config.schema.node import Tls
 from majula.errors import ConfigError
 from tests.unit.config.files import Files
 

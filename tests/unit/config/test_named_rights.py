@@ -9,7 +9,7 @@ import pytest
 
 from majula.config.named_rights import configured_rights, reserving_right
 from majula.config.plain import with_defaults
-from majula.config.schema import NodeConfig
+from majula.config.schema.node import NodeConfig
 
 OTHERS = {"nodes": ["*"]}
 RULE = {"name": "a", "listen": "127.0.0.1:1", "target": "127.0.0.1:2"}

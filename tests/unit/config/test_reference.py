@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec import inspect
 
 from majula.config.reference import render
-from majula.config.schema import NodeConfig
+from majula.config.schema.node import NodeConfig
 from majula.config.values import READERS
 from tests.unit.config.files import Files
 

@@ -9,7 +9,7 @@ import pytest
 from msgspec import inspect
 
 from majula.config.plain import with_defaults, without_secrets
-from majula.config.schema import NodeConfig
+from majula.config.schema.node import NodeConfig
 from majula.errors import ConfigError
 from tests.systems.portable import IS_ROOT
 from tests.unit.config.files import NAME, Files

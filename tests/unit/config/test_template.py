@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 from msgspec import Struct, inspect
 
-from majula.config.check import check_file
+from majula.config.checks.check import check_file
+from majula.config.checks.reach import reachable
 from majula.config.plain import with_defaults
-from majula.config.reach import reachable
 from majula.config.reference import unwrapped
-from majula.config.schema import NodeConfig
-from majula.config.signaling_server import SignalingServerConfig
+from majula.config.schema.node import NodeConfig
+from majula.config.schema.signaling_server import SignalingServerConfig
 from majula.config.template import first_node_file, node_template, signaling_template
 from tests.unit.config.files import Files
 
@@ -180,6 +180,6 @@ def test_complete_configuration_of_a_server_has_the_names_of_its_file() -> None:
 
 
 def test_user_of_windows_is_not_told_of_chmod(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("majula.config.reach.HAS_WINDOWS_PATHS", True)
+    monkeypatch.setattr("majula.config.checks.reach.HAS_WINDOWS_PATHS", True)
     config = files.load("node_id: n\nmajula_servers: [{port: 1, native: {unix: /srv/m.sock}}]").config
     assert "native port /srv/m.sock: the node's own user only, with all permissions" in reachable(config)

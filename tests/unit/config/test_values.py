@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from msgspec import inspect
 
 from majula.api.cli.values import Duration
-from majula.config.keys import keys_of, unwrapped
-from majula.config.schema import NodeConfig
+from majula.config.schema.keys import keys_of, unwrapped
+from majula.config.schema.node import NodeConfig
 from majula.config.values import READERS, is_loopback, split_address
 
 

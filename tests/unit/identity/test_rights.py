@@ -10,7 +10,7 @@ import pytest
 from majula.actors.identity.rights import NamedRights
 from majula.config.operations import ConfigDocument
 from majula.config.plain import with_defaults
-from majula.config.schema import NodeConfig
+from majula.config.schema.node import NodeConfig
 from majula.errors import Unavailable
 from majula.operations import Operation
 from majula.proxy.operations import MappedPath, MappingsAnswer

@@ -12,7 +12,8 @@ from majula.admin.machine import commands
 from majula.api.cli import machine as machine_commands
 from majula.api.cli import node as node_commands
 from majula.api.cli.reference import render
-from majula.config import load_node_config, rules
+from majula.config import load_node_config
+from majula.config.checks import rules
 from majula.errors import ConfigError, InvalidRequest
 from majula.identity.operations import invite_command
 from majula.runner.exits import WRONG_SYSTEM, NodeExit

@@ -7,8 +7,8 @@ from math import inf
 import msgspec
 import pytest
 
-from majula.config.temporary import TemporaryTunnels
-from majula.config.tunnel_schema import Tunnel
+from majula.config.changes.temporary import TemporaryTunnels
+from majula.config.schema.tunnel import Tunnel
 from majula.errors import Conflict, MajulaError, NoSuchNode, Unavailable
 from majula.messages.operations import Caller, NodeRequest, OperationResponse, refused
 from majula.tunnel.operations import TunnelOpenRequest

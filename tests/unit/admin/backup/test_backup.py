@@ -31,7 +31,7 @@ from majula.admin.backup.restore import RestoreOptions, place_files
 from majula.admin.machine import background
 from majula.api import folders
 from majula.config import NodeConfig, load_node_config
-from majula.config.editing import edited
+from majula.config.changes.editing import edited
 from majula.datadir import CACHES, FILES, store_file, with_checksum, without_checksum
 from majula.errors import Unavailable
 from majula.identity.files import load_authority

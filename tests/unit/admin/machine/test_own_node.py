@@ -7,7 +7,7 @@ from majula import findings
 from majula.admin.machine import background, machine_file, restart
 from majula.admin.machine.own_node import Options, OwnNode
 from majula.api import folders
-from majula.config.revisions import Entry, RevisionStore
+from majula.config.changes.revisions import Entry, RevisionStore
 from majula.runner.exits import USAGE, NodeExit
 
 

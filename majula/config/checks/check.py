@@ -1,0 +1,96 @@
+"""`config check`: problems and warnings of a file, and the addresses that it makes reachable. It starts and writes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Mapping
+from pathlib import Path
+from typing import Literal
+
+from msgspec import Struct
+
+from majula.config.checks.reach import reachable
+from majula.config.children import link_role
+from majula.config.derive import gateway_role
+from majula.config.load import LoadedConfig, load_node_config, read_file
+from majula.config.plain import given_values
+from majula.config.schema.node import NodeConfig, Tls
+from majula.config.schema.signaling_server import is_server_file
+from majula.errors import ConfigError
+from majula.messages.base import Role
+
+REFUSED = "refused at start"
+CLOSED = "its listener stays closed"
+
+FileKind = Literal["node", "signaling server"]
+
+Certificate = Callable[[str, str], str]
+"""Why the certificate and the key in these files cannot be used; empty: they can. An argument, as this package reads none."""
+
+
+class Checked(Struct, frozen=True):
+    """The result of a check."""
+
+    kind: FileKind
+    """Of the file."""
+    problems: tuple[str, ...] = ()
+    """`file:line:column: message`; empty: the file is valid."""
+    warnings: tuple[str, ...] = ()
+    """In the form of `problems`. A node does not start with one that says `refused at start` (exit code 78)."""
+    reachable: tuple[str, ...] = ()
+    """A line for each listener: its address, who can reach it, and its protection."""
+    starts: bool = False
+    """Whether a node starts with the file, and has the certificates of its listeners and the keys of its issuers."""
+
+
+def check_file(
+    path: Path,
+    *,
+    environment: Mapping[str, str] | None = None,
+    uid: int | None = None,
+    directory: Path | None = None,
+    certificate: Certificate = lambda cert_file, key_file: "",
+) -> Checked:
+    """Check the file of a node or of a signaling server; its keys show which.
+
+    Args:
+        environment, uid, directory: as for `load_node_config`.
+        certificate: see `Certificate`.
+    """
+    kind: FileKind = "node"
+    try:
+        if path.is_file() and is_server_file(given_values(read_file(path))):  # a pipe can be read only once
+            kind = "signaling server"
+        loaded = load_node_config(path, environment=environment, uid=uid, directory=directory, keeps_name=False)
+    except ConfigError as error:
+        return Checked(kind, error.problems)
+    refusals = [_labelled(line, loaded.source, REFUSED) for line in loaded.refusals]
+    refusals += [_labelled(line, loaded.source, CLOSED) for line in unusable_certificates(loaded, certificate)]
+    return Checked(
+        kind,
+        warnings=(*refusals, *loaded.warnings),
+        reachable=reachable(loaded.config),
+        starts=not refusals and not loaded.missing_keys,
+    )
+
+
+def certificates_of(config: NodeConfig) -> dict[Role, Tls]:
+    """The files of each gateway and channel that has some."""
+    found: dict[Role, Tls | str | None] = {gateway_role(entry): entry.tls for entry in config.majula_servers}
+    found |= {link_role(channel): channel.tcp.tls for channel in config.channels}
+    return {role: tls for role, tls in found.items() if isinstance(tls, Tls)}
+
+
+def unusable_certificates(loaded: LoadedConfig, certificate: Certificate, ignored: Container[Tls] = ()) -> tuple[str, ...]:
+    """Lines for each certificate of a listener that cannot be used."""
+    lines: list[str] = []
+    for tls in dict.fromkeys(certificates_of(loaded.config).values()):
+        if tls not in ignored:
+            lines += loaded.unreadable_tls.get(tls) or filter(None, [certificate(tls.cert_file, tls.key_file)])
+    return tuple(lines)
+
+
+def _labelled(line: str, name: str, label: str) -> str:
+    if not line.startswith(f"{name}:"):
+        return f"{name}:1:1: {label}: {line}"
+    place, _, message = line.removeprefix(f"{name}:").partition(": ")
+    return f"{name}:{place}: {label}: {message}"
