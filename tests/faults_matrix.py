@@ -496,7 +496,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         "rpc_broker",
         Cell(
             "calls to a provider with a full queue end in `overloaded`",
-            "tests/unit/gateway/test_calls.py::test_a_provider_with_too_much_to_answer_is_overloaded",
+            "tests/unit/gateway/rpc/test_calls.py::test_a_provider_with_too_much_to_answer_is_overloaded",
         ),
         Cell(
             "calls of a lost gateway end in one clear error",

@@ -36,7 +36,7 @@ from majula.gateway.client_reports import ClientReports
 from majula.gateway.exchange import ActorRequests
 from majula.gateway.load import SAMPLE_S
 from majula.gateway.mapped_paths import MappedPaths
-from majula.gateway.peers import Peer
+from majula.gateway.mesh.peers import Peer
 from majula.gateway.session import Session
 from majula.gateway.session_changes import CONFIRM_S
 from majula.gateway.settings import GatewaySettings

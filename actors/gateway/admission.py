@@ -31,7 +31,7 @@ from majula.errors import (
     from_code,
 )
 from majula.gateway.accounts import ANYBODY, Identity, refusal
-from majula.gateway.builtin import PROVIDER
+from majula.gateway.rpc.builtin import PROVIDER
 from majula.gateway.session import Connection, ConnectRequest, Session
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.switch import Switch

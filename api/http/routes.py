@@ -20,7 +20,7 @@ from majula.api.http.pages import ENTRANCES, HTML_PATHS, PAGE_FILES, POLICY
 from majula.api.http.parameters import GIVEN, path_texts, read_parameters, read_parts, typed_request, without_node
 from majula.api.http.request_session import attached, identity_of, permit
 from majula.api.http.responses import JSON_TYPE, json_answer
-from majula.gateway.group_requests import FUNCTIONS as RAFT_FUNCTIONS
+from majula.gateway.raft.requests import FUNCTIONS as RAFT_FUNCTIONS
 from majula.gateway.transport import GatewayContext
 from majula.identity.operations import JOIN, RENEW
 from majula.operations import Operation, all_operations

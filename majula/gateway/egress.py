@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from majula.errors import MajulaError
 from majula.gateway.chores import Chores
-from majula.gateway.failed_calls import FailedCalls
-from majula.gateway.overflows import Overflows
-from majula.gateway.peers import Peer
+from majula.gateway.mesh.peers import Peer
+from majula.gateway.overflow_budget import Overflows
+from majula.gateway.rpc.failed_calls import FailedCalls
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.wire.calls import AWAY

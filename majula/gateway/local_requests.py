@@ -29,10 +29,10 @@ from majula.errors import (
 )
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
-from majula.gateway.group_members import GROUP_OPERATIONS
-from majula.gateway.group_requests import GroupRequests
 from majula.gateway.operations import RENEW
 from majula.gateway.permissions import check_denials, check_operation, denied_to_node, is_left_to_role
+from majula.gateway.raft.members import GROUP_OPERATIONS
+from majula.gateway.raft.requests import GroupRequests
 from majula.gateway.session import Session
 from majula.messages.auth import Audit
 from majula.messages.base import Role

@@ -14,8 +14,8 @@ from majula.auth.remote_policy import RemotePolicy
 from majula.errors import InvalidRequest, ProtocolError
 from majula.gateway.egress import Egress
 from majula.gateway.followers import Followers
-from majula.gateway.mesh_egress import MeshEgress
-from majula.gateway.peers import MeshRoute, Peer
+from majula.gateway.mesh.egress import MeshEgress
+from majula.gateway.mesh.peers import MeshRoute, Peer
 from majula.gateway.session import Session
 from majula.messages.base import Role
 from majula.tables.mesh import split_far_role

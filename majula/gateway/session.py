@@ -10,8 +10,8 @@ from msgspec import Struct
 from majula.errors import MajulaError
 from majula.gateway.accounts import Identity
 from majula.gateway.outbox import Outbox
-from majula.gateway.plans import CallPlan
 from majula.gateway.rates import UNMETERED, Meter
+from majula.gateway.rpc.plans import CallPlan
 from majula.gateway.settings import GatewayLimits
 from majula.rates import Bucket
 from majula.wire.headers import Register

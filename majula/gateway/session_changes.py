@@ -18,11 +18,11 @@ from majula.errors import (
     Unavailable,
     from_code,
 )
-from majula.gateway.calls import Calls
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.followers import Followers
 from majula.gateway.routes import Routes
+from majula.gateway.rpc.calls import Calls
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.tables import Retain

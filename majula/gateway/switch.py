@@ -25,22 +25,22 @@ from majula.errors import (
     Unauthorized,
 )
 from majula.gateway.accounts import Accounts, Identity
-from majula.gateway.calls import Calls
 from majula.gateway.chores import Chores
-from majula.gateway.client_search import ClientDirectory, ClientSearch, EmptyDirectory
 from majula.gateway.egress import Egress, error_frame
-from majula.gateway.group_requests import GroupRequests
 from majula.gateway.ingress import ClientIngress, PeerIngress
 from majula.gateway.load import Load
 from majula.gateway.local_requests import LocalRequests
-from majula.gateway.mesh_egress import MeshEgress
-from majula.gateway.mesh_ingress import MeshIngress
-from majula.gateway.mesh_requests import IncomingRequests, OutgoingRequests
-from majula.gateway.messages import PrivateMessages
-from majula.gateway.peers import Peer, RemoteGateway
+from majula.gateway.mesh.egress import MeshEgress
+from majula.gateway.mesh.ingress import MeshIngress
+from majula.gateway.mesh.peers import Peer, RemoteGateway
+from majula.gateway.mesh.requests import IncomingRequests, OutgoingRequests
+from majula.gateway.private.client_search import ClientDirectory, ClientSearch, EmptyDirectory
+from majula.gateway.private.messages import PrivateMessages
+from majula.gateway.raft.requests import GroupRequests
 from majula.gateway.rates import Meter, Rates
 from majula.gateway.renewal import Renewals
 from majula.gateway.routes import Publishing, Routes
+from majula.gateway.rpc.calls import Calls
 from majula.gateway.session import Connection, ConnectRequest, Session
 from majula.gateway.session_changes import LocalTables, SessionChanges
 from majula.gateway.settings import GatewayLimits, GatewaySettings

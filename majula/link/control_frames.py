@@ -6,7 +6,7 @@ origin; its destination, which has decrypted it, encrypts it again. At the origi
 else has written it, and delivers it to the actor that had sent it. That actor knows it by its origin: no FORWARD from outside
 names this node as that.
 
-Publications are not returned. Their receivers notice the gap (`majula.gateway.mesh_egress`).
+Publications are not returned. Their receivers notice the gap (`majula.gateway.mesh.egress`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Declare the operations on Raft groups.
 
-A gateway sends most of them to the node of the group's leader (`majula.gateway.group_requests`). There the actor of the group
+A gateway sends most of them to the node of the group's leader (`majula.gateway.raft.requests`). There the actor of the group
 answers, `raft_group:NAME`. A value is any JSON value, or bytes.
 """
 

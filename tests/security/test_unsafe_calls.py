@@ -69,7 +69,7 @@ ARGUED = {
     ("api/sdk/calls.py", "B311"): "jitter",
     ("api/sdk/raft_group.py", "B311"): "jitter",
     ("api/sdk/session.py", "B311"): "jitter, and numbers of flows as below",
-    ("majula/gateway/group_requests.py", "B311"): "its argument `random`, which in a node is the system's",
+    ("majula/gateway/raft/requests.py", "B311"): "its argument `random`, which in a node is the system's",
     ("majula/gateway/switch.py", "B311"): "numbers of flows: they have to differ, whoever knows one can do nothing with it (A15)",
     ("majula/testing/processes.py", "B311"): "a free port for a test",
     # Programs. None is started by a shell.

@@ -11,7 +11,7 @@ from majula.gateway.egress import Egress
 from majula.wire.headers import Call, Register, Result
 from majula.wire.mesh import INTERACTIVE
 from tests.unit.gateway.mesh_world import LINK, Mesh
-from tests.unit.gateway.test_at_once import read
+from tests.unit.gateway.rpc.test_at_once import read
 from tests.unit.link import pair
 from tests.unit.link.test_forwarding import GATEWAY, Node, frame
 

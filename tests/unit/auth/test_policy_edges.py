@@ -10,8 +10,8 @@ from majula.tables.mesh import mesh_key
 from majula.topics.retained import REMOVAL
 from majula.topics.retained_order import HERE, Unopened
 from tests.unit.auth.test_retained_readers import OTHERS, SENSOR, Manager, announced_by, settle
+from tests.unit.gateway.mesh.test_mesh import subscriber
 from tests.unit.gateway.mesh_world import Mesh
-from tests.unit.gateway.test_mesh import subscriber
 from tests.unit.topics.test_retained_order import WALL
 
 

@@ -8,7 +8,7 @@ from majula.raft.commands import Put
 from majula.raft.groups import NotLeader
 from majula.raft.state import State
 from majula.wire.headers import JSON, Request
-from tests.unit.gateway.test_group_requests import Cluster
+from tests.unit.gateway.raft.test_requests import Cluster
 from tests.unit.raft.test_state import write
 from tests.unit.raft.test_watching import burst
 

@@ -24,8 +24,8 @@ import msgspec
 from majula.auth.remote_policy import RemotePolicy
 from majula.errors import MajulaError
 from majula.flow.operations import FIND, FindAnswer, FindRequest
-from majula.gateway.mesh_egress import MeshEgress
-from majula.gateway.mesh_requests import OutgoingRequests
+from majula.gateway.mesh.egress import MeshEgress
+from majula.gateway.mesh.requests import OutgoingRequests
 from majula.messages.base import Role
 from majula.wire.headers import MSGPACK, Ack, Error, Reply, Request
 

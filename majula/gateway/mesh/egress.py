@@ -18,8 +18,8 @@ import msgspec
 
 from majula import roles
 from majula.errors import NoSuchNode
+from majula.gateway.mesh.peers import LinkQueue, MeshRoute, NeighbourQueue, Peer, PublicationCounts, RemoteGateway
 from majula.gateway.overflow import BULK_BYTES
-from majula.gateway.peers import LinkQueue, MeshRoute, NeighbourQueue, Peer, PublicationCounts, RemoteGateway
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
 from majula.routing.forwarding import Hop, decode_hop

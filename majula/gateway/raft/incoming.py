@@ -14,11 +14,11 @@ import msgspec
 
 from majula.auth.remote_policy import RemotePolicy, Rights
 from majula.errors import MajulaError, PermissionDenied, TooLarge
-from majula.gateway import group_errors
 from majula.gateway.egress import Egress, Endpoint
-from majula.gateway.group_members import ANSWER_S, GROUP_OPERATIONS, LocalMembers, read_address, require_rights
-from majula.gateway.peers import RemoteGateway
+from majula.gateway.mesh.peers import RemoteGateway
 from majula.gateway.permissions import denied_to_node
+from majula.gateway.raft import errors
+from majula.gateway.raft.members import ANSWER_S, GROUP_OPERATIONS, LocalMembers, read_address, require_rights
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import DECODE_ERRORS
 from majula.messages.operations import Caller, OperationRequest, OperationResponse
@@ -101,7 +101,7 @@ class IncomingGroupRequests:
         if not message.code:
             self._answer(pending, message.answer, now)
             return
-        error = group_errors.from_member(message.code, message.message, message.detail)
+        error = errors.from_member(message.code, message.message, message.detail)
         if isinstance(error, PermissionDenied):
             error.detail["node"] = self._node_id  # the client does not know whose policy has decided
         self._refuse(pending, error, now)
@@ -116,7 +116,7 @@ class IncomingGroupRequests:
     def member_gone(self, group: str, now: float) -> None:
         """The member has ended. It is not known what it has carried out."""
         for pending in self._pending.find_target(group):
-            self._refuse(pending, group_errors.member_ended(group), now)
+            self._refuse(pending, errors.member_ended(group), now)
 
     def refuse_denied_reads(self, policy: RemotePolicy, now: float) -> None:
         """Refuse the waiting reads that this policy does not allow."""
@@ -142,7 +142,7 @@ class IncomingGroupRequests:
     def on_timer(self, now: float) -> None:
         """Refuse requests whose deadline has come."""
         for pending in self._pending.expire(now):
-            self._refuse(pending, group_errors.too_late(pending.target), now)
+            self._refuse(pending, errors.too_late(pending.target), now)
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -153,7 +153,7 @@ class IncomingGroupRequests:
             try:
                 answer = with_problems(answer, self._groups.view(pending.target).problems())
             except (MajulaError, AttributeError, TypeError, *DECODE_ERRORS):
-                self._refuse(pending, group_errors.malformed_answer(pending.target, self._node_id), now)
+                self._refuse(pending, errors.malformed_answer(pending.target, self._node_id), now)
                 return
         self._pending.take(pending.id)
         self._egress.answer(pending.origin, encode_frame(Reply(asked.number, MSGPACK), answer), now)

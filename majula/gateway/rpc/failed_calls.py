@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Final
 
 from majula import errors
-from majula.gateway.peers import Peer
+from majula.gateway.mesh.peers import Peer
 from majula.gateway.session import Session
 
 OTHER: Final = "other"

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from majula.errors import Overloaded, ProviderLost, Unavailable
 from majula.gateway.egress import error_frame
-from majula.gateway.peers import RemoteGateway
+from majula.gateway.mesh.peers import RemoteGateway
 from majula.tables.mesh import far_role
 from majula.wire.frames import PREFIX_BYTES, TYPE_AT, Span, encode_frame, read_header
 from majula.wire.headers import NOT_BEGUN, Ack, Call, Error, Fault, Reply, Result, Send

@@ -11,7 +11,7 @@ from majula.auth import grants_of
 from majula.auth.remote_policy import RemoteRule
 from majula.errors import MajulaError
 from majula.gateway.accounts import Identity
-from majula.gateway.group_requests import LEADER_S, LINKING_S, SETTLING_S
+from majula.gateway.raft.requests import LEADER_S, LINKING_S, SETTLING_S
 from majula.gateway.settings import GatewayLimits
 from majula.messages.operations import OperationRequest, answered, refused
 from majula.raft import operations as raft

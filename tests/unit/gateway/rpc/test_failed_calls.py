@@ -8,7 +8,7 @@ import pytest
 from majula.auth import grants_of
 from majula.errors import Overloaded
 from majula.gateway.accounts import Identity
-from majula.gateway.group_requests import LEADER_S
+from majula.gateway.raft.requests import LEADER_S
 from majula.gateway.settings import GatewayLimits
 from majula.wire.headers import MSGPACK, Call, Cancel, Fault, Request, Result
 from tests.local_gateway import counted_calls

@@ -25,8 +25,8 @@ from majula import roles
 from majula.auth import Grants
 from majula.auth.remote_policy import Rights
 from majula.errors import MajulaError, PermissionDenied, ProtocolError, Unavailable
-from majula.gateway.mesh_returned import ReturnedForwards
-from majula.gateway.peers import RemoteGateway
+from majula.gateway.mesh.peers import RemoteGateway
+from majula.gateway.mesh.returned import ReturnedForwards
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS, how_to_allow
 from majula.messages.base import Role
 from majula.tables.mesh import far_role

@@ -43,15 +43,15 @@ from majula.errors import (
     ProviderLost,
     Unavailable,
 )
-from majula.gateway.builtin import PROVIDER, Builtins
 from majula.gateway.egress import Egress, Endpoint, fault_of
-from majula.gateway.group_requests import GroupRequests
-from majula.gateway.mesh_egress import MeshEgress
+from majula.gateway.mesh.egress import MeshEgress
+from majula.gateway.mesh.peers import Peer
 from majula.gateway.overflow import CALLS, LARGE_CALL_BYTES
-from majula.gateway.overflows import BUDGET_QUEUES
-from majula.gateway.peers import Peer
+from majula.gateway.overflow_budget import BUDGET_QUEUES
 from majula.gateway.permissions import how_to_allow
-from majula.gateway.plans import PLANS_LIMIT, Attempt, CallPlan, History, PeerCallPlan
+from majula.gateway.raft.requests import GroupRequests
+from majula.gateway.rpc.builtin import PROVIDER, Builtins
+from majula.gateway.rpc.plans import PLANS_LIMIT, Attempt, CallPlan, History, PeerCallPlan
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role

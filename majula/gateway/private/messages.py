@@ -28,13 +28,13 @@ from majula.errors import InvalidRequest, NoSuchNode, Overloaded, PermissionDeni
 from majula.flow.operations import BroadcastRequest, FindAnswer, FindRequest, SendRequest
 from majula.flow.outflow import NO_ROUTE, SEVERAL
 from majula.gateway.chores import Chores
-from majula.gateway.client_search import ClientDirectory, ClientSearch
 from majula.gateway.egress import Egress
-from majula.gateway.inboxes import Inboxes
-from majula.gateway.mesh_egress import MeshEgress
-from majula.gateway.peers import Peer
+from majula.gateway.mesh.egress import MeshEgress
+from majula.gateway.mesh.peers import Peer
 from majula.gateway.permissions import check_frame
-from majula.gateway.sending import FOREIGN, Sending
+from majula.gateway.private.client_search import ClientDirectory, ClientSearch
+from majula.gateway.private.inboxes import Inboxes
+from majula.gateway.private.sending import FOREIGN, Sending
 from majula.gateway.session import Session
 from majula.gateway.session_changes import LocalTables
 from majula.gateway.settings import GatewayLimits

@@ -26,7 +26,7 @@ from majula.flow.operations import BroadcastAnswer, BroadcastRequest, SendAnswer
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.local_requests import AskNode
-from majula.gateway.mesh_egress import MeshEgress
+from majula.gateway.mesh.egress import MeshEgress
 from majula.gateway.permissions import how_to_allow
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits

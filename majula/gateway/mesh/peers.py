@@ -16,10 +16,10 @@ from math import inf
 
 import msgspec
 
+from majula.gateway.mesh.window import Window
 from majula.gateway.outbox import Outbox
 from majula.gateway.overflow import BULK_BYTES, LARGE_CALL_BYTES
 from majula.gateway.settings import GatewayLimits
-from majula.gateway.window import Window
 from majula.messages.base import Role
 from majula.tables.mesh import far_role
 from majula.wire.frames import encode_frame

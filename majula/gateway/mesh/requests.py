@@ -22,12 +22,12 @@ from majula.errors import (
 from majula.gateway.accounts import Identity
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress, error_frame
-from majula.gateway.group_members import GROUP_OPERATIONS
-from majula.gateway.group_requests import GroupRequests
 from majula.gateway.local_requests import ANSWER_S, LISTEN_S, LocalRequests, OnAnswer
-from majula.gateway.mesh_egress import MeshEgress
-from majula.gateway.peers import RemoteGateway
+from majula.gateway.mesh.egress import MeshEgress
+from majula.gateway.mesh.peers import RemoteGateway
 from majula.gateway.permissions import denied_to_node
+from majula.gateway.raft.members import GROUP_OPERATIONS
+from majula.gateway.raft.requests import GroupRequests
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.settings import GatewayLimits
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls

@@ -44,13 +44,13 @@ from majula.errors import (
     TooLarge,
     Unavailable,
 )
-from majula.gateway import group_errors
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress, Endpoint
-from majula.gateway.group_members import ANSWER_S, GROUP_OPERATIONS, LocalMembers, read_address, require_rights
-from majula.gateway.incoming_group_requests import INCOMING_NUMBERS, IncomingGroupRequests
-from majula.gateway.mesh_egress import MeshEgress
-from majula.gateway.peers import RemoteGateway
+from majula.gateway.mesh.egress import MeshEgress
+from majula.gateway.mesh.peers import RemoteGateway
+from majula.gateway.raft import errors
+from majula.gateway.raft.incoming import INCOMING_NUMBERS, IncomingGroupRequests
+from majula.gateway.raft.members import ANSWER_S, GROUP_OPERATIONS, LocalMembers, read_address, require_rights
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import DECODE_ERRORS, Role
@@ -268,7 +268,7 @@ class GroupRequests:
         if pending is None:
             return
         if message.code:
-            self._failed(pending, self._node_id, group_errors.from_member(message.code, message.message, message.detail), now)
+            self._failed(pending, self._node_id, errors.from_member(message.code, message.message, message.detail), now)
         else:
             self._answer(pending, self._node_id, message.answer, now)
 
@@ -278,7 +278,7 @@ class GroupRequests:
         if pending is None:
             return
         if isinstance(header, Error):
-            self._failed(pending, node, group_errors.from_member(header.code, header.message, header.detail), now)
+            self._failed(pending, node, errors.from_member(header.code, header.message, header.detail), now)
         else:
             self._answer(pending, node, body, now)
 
@@ -331,7 +331,7 @@ class GroupRequests:
         self._members.running.remove(group)
         for pending in self._pending.find_target(group):
             if _asked(pending).node == self._node_id:
-                self._failed(pending, self._node_id, group_errors.member_ended(group), now)
+                self._failed(pending, self._node_id, errors.member_ended(group), now)
         self.incoming.member_gone(group, now)
 
     def end(self, end: Endpoint) -> None:
@@ -379,7 +379,7 @@ class GroupRequests:
     def on_timer(self, now: float) -> None:
         """Refuse requests whose deadline has come, and those that have waited too long for a leader. Repeat late ones."""
         for pending in self._pending.expire(now):
-            self._refuse(pending, group_errors.too_late(pending.target), now)
+            self._refuse(pending, errors.too_late(pending.target), now)
         self.incoming.on_timer(now)
         if now >= self._repeat_at:
             self._repeat_late(now)
@@ -401,7 +401,7 @@ class GroupRequests:
         if view.refused and not view.announced:
             raise NotFound(f"there is no Raft group {group!r} that this node may use: {view.refusal()}", group=group)
         if not self.groups.is_known(group) and now >= self._settled_at:
-            raise group_errors.unknown_group(self.groups, group)
+            raise errors.unknown_group(self.groups, group)
 
     def _check_ready(self, group: str, node: str) -> None:
         """The leader does not know the problems of others, and takes no writes while it tries to hand over."""
@@ -503,9 +503,9 @@ class GroupRequests:
             if asked.wait_until > now:
                 self._wait_until = min(self._wait_until, asked.wait_until)
             elif asked.is_write and self.groups.has_full_disks(pending.target):
-                self._refuse(pending, group_errors.disk_full(self.groups, pending.target), now)
+                self._refuse(pending, errors.disk_full(self.groups, pending.target), now)
             else:
-                self._refuse(pending, group_errors.no_leader(self.groups, pending.target), now)
+                self._refuse(pending, errors.no_leader(self.groups, pending.target), now)
 
     def _follow_leader(self, group: str, now: float) -> None:
         """Repeat the requests that a former leader still has. If it is frozen, it does not refuse them."""
@@ -565,7 +565,7 @@ class GroupRequests:
             self._refuse(pending, error, now)
             return
         except (MajulaError, AttributeError, TypeError, *DECODE_ERRORS):  # another node may send a value of any type
-            self._refuse(pending, group_errors.malformed_answer(pending.target, node), now)
+            self._refuse(pending, errors.malformed_answer(pending.target, node), now)
             return
         self._end(pending)
         if asked.is_call:

@@ -1,0 +1,7 @@
+"""The traffic between a gateway and other nodes. Modules in reading order:
+
+- `peers`: the other gateways, of this node and of others, and the queues of frames for them.
+- `egress`: frames to other nodes; `window`: how many may be under way; `returned`: those that found a full link on their path.
+- `ingress`: frames from other nodes.
+- `requests`: operations between nodes.
+"""

@@ -1,0 +1,6 @@
+"""Calls in a gateway. Modules in reading order:
+
+- `calls`: from a call to its one answer. `plans`: calls under way, and headers that repeat.
+- `failed_calls`: which calls count as failed, and under which code.
+- `builtin`: the functions of the node itself.
+"""

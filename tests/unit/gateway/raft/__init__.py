@@ -1,0 +1,1 @@
+"""Requests to Raft groups in a gateway."""
