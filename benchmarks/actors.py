@@ -25,8 +25,8 @@ from typing import Any
 from thespian.actors import Actor, ActorAddress, ActorSystem
 
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.base import System
-from majula.actorsystem.client import ActorClient
+from majula.actorsystem.forked.client import ActorClient
+from majula.actorsystem.thespian.base import System
 from majula.messages.base import Address, Message
 from majula.messages.supervision import Start, Started
 

@@ -23,10 +23,10 @@ import msgspec
 
 from benchmarks.link_players import GATEWAY, WINDOW_BYTES, Order, Peered, Result
 from majula.actors.supervisor import SupervisorActor
-from majula.actorsystem.actorprocess import run_actor
-from majula.actorsystem.client import ActorClient
-from majula.actorsystem.connection import listen
-from majula.actorsystem.forking import fork_child
+from majula.actorsystem.forked.actorprocess import run_actor
+from majula.actorsystem.forked.client import ActorClient
+from majula.actorsystem.forked.connection import listen
+from majula.actorsystem.forked.forking import fork_child
 from majula.actorsystem.rundir import prepare
 from majula.identity.settings import IdentitySettings
 from majula.link.settings import LinkSettings

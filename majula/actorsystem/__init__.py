@@ -9,12 +9,6 @@ messages use the same sockets. Modules in reading order:
 - `local`, `local_endpoint`: messages within a process. `single`: all actors of a node in one process.
 - `inspector`: stacks, tasks, queues and messages of an actor, for operators. `asker`: send messages without being an actor.
 - `sockets`: get listening sockets from the runner. `process`: title and memory of a process. `rundir`: the directory.
-
-Only on Linux, for nodes of several processes:
-
-- `frames`, `outbox`: the bytes on a socket, and the bounded queue to a peer; both pure. `connection`: one socket; `endpoint`: all
-  connections of a process, the fast path. `client`: an asker in another process. `passed_sockets`: sockets from another process.
-- `forking`: start and end of a process. `actorprocess`: the main function of an actor's process. `children`, `host`: child
-  processes, and actors that share one.
-- `base`: `System`, which starts all. `transport`, `managers`, `pickling`, `address`: Thespian's side.
+- `address`: names of actors. `frames`, `outbox`: the bytes on a socket, and the bounded queue to a peer; both pure.
+- The packages `forked` and `thespian`: processes and their sockets, and Thespian's side. Only for nodes of several processes.
 """

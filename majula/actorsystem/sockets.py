@@ -89,7 +89,7 @@ async def take_sockets(
         answer, own = lender(request)
         taken = [found.dup() for found in own]
     else:
-        from majula.actorsystem.passed_sockets import ask_main_process  # noqa: PLC0415 - only on Linux
+        from majula.actorsystem.forked.passed_sockets import ask_main_process  # noqa: PLC0415 - only on Linux
 
         answer, taken = await ask_main_process(run_dir, request, timeout_s)
     opened = [name for name in names if name not in answer.closed]

@@ -15,10 +15,10 @@ from typing import Final
 from thespian.actors import ActorSystemException
 
 from majula.actors.supervisor import SupervisorActor
-from majula.actorsystem.base import System
-from majula.actorsystem.client import ActorClient
+from majula.actorsystem.forked.client import ActorClient
 from majula.actorsystem.process import describe
 from majula.actorsystem.rundir import remove_actor_sockets
+from majula.actorsystem.thespian.base import System
 from majula.errors import DeadlineExceeded, Unavailable
 from majula.messages.base import Address, Message
 from majula.messages.supervision import (

@@ -1,4 +1,4 @@
-"""Pass listening sockets to the actors that serve them. `majula.actorsystem.passed_sockets` is the actor's side."""
+"""Pass listening sockets to the actors that serve them. `majula.actorsystem.forked.passed_sockets` is the actor's side."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from majula.actorsystem.passed_sockets import NAME, PACKET_BYTES
+from majula.actorsystem.forked.passed_sockets import NAME, PACKET_BYTES
 from majula.actorsystem.sockets import answer_to
 from majula.runner.listeners import BACKLOG
 from majula.system.sockets import bind_local, peer_uid

@@ -21,8 +21,8 @@ from thespian.actors import (
     PoisonMessage,
 )
 
-from majula.actorsystem.base import BASE_NAME
-from majula.actorsystem.transport import PLAIN_MESSAGES, RUN_DIRECTORY
+from majula.actorsystem.thespian.base import BASE_NAME
+from majula.actorsystem.thespian.transport import PLAIN_MESSAGES, RUN_DIRECTORY
 
 MEGABYTE = 1_000_000
 

@@ -18,8 +18,8 @@ from typing import Any
 
 import pytest
 
-from majula.actorsystem import base
-from majula.actorsystem.transport import PLAIN_MESSAGES, RUN_DIRECTORY
+from majula.actorsystem.thespian import base
+from majula.actorsystem.thespian.transport import PLAIN_MESSAGES, RUN_DIRECTORY
 
 _run_dir = tempfile.mkdtemp(prefix="thespian-")
 

@@ -10,7 +10,7 @@ from random import Random
 import msgspec
 
 from majula.actorsystem import frames as actor_frames
-from majula.actorsystem import pickling
+from majula.actorsystem.thespian import pickling
 from majula.api.sdk import events
 from majula.api.sdk.session_core import SessionCore
 from majula.api.sdk.trust import Secret

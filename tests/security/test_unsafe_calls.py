@@ -55,8 +55,8 @@ ARGUED = {
     ("majula/testing/node.py", "B108"): "a directory made by mkdtemp in it",
     ("majula/system/linux.py", "B108"): "a file without a name, by O_TMPFILE",
     # Pickles.
-    ("majula/actorsystem/pickling.py", "B403"): "the one place that reads pickles of others: by an allow-list, see A59",
-    ("majula/actorsystem/pickling.py", "B301"): "a system with the capability `plain_messages`, which a node never has",
+    ("majula/actorsystem/thespian/pickling.py", "B403"): "the one place that reads pickles of others: by an allow-list, see A59",
+    ("majula/actorsystem/thespian/pickling.py", "B301"): "a system with the capability `plain_messages`, which a node never has",
     ("majula/system/programs/worker.py", "B403"): "between a command and its own child, through private pipes",
     ("majula/system/programs/worker.py", "B301"): "the same",
     # Numbers that can be predicted.
@@ -111,12 +111,12 @@ PASSED = {
     ("actors/io/approaching.py", "CERT_NONE"): "as above",
     ("actors/proxy/targets.py", "CERT_NONE"): "health checks of targets with `verify: false`; they send no secret",
     ("actors/proxy/targets.py", "check_hostname"): "the same",
-    ("majula/actorsystem/pickling.py", "import pickle"): "see above",
+    ("majula/actorsystem/thespian/pickling.py", "import pickle"): "see above",
     ("majula/system/programs/worker.py", "import pickle"): "between a command and its own child, through private pipes",
     ("majula/system/programs/worker.py", "pickle.loads"): "the same",
     ("majula/wire/models.py", "import marshal"): "only `dumps`, as a test for built-in types; `loads` would be found too",
     ("majula/system/services/macos.py", "import xml.parsers.expat"): "only the error of plistlib, for the user's own file",
-    ("majula/actorsystem/pickling.py", "pickle.loads"): "see above",
+    ("majula/actorsystem/thespian/pickling.py", "pickle.loads"): "see above",
     ("api/websocket/handshake.py", "hashlib.sha1"): "RFC 6455 wants it; it protects nothing there",
     (
         "majula/config/changes/editing.py",

@@ -1,7 +1,7 @@
 """The modules that run only on Linux. mypy ignores their errors for other systems, and nothing there may import them."""
 
 _BELOW = {
-    "actorsystem": "actorprocess base children client connection endpoint forking host managers passed_sockets transport",
+    "actorsystem": "forked thespian.base thespian.managers thespian.transport",
     "actors": "proxy",
     "runner": "forked_node forked_tree log_relay socket_passing",
     "system": "linux",

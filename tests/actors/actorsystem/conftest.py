@@ -11,8 +11,8 @@ from typing import TypeVar
 import pytest
 import pytest_asyncio
 
-from majula.actorsystem.base import System
-from majula.actorsystem.client import ActorClient
+from majula.actorsystem.forked.client import ActorClient
+from majula.actorsystem.thespian.base import System
 from majula.messages.base import Address, Message
 from majula.messages.supervision import Start, Started
 from tests.actors.actorsystem.players import Do, Exited, Kill, Made, Make, Nursery, Say

@@ -13,7 +13,7 @@ import psutil
 import pytest
 from thespian.actors import ActorSystemFailure
 
-from majula.actorsystem.base import System
+from majula.actorsystem.thespian.base import System
 from majula.errors import Unavailable
 from tests.actors.actorsystem.conftest import Rig
 from tests.actors.actorsystem.players import Do, KillsAdmin, Nursery, StopsEarly
@@ -21,8 +21,8 @@ from tests.actors.processes import ended
 
 NODE = """
 import asyncio, json, logging, sys
-from majula.actorsystem.base import System
-from majula.actorsystem.client import ActorClient
+from majula.actorsystem.thespian.base import System
+from majula.actorsystem.forked.client import ActorClient
 from majula.messages.supervision import Start, Started
 from tests.actors.actorsystem.players import Do, Made, Make, Nursery
 

@@ -15,7 +15,7 @@ import psutil
 import pytest
 import pytest_asyncio
 
-from majula.actorsystem.client import ActorClient
+from majula.actorsystem.forked.client import ActorClient
 from majula.api.http import HttpTransport
 from majula.gateway.settings import GatewaySettings
 from majula.messages.base import Role

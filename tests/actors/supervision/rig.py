@@ -16,10 +16,10 @@ from typing import Self
 import msgspec
 
 from majula.actors.supervisor import SupervisorActor
-from majula.actorsystem.actorprocess import run_actor
-from majula.actorsystem.client import ActorClient
-from majula.actorsystem.connection import listen
-from majula.actorsystem.forking import ChildProcess, fork_child
+from majula.actorsystem.forked.actorprocess import run_actor
+from majula.actorsystem.forked.client import ActorClient
+from majula.actorsystem.forked.connection import listen
+from majula.actorsystem.forked.forking import ChildProcess, fork_child
 from majula.actorsystem.rundir import prepare
 from majula.messages.base import Address, Message, Role
 from majula.messages.supervision import (

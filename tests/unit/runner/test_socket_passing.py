@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from majula.actorsystem.passed_sockets import NAME
+from majula.actorsystem.forked.passed_sockets import NAME
 from majula.actorsystem.sockets import SocketsRefused, take_sockets
 from majula.runner.socket_passing import SocketPassing
 

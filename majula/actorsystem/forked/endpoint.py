@@ -18,7 +18,7 @@ import msgspec
 
 from majula.actorsystem import frames as wire
 from majula.actorsystem.address import checked_name, split
-from majula.actorsystem.connection import Connection
+from majula.actorsystem.forked.connection import Connection
 from majula.actorsystem.frames import FRAMES, HEADER, HELLO, MESSAGE, PLAIN, RETURNED, ActorFrameReader, FrameError
 from majula.actorsystem.inspector import size_of
 from majula.actorsystem.local_endpoint import LocalEndpoint

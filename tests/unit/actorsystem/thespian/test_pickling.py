@@ -12,7 +12,7 @@ from thespian.actors import ActorAddress, ActorExitRequest, ChildActorExited, Wa
 from thespian.system.messages.admin import PendingActor
 
 from majula.actorsystem.address import SocketAddress
-from majula.actorsystem.pickling import NotAllowed, dumps, loads
+from majula.actorsystem.thespian.pickling import NotAllowed, dumps, loads
 
 
 class Evil:

@@ -17,15 +17,15 @@ from thespian.actors import ActorAddress, ActorExitRequest, ChildActorExited
 from thespian.system.messages.multiproc import EndpointConnected
 from thespian.system.messages.status import Thespian_ActorStatus, Thespian_StatusReq
 
-from majula.actorsystem import pickling
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.address import SocketAddress
-from majula.actorsystem.children import Children
-from majula.actorsystem.endpoint import Endpoint
-from majula.actorsystem.forking import watch_main
-from majula.actorsystem.host import Host
+from majula.actorsystem.forked.children import Children
+from majula.actorsystem.forked.endpoint import Endpoint
+from majula.actorsystem.forked.forking import watch_main
+from majula.actorsystem.forked.host import Host
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.actorsystem.process import error_of_callback, set_title
+from majula.actorsystem.thespian import pickling
 from majula.messages.base import Address
 from majula.system.process import new_loop, untouched_memory
 

@@ -27,10 +27,10 @@ from thespian.system.transport import ExternalInterfaceTransportInit, ReceiveEnv
 from thespian.system.utilis import thesplog_control
 
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.forking import ChildProcess, fork_child
-from majula.actorsystem.managers import HAS_LOGGER, run_admin
+from majula.actorsystem.forked.forking import ChildProcess, fork_child
 from majula.actorsystem.rundir import prepare, remove_actor_sockets, socket_path
-from majula.actorsystem.transport import EPOCH, RUN_DIRECTORY, UnixTransport
+from majula.actorsystem.thespian.managers import HAS_LOGGER, run_admin
+from majula.actorsystem.thespian.transport import EPOCH, RUN_DIRECTORY, UnixTransport
 from majula.messages.base import Address
 
 _log = logging.getLogger(__name__)

@@ -12,7 +12,7 @@ import logging
 from typing import Any
 
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.children import Children
+from majula.actorsystem.forked.children import Children
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.actorsystem.process import Dropped, EndedBadly, describe
 from majula.messages.base import Address

@@ -9,9 +9,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from majula.actorsystem.address import NameSource
-from majula.actorsystem.connection import listen
-from majula.actorsystem.endpoint import Endpoint
-from majula.actorsystem.forking import ChildProcess, fork_child
+from majula.actorsystem.forked.connection import listen
+from majula.actorsystem.forked.endpoint import Endpoint
+from majula.actorsystem.forked.forking import ChildProcess, fork_child
 from majula.actorsystem.rundir import remove_sockets_of, socket_path
 from majula.messages.base import Address
 from majula.messages.supervision import EndHosted, HostActor, HostedEnded, Start, Started
@@ -55,7 +55,7 @@ class Children:
         return address
 
     def _fork(self, cls: type[MajulaActor]) -> Address:
-        from majula.actorsystem.actorprocess import run_actor  # noqa: PLC0415 - it imports this module
+        from majula.actorsystem.forked.actorprocess import run_actor  # noqa: PLC0415 - it imports this module
 
         name = self._names.next()
         listener = listen(self._endpoint.run_dir, name)
@@ -71,7 +71,7 @@ class Children:
         return name
 
     def _create_hosted(self, cls: type[MajulaActor], host_name: str, node_id: str) -> Address:
-        from majula.actorsystem.host import Host  # noqa: PLC0415 - it imports this module
+        from majula.actorsystem.forked.host import Host  # noqa: PLC0415 - it imports this module
 
         host = self._hosts.get(host_name)
         if host is None:

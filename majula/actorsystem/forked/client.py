@@ -10,8 +10,8 @@ from typing import Self
 
 from majula.actorsystem.address import outside_name
 from majula.actorsystem.asker import Asker
-from majula.actorsystem.connection import listen
-from majula.actorsystem.endpoint import Endpoint
+from majula.actorsystem.forked.connection import listen
+from majula.actorsystem.forked.endpoint import Endpoint
 from majula.messages.base import Address, Message
 
 

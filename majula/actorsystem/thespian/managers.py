@@ -26,10 +26,10 @@ from thespian.system.transport import ReceiveEnvelope, TransmitIntent
 from thespian.system.utilis import actualActorClass, checkActorCapabilities
 
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.actorprocess import run_actor
-from majula.actorsystem.forking import fork_child, found_tree, watch_main
+from majula.actorsystem.forked.actorprocess import run_actor
+from majula.actorsystem.forked.forking import fork_child, found_tree, watch_main
 from majula.actorsystem.process import set_title
-from majula.actorsystem.transport import ThespianEndpoint, UnixTransport
+from majula.actorsystem.thespian.transport import ThespianEndpoint, UnixTransport
 from majula.messages.base import Address
 
 _log = logging.getLogger(__name__)

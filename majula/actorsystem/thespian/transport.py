@@ -31,11 +31,11 @@ from thespian.system.transport import (
     TransmitOnly,
 )
 
-from majula.actorsystem import pickling
 from majula.actorsystem.address import NameSource, SocketAddress, admin_name, outside_name, split
-from majula.actorsystem.connection import listen
-from majula.actorsystem.endpoint import Endpoint
+from majula.actorsystem.forked.connection import listen
+from majula.actorsystem.forked.endpoint import Endpoint
 from majula.actorsystem.rundir import socket_path
+from majula.actorsystem.thespian import pickling
 from majula.system.process import new_loop
 
 _log = logging.getLogger(__name__)

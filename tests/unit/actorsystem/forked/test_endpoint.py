@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.connection import listen
-from majula.actorsystem.endpoint import Endpoint
+from majula.actorsystem.forked.connection import listen
+from majula.actorsystem.forked.endpoint import Endpoint
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.messages.auth import Audited
 from majula.messages.supervision import Start

@@ -1,0 +1,1 @@
+"""The system base for Thespian."""
