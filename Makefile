@@ -23,7 +23,7 @@ types: ; .venv/bin/python -m tests.systems.check_types
 layers: ; .venv/bin/lint-imports
 sim: ; .venv/bin/python -m tests.simulation tables --runs 200
 fault: ; .venv/bin/python -m pytest tests/actors tests/cluster
-fault-layouts: ; .venv/bin/python -m pytest tests/cluster/test_layout_faults.py -m long
+fault-layouts: ; .venv/bin/python -m pytest tests/cluster/faults/test_layout_faults.py -m long
 bench: ; .venv/bin/python -m benchmarks peers
 docs: ; .venv/bin/python -m tests.documents.pages
 	$(MAKE) site

@@ -122,6 +122,8 @@ def run(arguments: argparse.Namespace) -> None:
         unpack(revision, earlier)
         own = shutil.ignore_patterns(*_OWN, report.RESULTS.name, "__pycache__")
         shutil.copytree(ROOT / "benchmarks", earlier / "benchmarks", ignore=own, dirs_exist_ok=True)
+        if not (rigs := earlier / "tests/cluster/rigs").exists():
+            rigs.symlink_to(".")  # up to 0.3.0 the rigs lie beside the tests
         try:
             for number in range(arguments.rounds):
                 for sides in contests:

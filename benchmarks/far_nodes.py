@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import majula
 from majula.testing import Node
-from tests.cluster.signaling_rig import SignalingRig
+from tests.cluster.rigs.signaling_rig import SignalingRig
 from tests.netns.network import Network
 from tests.netns.path import Impairment
 from tests.netns.space import Space

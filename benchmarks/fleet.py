@@ -107,7 +107,7 @@ class _Fleet:
         self._log_lines = dict.fromkeys(self._nodes, 0)
 
     def join(self) -> list[float]:
-        from tests.cluster.homes import public_address  # noqa: PLC0415 - it needs the extra `test`
+        from tests.cluster.rigs.homes import public_address  # noqa: PLC0415 - it needs the extra `test`
 
         for node in self._nodes:
             (self.mesh.scope.directory / node).mkdir(mode=0o700)

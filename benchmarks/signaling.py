@@ -18,7 +18,7 @@ from benchmarks.scope import Scope
 from majula.link.dialing import Backoff
 from majula.signaling.protocol import Packets, decode, encode
 from majula.system.process import raise_descriptor_limit
-from tests.cluster.signaling_rig import SignalingRig
+from tests.cluster.rigs.signaling_rig import SignalingRig
 
 _PACKET = struct.Struct("<d1192x")  # when it was sent
 _RECONNECT_S = 5.0  # as a node

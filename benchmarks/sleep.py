@@ -15,9 +15,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from benchmarks import report
-from tests.cluster.node_rig import NodeRig, free_ports
-from tests.cluster.signaling_rig import SignalingRig
-from tests.cluster.sleep_rig import SYSTEMS, Clocks, Nat, asleep
+from tests.cluster.rigs.node_rig import NodeRig, free_ports
+from tests.cluster.rigs.signaling_rig import SignalingRig
+from tests.cluster.rigs.sleep_rig import SYSTEMS, Clocks, Nat, asleep
 
 _PEERS = ("tcp", "kcp", "dialer", "relay")
 _QUIET_S = 5.0  # links become quiet, and then notice a loss late

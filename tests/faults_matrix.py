@@ -23,10 +23,10 @@ class Cell:
     figure: tuple[str, str] = ("", "")
 
 
-_FAULTS = "tests/cluster/test_node_faults.py"
-_RUNNER = "tests/cluster/test_runner_faults.py"
-_LIFE = "tests/cluster/test_node_lifecycle.py"
-_CLIENTS = "tests/cluster/test_clients_faults.py"
+_FAULTS = "tests/cluster/faults/test_node_faults.py"
+_RUNNER = "tests/cluster/faults/test_runner_faults.py"
+_LIFE = "tests/cluster/node/test_node_lifecycle.py"
+_CLIENTS = "tests/cluster/faults/test_clients_faults.py"
 _GATEWAY = "tests/actors/gateway/test_gateway.py"
 _LOST_GATEWAY = f"{_GATEWAY}::test_death_of_a_gateway_costs_its_clients_a_connection_and_the_others_a_clear_error"
 _TREE = "tests/actors/supervision/test_supervisor.py"
@@ -38,23 +38,23 @@ _RAISED = (
 )
 _FULL = f"{_RUNNER}::test_node_on_a_full_disk_serves_and_refuses_only_what_needs_disk"
 _TELEMETRY = "tests/actors/control/test_telemetry.py"
-_CUTS = "tests/cluster/test_mesh_cuts.py"
-_MESH = "tests/cluster/test_mesh_processes.py"
-_KCP = "tests/cluster/test_kcp.py"
+_CUTS = "tests/cluster/mesh/test_mesh_cuts.py"
+_MESH = "tests/cluster/mesh/test_mesh_processes.py"
+_KCP = "tests/cluster/mesh/test_kcp.py"
 _LOST_KCP = "tests/actors/link/test_channels.py::test_kcp_link_that_hangs_or_raises_is_gone_at_the_other_side_and_dialed_again"
-_SIGNALING = "tests/cluster/test_signaling.py"
+_SIGNALING = "tests/cluster/signaling/test_signaling.py"
 _LOST_SERVER = f"{_SIGNALING}::test_a54_direct_link_outlasts_the_server_and_nodes_register_again"
 _LOST_SIGNALING_LINK = f"{_SIGNALING}::test_links_of_a_lost_link_actor_are_dialed_again"
-_BRIDGE = "tests/cluster/test_nats_bridge.py"
-_TUNNELS = "tests/cluster/test_tunnels.py"
+_BRIDGE = "tests/cluster/nats/test_nats_bridge.py"
+_TUNNELS = "tests/cluster/tunnel/test_tunnels.py"
 _LOST_TUNNEL = f"{_TUNNELS}::test_killed_tunnel_actor_resets_its_connections_and_takes_new_ones"
-_TRANSFERS = "tests/cluster/test_transfer_faults.py"
-_PROXIES = "tests/cluster/test_proxies.py"
+_TRANSFERS = "tests/cluster/transfer/test_transfer_faults.py"
+_PROXIES = "tests/cluster/proxy/test_proxies.py"
 _LOST_NGINX = f"{_PROXIES}::test_nginx_is_started_anew_and_no_connection_is_refused"
-_MEMBERS = "tests/cluster/test_raft_members.py"
-_LOST_LEADER = "tests/cluster/test_raft.py::test_writes_go_on_when_the_process_of_the_leader_fails"
-_STORES = "tests/cluster/test_store_faults.py"
-_ROLES = "tests/cluster/test_lost_roles.py"
+_MEMBERS = "tests/cluster/raft/test_raft_members.py"
+_LOST_LEADER = "tests/cluster/raft/test_raft.py::test_writes_go_on_when_the_process_of_the_leader_fails"
+_STORES = "tests/cluster/store/test_store_faults.py"
+_ROLES = "tests/cluster/faults/test_lost_roles.py"
 _LOST_IDENTITY = f"{_ROLES}::test_identity_returns_with_the_same_key"
 _LOST_CATALOG = f"{_ROLES}::test_list_of_stores_returns_with_their_messages"
 _LOST_AUTO_LINK = f"{_ROLES}::test_automatic_link_is_dialed_again"
@@ -210,7 +210,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         ),
         "slow consumer": Cell(
             "a node that reads nothing: bounded and reported; the others lose nothing",
-            "tests/cluster/test_mesh_floods.py::test_a_peer_that_stops_reading_is_bounded_and_named_and_others_are_served",
+            "tests/cluster/mesh/test_mesh_floods.py::test_a_peer_that_stops_reading_is_bounded_and_named_and_others_are_served",
         ),
         "disk full": _NO_DISK,
         "other": Cell("cut: another path at once", _LOST, ("link", "cut default")),
@@ -377,7 +377,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         "exception": Cell("bad input is refused and counted", f"{_BRIDGE}::test_bad_input_is_refused_and_the_connection_stays"),
         "slow consumer": Cell(
             "a frozen server is given up",
-            "tests/cluster/test_nats_connection.py::test_frozen_server_is_given_up_although_messages_wait_for_it",
+            "tests/cluster/nats/test_nats_connection.py::test_frozen_server_is_given_up_although_messages_wait_for_it",
         ),
         "disk full": _NO_DISK,
         "other": Cell(
@@ -397,7 +397,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         ),
         "disk full": Cell(
             "writes get `disk_full` while a majority is full",
-            "tests/cluster/test_raft_faults.py::test_group_whose_disks_are_full_says_so_and_goes_on_when_there_is_room",
+            "tests/cluster/raft/test_raft_faults.py::test_group_whose_disks_are_full_says_so_and_goes_on_when_there_is_room",
         ),
         "other": Cell(
             "a damaged file: that member stops, and gets a copy once the file is moved away",
@@ -413,7 +413,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         "exception": Cell("not tested apart: it ends the process of the stores, as SIGKILL does"),
         "slow consumer": Cell(
             "messages wait on disk; a full queue refuses appends",
-            "tests/cluster/test_store_contract.py::test_full_queue_refuses_until_messages_are_done",
+            "tests/cluster/store/test_store_contract.py::test_full_queue_refuses_until_messages_are_done",
         ),
         "disk full": Cell(
             "appends get `disk_full`; consumers go on",
@@ -435,7 +435,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
     "gateway": {
         "SIGKILL": Cell(
             "clients reconnect within 2 s; their subscriptions, functions and private messages continue",
-            "tests/cluster/test_messages_sdk.py::test_nothing_is_lost_doubled_or_overtaken_while_two_gateways_are_killed_in_turn",
+            "tests/cluster/clients/test_messages_sdk.py::test_nothing_is_lost_doubled_or_overtaken_while_two_gateways_are_killed_in_turn",
             ("near gateway", "SIGKILL under load"),
         ),
         "SIGSTOP": Cell("detected in 3 s, replaced in 4 s", _HARMED, ("near gateway", "SIGSTOP under load")),
@@ -446,7 +446,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         ),
         "slow consumer": Cell(
             "bounded, told and reported; the others lose nothing",
-            "tests/cluster/test_clients_beside_bad_peers.py::test_a_subscriber_that_reads_nothing_is_bounded_named_and_told_and_the_others_get_all",
+            "tests/cluster/clients/test_clients_beside_bad_peers.py::test_a_subscriber_that_reads_nothing_is_bounded_named_and_told_and_the_others_get_all",
         ),
         "disk full": Cell("507 for requests that need the disk; all others work", _FULL),
         "other": Cell(
@@ -506,12 +506,12 @@ MATRIX: dict[str, dict[str, Cell]] = {
     "election_group": {
         "SIGKILL": Cell(
             "the gateways return its rows; nobody loses duty",
-            "tests/cluster/test_elections.py::test_nobody_loses_duty_when_the_actor_is_killed",
+            "tests/cluster/election/test_elections.py::test_nobody_loses_duty_when_the_actor_is_killed",
             ("election_group", "SIGKILL"),
         ),
         "SIGSTOP": Cell(
             "a holder loses duty by its own clock",
-            "tests/cluster/test_elections.py::test_holder_loses_duty_by_its_own_clock_while_the_actor_is_paused",
+            "tests/cluster/election/test_elections.py::test_holder_loses_duty_by_its_own_clock_while_the_actor_is_paused",
         ),
         "exception": Cell(
             "as SIGKILL",
@@ -565,7 +565,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         "slow consumer": _NO_CONSUMER,
         "disk full": Cell(
             "a removal that cannot be stored is an error, and shows in the node's health",
-            "tests/cluster/test_removal.py::test_removal_that_cannot_be_stored_shows_in_the_health_and_voids_invites_all_the_same",
+            "tests/cluster/identity/test_removal.py::test_removal_that_cannot_be_stored_shows_in_the_health_and_voids_invites_all_the_same",
         ),
         "other": Cell(
             "a forged removal is not kept",
@@ -576,7 +576,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         "SIGKILL": Cell("no effect on traffic and sessions", _HARMED, ("config", "SIGKILL under load")),
         "SIGSTOP": Cell(
             "detected in 3 s; clients connect and disconnect as before",
-            "tests/cluster/test_tokens_node.py::test_clients_with_tokens_come_and_go_while_the_owner_of_the_tokens_hangs",
+            "tests/cluster/access/test_tokens_node.py::test_clients_with_tokens_come_and_go_while_the_owner_of_the_tokens_hangs",
             ("config", "SIGSTOP"),
         ),
         "exception": Cell(
@@ -592,18 +592,18 @@ MATRIX: dict[str, dict[str, Cell]] = {
         ),
         "other": Cell(
             "an invalid or damaged file: the old configuration stays",
-            "tests/cluster/test_config_reload.py::test_wrong_file_at_sighup_leaves_the_old_one_and_status_shows_why",
+            "tests/cluster/config/test_config_reload.py::test_wrong_file_at_sighup_leaves_the_old_one_and_status_shows_why",
         ),
     },
     "telemetry": {
         "SIGKILL": Cell(
             "clients notice nothing",
-            "tests/cluster/test_insight.py::test_death_of_telemetry_costs_clients_nothing_and_it_comes_back",
+            "tests/cluster/telemetry/test_insight.py::test_death_of_telemetry_costs_clients_nothing_and_it_comes_back",
             ("telemetry", "SIGKILL"),
         ),
         "SIGSTOP": Cell(
             "detected in 3 s",
-            "tests/cluster/test_insight.py::test_death_of_telemetry_costs_clients_nothing_and_it_comes_back",
+            "tests/cluster/telemetry/test_insight.py::test_death_of_telemetry_costs_clients_nothing_and_it_comes_back",
             ("telemetry", "SIGSTOP"),
         ),
         "exception": Cell(
@@ -621,7 +621,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         ),
         "other": Cell(
             "`/metrics` answers 503 or 504",
-            "tests/cluster/test_insight.py::test_death_of_telemetry_costs_clients_nothing_and_it_comes_back",
+            "tests/cluster/telemetry/test_insight.py::test_death_of_telemetry_costs_clients_nothing_and_it_comes_back",
         ),
     },
 }
@@ -635,7 +635,7 @@ class Everywhere:
     cells: tuple[Cell, ...]
 
 
-_JUMP = "tests/cluster/test_wall_clock.py"
+_JUMP = "tests/cluster/faults/test_wall_clock.py"
 EVERY_ACTOR = (
     Everywhere(
         "the wall clock jumps by an hour, forward and backward",
@@ -663,7 +663,7 @@ EVERY_ACTOR = (
             ),
             Cell(
                 "a gateway and the topic manager, starved under load",
-                "tests/cluster/test_out_of_memory.py::test_role_without_memory_ends_and_is_started_again",
+                "tests/cluster/faults/test_out_of_memory.py::test_role_without_memory_ends_and_is_started_again",
                 ("gateway", "out of memory"),
             ),
         ),

@@ -124,7 +124,7 @@ class Mesh:
         return [Program(self, "user", machine, tunnel, http, timeout_s) for machine in MACHINES]
 
     def _public_address(self) -> str:
-        from tests.cluster.homes import public_address  # noqa: PLC0415 - it needs the extra `test`
+        from tests.cluster.rigs.homes import public_address  # noqa: PLC0415 - it needs the extra `test`
 
         return public_address()
 

@@ -1,6 +1,6 @@
 """REQUESTs for this node: the gateway answers some operations itself; an actor, named by its role, answers the others.
 
-Those to Raft groups go to the node of the leader; `group_requests` has them.
+Those to Raft groups go to the node of the leader; `raft.requests` has them.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Results and calls that wait beside an outbox. They take no room from its publications, and none of them is lost for its age.
 
 Each of three lanes keeps its order. A frame leaves after those that were in the outbox before it; later ones may overtake it.
-`overflows` bounds the overflows of all outboxes together.
+`overflow_budget` bounds the overflows of all outboxes together.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from majula.errors import Unavailable
 from majula.store import streams
 from majula.store.settings import StoreSettings
 from tests.actors.test_jetstream import Outbox, connection_to, fetch, fetch_all, record, until
-from tests.cluster.relay import Relay
+from tests.cluster.rigs.relay import Relay
 from tests.named import REPOSITORY
 from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S

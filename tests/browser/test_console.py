@@ -16,7 +16,7 @@ import majula
 from majula.testing import Node
 from majula.testing.processes import free_ports
 from tests.browser.shown import Console
-from tests.cluster.mesh_rig import PATIENT
+from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
@@ -42,7 +42,7 @@ async def pair(tmp_path_factory):
     garage = both + f"channels: [{{type: client, remote_addr: '127.0.0.1:{link}'}}]\n"
     async with (
         Node(node_id="house", entry="auth: token", extra=house) as house,
-        Node(node_id="garage", extra=garage, module="tests.cluster.bad_disk_node") as garage,
+        Node(node_id="garage", extra=garage, module="tests.cluster.rigs.bad_disk_node") as garage,
     ):
         client, far = await house.connect(client_id="printer"), await garage.connect(client_id="door")
         await linked(client, far)

@@ -1,1 +1,1 @@
-"""Real nodes as processes, real sockets. `node_rig` starts one and injects faults."""
+"""Real nodes as processes, with real sockets: a folder for each feature, and `rigs` for what they share."""

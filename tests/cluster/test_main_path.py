@@ -13,7 +13,7 @@ import pytest_asyncio
 import majula
 from majula.raft.operations import LIST, GroupsRequest
 from majula.testing.processes import free_ports
-from tests.cluster.mesh_rig import PATIENT, MeshRig
+from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.patience import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

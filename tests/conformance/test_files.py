@@ -17,7 +17,7 @@ import majula
 from majula.api.cli import exits
 from majula.api.cli.main import main
 from majula.errors import Cancelled, Conflict, InvalidRequest, NotFound, PermissionDenied
-from tests.cluster.mesh_rig import PAIR, PATIENT, MeshRig
+from tests.cluster.rigs.mesh_rig import PAIR, PATIENT, MeshRig
 from tests.conformance.seed_client import SeedClient
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

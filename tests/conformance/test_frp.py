@@ -10,7 +10,7 @@ import pytest
 import pytest_asyncio
 
 from majula.testing import Mesh, free_ports
-from tests.cluster.mesh_rig import PATIENT
+from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.conformance.seed_client import SeedClient
 from tests.patience import PATIENCE_S
 

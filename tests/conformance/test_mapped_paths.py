@@ -10,7 +10,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from majula.testing import Mesh
-from tests.cluster.mesh_rig import PATIENT
+from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.conformance.seed_client import SeedClient
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]

@@ -23,7 +23,7 @@ from majula.api.cli.main import main
 from majula.election.operations import LEAVE, ElectionEndRequest
 from majula.errors import Conflict, DeadlineExceeded, NotFound, PermissionDenied, Unavailable
 from majula.wire.backup import START
-from tests.cluster.mesh_rig import PATIENT, MeshRig
+from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.conformance.seed_client import SeedClient
 from tests.patience import PATIENCE_S, POLL_S
 

@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from majula.testing import SyncNode
-from tests.cluster.shared_node import until_deserted
+from tests.cluster.rigs.shared_node import until_deserted
 from tests.conformance.seed_client import SeedClient, as_go_reads
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.node_rig import free_ports
+from tests.cluster.rigs.node_rig import free_ports
 
 PORTS = ("18080", "18081", "29090", "18088", "18090", "18091", "18092")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.cluster.homes import JOIN, Home, public_address
+from tests.cluster.rigs.homes import JOIN, Home, public_address
 from tests.documents.walking import Place, environment_of, put_commands
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import majula.sync
-from tests.cluster.node_rig import free_ports
+from tests.cluster.rigs.node_rig import free_ports
 from tests.documents.blocks import replaced
 from tests.documents.machines import linked_machines
 from tests.documents.walking import Place, document, environment_of, put_commands, walk

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.node_rig import free_ports
+from tests.cluster.rigs.node_rig import free_ports
 from tests.documents.blocks import blocks_of
 from tests.documents.machines import linked_machines
 from tests.documents.walking import Place, document, walk

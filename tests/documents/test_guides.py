@@ -16,8 +16,8 @@ import pytest
 import majula
 from majula.api.sdk.address import find_address
 from majula.testing import SyncNode
-from tests.cluster.homes import Home
-from tests.cluster.shared_node import until_deserted
+from tests.cluster.rigs.homes import Home
+from tests.cluster.rigs.shared_node import until_deserted
 from tests.documents.blocks import Block
 from tests.documents.walking import document, environment_of, put_commands, said_by, section, walk
 from tests.named import REPOSITORY

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from tests.cluster.homes import Home
+from tests.cluster.rigs.homes import Home
 from tests.documents.blocks import Block, blocks_of
 from tests.documents.walking import document, environment_of, put_commands, walk
 

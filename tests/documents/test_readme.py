@@ -15,7 +15,7 @@ import pytest
 
 from majula import roles
 from majula.testing import free_ports
-from tests.cluster.test_layouts import until_all_see_all
+from tests.cluster.node.test_layouts import until_all_see_all
 from tests.documents.blocks import Block, replaced
 from tests.documents.terminal import Terminal
 from tests.documents.walking import environment_of, put_commands, section, walk

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.homes import Home
+from tests.cluster.rigs.homes import Home
 from tests.documents.blocks import Block
 from tests.documents.walking import document, environment_of, put_commands, walk
 from tests.named import REPOSITORY

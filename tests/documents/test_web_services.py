@@ -18,7 +18,7 @@ import pytest
 
 import majula
 from majula.testing import SyncNode
-from tests.cluster.node_rig import free_ports
+from tests.cluster.rigs.node_rig import free_ports
 from tests.documents.blocks import Block, replaced
 from tests.documents.walking import document, environment_of
 from tests.named import REPOSITORY

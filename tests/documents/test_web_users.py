@@ -15,7 +15,7 @@ import majula
 from majula.testing import free_ports
 from tests.browser.chat import add_user, copy_chat, log_in, new_profile, say, until_shown
 from tests.browser.conftest import browser  # noqa: F401  # a fixture
-from tests.cluster.homes import Home
+from tests.cluster.rigs.homes import Home
 from tests.documents.blocks import replaced
 from tests.documents.walking import document, environment_of, put_commands, walk
 

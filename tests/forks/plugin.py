@@ -17,7 +17,7 @@ from tests.forks import stand_in
 REAL_STARTS = (
     # the main path, and installations
     "tests/cluster/test_main_path.py",
-    "tests/cluster/test_layouts.py",
+    "tests/cluster/node/test_layouts.py",
     "tests/documents/test_readme.py",
     "tests/documents/test_tutorial.py",
     "tests/installed/",
@@ -25,19 +25,19 @@ REAL_STARTS = (
     "tests/systems/",
     "tests/unit/",
     # how processes start, are updated and end
-    "tests/cluster/test_cut_off_commands.py",
-    "tests/cluster/test_machine.py",
-    "tests/cluster/test_node_cli.py",
-    "tests/cluster/test_node_lifecycle.py",
-    "tests/cluster/test_restart.py",
-    "tests/cluster/test_runner_faults.py",
-    "tests/cluster/test_single.py",
-    "tests/cluster/test_testing_node.py",
-    "tests/cluster/test_update.py",
+    "tests/cluster/clients/test_cut_off_commands.py",
+    "tests/cluster/machine/test_machine.py",
+    "tests/cluster/node/test_node_cli.py",
+    "tests/cluster/node/test_node_lifecycle.py",
+    "tests/cluster/machine/test_restart.py",
+    "tests/cluster/faults/test_runner_faults.py",
+    "tests/cluster/node/test_single.py",
+    "tests/cluster/testing/test_testing_node.py",
+    "tests/cluster/machine/test_update.py",
     # what /proc shows of a process: its arguments, environment and memory
-    "tests/cluster/test_config_reload.py",
-    "tests/cluster/test_key_isolation.py",
-    "tests/cluster/test_out_of_memory.py",
+    "tests/cluster/config/test_config_reload.py",
+    "tests/cluster/identity/test_key_isolation.py",
+    "tests/cluster/faults/test_out_of_memory.py",
     "tests/security/test_secrets_shown.py",
 )
 """The files and folders that start a new Python for each node and command. So do all tests that are marked `long`."""

@@ -22,7 +22,7 @@ import yaml
 import majula
 from majula.admin.commands import check
 from majula.api.http.javascript_client import join_modules
-from tests.cluster.node_rig import REPOSITORY, free_ports
+from tests.cluster.rigs.node_rig import REPOSITORY, free_ports
 from tests.patience import PATIENCE_S
 
 PACKAGING = REPOSITORY / "packaging"

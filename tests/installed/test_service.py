@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 from majula.api.cli.main import main
 from majula.runner.process import notify_systemd
-from tests.cluster.node_rig import NodeRig
+from tests.cluster.rigs.node_rig import NodeRig
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs Debian's systemd")

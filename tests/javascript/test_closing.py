@@ -8,7 +8,7 @@ import pytest
 
 from majula import errors
 from majula.testing import free_ports
-from tests.cluster.relay import Relay
+from tests.cluster.rigs.relay import Relay
 from tests.javascript.runtimes import PACKAGE, everywhere, new_node_js, payloads
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")

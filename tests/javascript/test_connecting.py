@@ -7,7 +7,7 @@ import pytest
 import pytest_asyncio
 
 from majula.testing import Node, free_ports
-from tests.cluster.relay import Relay
+from tests.cluster.rigs.relay import Relay
 from tests.javascript.runtimes import everywhere, runs_in
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")

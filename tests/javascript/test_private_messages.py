@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 
 import majula
-from tests.cluster.relay import Relay
+from tests.cluster.rigs.relay import Relay
 from tests.javascript.runtimes import everywhere
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")

@@ -9,7 +9,7 @@ import pytest_asyncio
 import majula
 from majula import errors
 from majula.testing import Node
-from tests.cluster.relay import Relay
+from tests.cluster.rigs.relay import Relay
 from tests.javascript.runtimes import everywhere, payloads, runs_in
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")

@@ -15,10 +15,10 @@ import pytest
 import pytest_asyncio
 
 from majula.testing.processes import send
-from tests.cluster.mesh_rig import TRIANGLE, MeshRig
-from tests.cluster.node_rig import REPOSITORY, descendants
-from tests.cluster.test_elections import until_states
-from tests.cluster.test_raft import NAMES, group
+from tests.cluster.election.test_elections import until_states
+from tests.cluster.raft.test_raft import NAMES, group
+from tests.cluster.rigs.mesh_rig import TRIANGLE, MeshRig
+from tests.cluster.rigs.node_rig import REPOSITORY, descendants
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

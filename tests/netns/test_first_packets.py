@@ -8,8 +8,8 @@ from pathlib import Path
 
 from majula.kcp.cookies import COOKIE_BYTES
 from majula.kcp.segments import COOKIE, HELLO, control
-from tests.cluster.mesh_rig import PATIENT, MeshRig
-from tests.cluster.node_rig import record_recovery
+from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
+from tests.cluster.rigs.node_rig import record_recovery
 from tests.patience import PATIENCE_S
 
 PACKETS = 50_000

@@ -6,8 +6,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
-from tests.cluster.node_rig import NodeRig
-from tests.cluster.signaling_rig import SignalingRig, until_way
+from tests.cluster.rigs.node_rig import NodeRig
+from tests.cluster.rigs.signaling_rig import SignalingRig, until_way
 from tests.netns.needs import missing
 from tests.netns.space import Space
 from tests.patience import PATIENCE_S, POLL_S

@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from tests.cluster.mesh_load import Stream, ends
-from tests.cluster.mesh_rig import TRIANGLE, MeshRig
-from tests.cluster.node_clients import Load
-from tests.cluster.node_rig import record_recovery
+from tests.cluster.rigs.mesh_load import Stream, ends
+from tests.cluster.rigs.mesh_rig import TRIANGLE, MeshRig
+from tests.cluster.rigs.node_clients import Load
+from tests.cluster.rigs.node_rig import record_recovery
 from tests.netns.network import Network
 from tests.netns.path import Impairment
 from tests.netns.wire import Wire

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from itertools import combinations_with_replacement, pairwise
 
 from majula.errors import DeadlineExceeded, NoSuchNode
-from tests.cluster.signaling_rig import SignalingRig
+from tests.cluster.rigs.signaling_rig import SignalingRig
 from tests.netns.nat import ADDRESSES, BLOCKED, KINDS
 from tests.patience import PATIENCE_S, POLL_S
 

@@ -76,13 +76,13 @@ LATER = {
     "19 and 20": "there is no console yet",
 }
 
-STRANGERS = "cluster/test_mesh_strangers.py"
-AUTHORITY = "cluster/test_mesh_authority.py"
-FLOODS = "cluster/test_mesh_floods.py"
+STRANGERS = "cluster/mesh/test_mesh_strangers.py"
+AUTHORITY = "cluster/identity/test_mesh_authority.py"
+FLOODS = "cluster/mesh/test_mesh_floods.py"
 FORWARDING = "unit/link/test_forwarding.py"
 EXPOSE = "unit/tunnel/test_expose.py"
-MEMBERS = "cluster/test_raft_members.py"
-HISTORY = "cluster/test_raft_faults.py::test_history_is_linearizable_when_the_leader_fails"
+MEMBERS = "cluster/raft/test_raft_members.py"
+HISTORY = "cluster/raft/test_raft_faults.py::test_history_is_linearizable_when_the_leader_fails"
 ELSEWHERE = {
     23: (
         f"{AUTHORITY}::test_a_node_of_another_authority_is_refused_and_both_sides_say_so",
@@ -100,8 +100,8 @@ ELSEWHERE = {
         "unit/link/test_handshake.py::test_a_recording_of_a_handshake_opens_nothing",
     ),
     25: (
-        "cluster/test_kcp.py::test_repeated_reordered_and_replayed_packets_change_nothing",
-        "cluster/test_kcp.py::test_altered_packet_ends_the_connection_and_nothing_altered_arrives",
+        "cluster/mesh/test_kcp.py::test_repeated_reordered_and_replayed_packets_change_nothing",
+        "cluster/mesh/test_kcp.py::test_altered_packet_ends_the_connection_and_nothing_altered_arrives",
     ),
     26: ("netns/test_first_packets.py::test_first_packets_of_invented_addresses_leave_no_state_and_a_node_links_meanwhile",),
     27: (
@@ -140,12 +140,12 @@ ELSEWHERE = {
     ),
     36: (
         f"{EXPOSE}::test_entry_counts_for_its_ports_and_nodes",
-        "cluster/test_tunnels.py::test_service_that_is_not_exposed_is_refused_by_its_node",
-        "cluster/test_udp_tunnels.py::test_service_that_is_not_exposed_is_refused_by_its_node",
+        "cluster/tunnel/test_tunnels.py::test_service_that_is_not_exposed_is_refused_by_its_node",
+        "cluster/tunnel/test_udp_tunnels.py::test_service_that_is_not_exposed_is_refused_by_its_node",
     ),
     37: (
-        "cluster/test_tunnels.py::test_connections_beyond_the_limit_are_reset_and_the_others_go_on",
-        "cluster/test_tunnels.py::test_client_that_reads_nothing_stops_its_service_and_no_other",
+        "cluster/tunnel/test_tunnels.py::test_connections_beyond_the_limit_are_reset_and_the_others_go_on",
+        "cluster/tunnel/test_tunnels.py::test_client_that_reads_nothing_stops_its_service_and_no_other",
     ),
     55: (
         f"{MEMBERS}::test_frames_of_a_node_that_is_no_member_are_dropped_and_reported",

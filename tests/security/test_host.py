@@ -17,8 +17,8 @@ import pytest
 import pytest_asyncio
 
 from majula.actorsystem import frames
-from tests.cluster.node_clients import GUARD_S
-from tests.cluster.node_rig import NodeRig
+from tests.cluster.rigs.node_clients import GUARD_S
+from tests.cluster.rigs.node_rig import NodeRig
 
 NEEDS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="needs a second user")
 NOBODY = 65_534

@@ -12,8 +12,8 @@ import aiohttp
 
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Hello, Publish
-from tests.cluster.node_clients import running_node
-from tests.cluster.node_rig import REPOSITORY
+from tests.cluster.rigs.node_clients import running_node
+from tests.cluster.rigs.node_rig import REPOSITORY
 
 STORM = """
 import logging, os, sys, time

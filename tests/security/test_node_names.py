@@ -10,7 +10,7 @@ import pytest
 
 import majula
 from majula.errors import Conflict
-from tests.cluster.node_clients import GUARD_S, running_node
+from tests.cluster.rigs.node_clients import GUARD_S, running_node
 
 pytestmark = pytest.mark.compact
 

@@ -20,8 +20,8 @@ import majula
 from majula.auth import make_token
 from majula.errors import MajulaError, Unauthorized
 from majula.gateway.operations import RENEW, SessionRenewRequest
-from tests.cluster.node_clients import GUARD_S, Clients, Load, running_node
-from tests.cluster.node_rig import descendants, free_ports, read_files
+from tests.cluster.rigs.node_clients import GUARD_S, Clients, Load, running_node
+from tests.cluster.rigs.node_rig import descendants, free_ports, read_files
 
 SHARED = "c4n4ry-env-9Zt7LmPw2Rb8YcNf4kV3xq"
 WRONG = make_token(b"canary-of-somebody-who-guesses!!").reveal()

@@ -20,8 +20,8 @@ from majula.identity.operations import JOIN
 from majula.kcp.cookies import COOKIE_BYTES
 from majula.kcp.segments import ACCEPT, ASK_WINDOW, COOKIE, HEADER, HELLO, UNKNOWN, control
 from majula.link.admission import STRANGER_BYTES
-from tests.cluster.node_rig import NodeRig, free_ports
-from tests.cluster.signaling_rig import SignalingRig
+from tests.cluster.rigs.node_rig import NodeRig, free_ports
+from tests.cluster.rigs.signaling_rig import SignalingRig
 from tests.local_gateway import client_frame, exchange, request, status_of
 from tests.security.floods import PING, UPGRADE, chunked, key_updates, many, until_closed
 from tests.security.test_gateway_tls import Operator

@@ -13,7 +13,7 @@ from pathlib import Path
 import majula
 from majula.errors import MajulaError
 from majula.testing.processes import send
-from tests.cluster.node_rig import NodeRig, descendants, free_ports, is_alive
+from tests.cluster.rigs.node_rig import NodeRig, descendants, free_ports, is_alive
 from tests.patience import POLL_S
 
 from .calls import FUNCTION, Caller, twice

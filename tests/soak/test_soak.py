@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.node_rig import RESULTS
+from tests.cluster.rigs.node_rig import RESULTS
 
 from .plan import draw
 from .run import Run

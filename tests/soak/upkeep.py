@@ -13,7 +13,7 @@ import aiohttp
 
 import majula
 from majula.errors import ConnectionLost, DeadlineExceeded, Draining, MajulaError, Overloaded, Unavailable
-from tests.cluster.node_rig import NodeRig
+from tests.cluster.rigs.node_rig import NodeRig
 from tests.patience import PATIENCE_S
 
 from .verdict import Part, Verdict

@@ -9,7 +9,7 @@ from collections import defaultdict
 import psutil
 
 from majula.errors import MajulaError
-from tests.cluster.node_rig import NodeRig
+from tests.cluster.rigs.node_rig import NodeRig
 
 from .verdict import Part, Verdict
 

@@ -11,7 +11,7 @@ from majula.errors import PermissionDenied, Unauthorized
 from majula.identity.files import load_authority, load_removals
 from majula.raft.restore import read_member
 from majula.raft.state import decode_part
-from tests.cluster.homes import Home
+from tests.cluster.rigs.homes import Home
 from tests.stored.write_machine import SECRET
 
 STORED = Path(__file__).with_name("machine1.tar.gz")

@@ -8,7 +8,7 @@ import pytest
 from majula.identity.files import load_identity, load_removals
 from majula.identity.settings import IdentitySettings
 from majula.testing import Node, free_ports
-from tests.cluster.mesh_rig import PATIENT
+from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.stored.test_opening import MESH, copy
 from tests.stored.write_mesh import until_led
 

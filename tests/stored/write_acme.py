@@ -7,8 +7,8 @@ import tempfile
 from pathlib import Path
 
 from majula.testing import Node, free_ports
-from tests.cluster.acme_rig import Pebble
-from tests.cluster.proxy_rig import Service
+from tests.cluster.rigs.acme_rig import Pebble
+from tests.cluster.rigs.proxy_rig import Service
 
 
 async def write(folder, target):

@@ -7,7 +7,7 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
-from tests.cluster.homes import Home, public_address
+from tests.cluster.rigs.homes import Home, public_address
 
 MORE = """\
 stores: [{name: jobs, kind: queue, attempts: 0}]

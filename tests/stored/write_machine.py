@@ -12,7 +12,7 @@ from pathlib import Path
 
 import majula
 from majula.config.changes.editing import edited
-from tests.cluster.homes import JOIN, Home, public_address
+from tests.cluster.rigs.homes import JOIN, Home, public_address
 
 SECRET = "7be0c1d95a3f4e68b2d7091c6f58a3e4"
 MORE = """\

@@ -3,9 +3,9 @@
     TOPIC, PUBLISH        to subscribers here and at the other gateways of this node; never to another node
     MARK                  how many messages the sender has sent here; if fewer came, subscribers are told by SLOW
     CALL, RESULT, CANCEL  to and from a `RemoteGateway`, as between gateways of one node
-    HOLD, PING, PONG      see `overflows` and `window`
+    HOLD, PING, PONG      see `overflow_budget` and `window`
     SEND, RECEIPT         see `messages`
-    ASK, and its answer   see `mesh_requests`
+    ASK, and its answer   see `requests`
 
 A link proves the node's identity and nothing else. The content of its frames is checked here; an invalid frame is counted and
 never raises. Each sender numbers its FORWARDs, anew after each start. A late publication is dropped, because a newer one has

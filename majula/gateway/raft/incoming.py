@@ -3,7 +3,7 @@
     gateway of the client  --ASK-->  gateway  --OperationRequest-->  raft_group:NAME
 
 Each request is sent to the member once. If that does not lead, has ended or takes no requests, the answer is `not_leader`. The
-gateway of the client then tries again: see `group_requests`.
+gateway of the client then tries again: see `requests`.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ another node is also sent again when its answer is 4 s late.
 
 A repeated request for changes waits only for the rest of its time, and begins where a leader that stepped down has left it.
 
-Only the gateway of the client repeats. The gateway at the leader's node passes `not_leader` back: see `incoming_group_requests`.
+Only the gateway of the client repeats. The gateway at the leader's node passes `not_leader` back: see `incoming`.
 
 A write that fails was not applied if each attempt was refused before it reached a log. Else its outcome is unknown, and it is not
 sent to a group that has replaced the first.

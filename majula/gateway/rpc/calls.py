@@ -11,7 +11,7 @@ as its origin. So either end can disappear, and the other is told. The other gat
     provider's threads busy  -> the others are asked; if none is free, the call waits at one of them
     refused before it began  -> each other provider is tried once, unless the caller named one; then `overloaded`
     provider's queue full    -> likewise; but a call with large arguments waits if the provider reads
-    caller behind            -> its results wait, and their providers get HOLD (`overflows`)
+    caller behind            -> its results wait, and their providers get HOLD (`overflow_budget`)
     deadline                 -> `deadline_exceeded`, CANCEL to the provider
 
 A draining gateway takes only the calls that running work needs: those of open streams, and those of its providers that answer

@@ -16,7 +16,7 @@ import pytest_asyncio
 
 from majula.testing import free_ports
 from tests import openssh
-from tests.cluster.mesh_rig import LINE, PATIENT, MeshRig
+from tests.cluster.rigs.mesh_rig import LINE, PATIENT, MeshRig
 from tests.conformance.clients.programs import program, running, until_open
 from tests.patience import PATIENCE_S
 

@@ -1,4 +1,4 @@
-"""A token in a file is read for each connection. With a real node and every transport: tests/cluster/test_sdk_secure.py."""
+"""A token in a file is read for each connection. With a real node: tests/cluster/access/test_sdk_secure.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A token from a function, and when it is renewed. With a real node and every transport: tests/cluster/test_sdk_renewal.py."""
+"""A token from a function, and when it is renewed. With a real node: tests/cluster/access/test_sdk_renewal.py."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""Tokens, the rights of other nodes, their withdrawal, and the audit."""

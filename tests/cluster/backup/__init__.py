@@ -1,0 +1,1 @@
+"""Backups of a node, and nodes that start from one."""

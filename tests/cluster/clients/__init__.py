@@ -1,0 +1,1 @@
+"""Topics, calls and private messages, as programs and commands use them."""

@@ -1,0 +1,124 @@
+"""Election groups on three linked nodes, with and without a Raft group behind them."""
+
+import asyncio
+import signal
+import sys
+
+import pytest
+import pytest_asyncio
+
+from majula.testing.processes import send
+from tests.cluster.raft.test_raft import NAMES, group
+from tests.cluster.rigs.mesh_rig import PATIENT, TRIANGLE, MeshRig
+from tests.cluster.rigs.node_rig import record_recovery
+from tests.patience import PATIENCE_S, POLL_S
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+HOLDER = """
+import asyncio, sys, majula
+async def main(address, group, overtime_ms, backed_by):
+    async with majula.connect(address) as client:
+        async with client.election(group, base_overtime_ms=int(overtime_ms), backed_by=backed_by) as duty:
+            print(duty.token, flush=True)
+            await duty.lost()
+asyncio.run(main(*sys.argv[1:]))
+"""
+HOUR_MS = 3_600_000
+"""With this timeout, a test shows that nobody has waited for it."""
+
+
+@pytest_asyncio.fixture(loop_scope="module", scope="module")
+async def mesh(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("elections")
+    async with MeshRig(folder, TRIANGLE, more={"*": PATIENT, **{name: group(folder / name) for name in NAMES}}) as mesh:
+        yield mesh
+
+
+async def next_token(client, name, **options):
+    async with client.election(name, **options) as duty:
+        return duty.token
+
+
+async def until_states(client, name, states):
+    while [line.state for line in (await client.elections()).candidates if line.group == name] != states:
+        await asyncio.sleep(POLL_S)
+
+
+@pytest.mark.parametrize(("backed_by", "overtime_ms"), [("orders", 5_000), ("", HOUR_MS)])
+async def test_program_at_another_node_takes_over_from_a_killed_one(mesh, backed_by, overtime_ms):
+    name, client = f"killed{backed_by}", await mesh.client("b")
+    words = (mesh.nodes["a"].address(), name, str(overtime_ms), backed_by)
+    holder = await asyncio.create_subprocess_exec(sys.executable, "-c", HOLDER, *words, stdout=asyncio.subprocess.PIPE)
+    try:
+        first = (await holder.stdout.readline()).decode().strip()
+        second = asyncio.create_task(next_token(client, name, base_overtime_ms=overtime_ms, backed_by=backed_by))
+        await until_states(client, name, ["on_duty", "standby"])
+        assert not second.done()
+    finally:
+        holder.kill()
+        await holder.wait()
+    assert "" < first < await second
+
+
+@pytest.mark.parametrize("backed_by", ["", "orders"])
+async def test_holder_that_leaves_hands_over_at_once(mesh, backed_by):
+    name, options = f"left{backed_by}", {"base_overtime_ms": HOUR_MS, "backed_by": backed_by}
+    one, other = await mesh.client("a"), await mesh.client("c")
+    async with one.election(name, **options) as duty:
+        second = asyncio.create_task(next_token(other, name, **options))
+        await until_states(one, name, ["on_duty", "standby"])
+        assert duty.is_valid
+    assert not duty.is_valid
+    assert await asyncio.wait_for(second, 25) > duty.token  # after 30 s, a candidate asks again anyway
+
+
+@pytest.mark.parametrize("backed_by", ["", "orders"])
+async def test_nobody_loses_duty_when_the_actor_is_killed(mesh, backed_by, request):
+    name, options = f"restart{backed_by}", {"base_overtime_ms": HOUR_MS, "backed_by": backed_by}
+    one, other = await mesh.client("a"), await mesh.client("b")
+    async with one.election(name, **options) as duty:
+        second = asyncio.create_task(next_token(other, name, **options))
+        await until_states(other, name, ["on_duty", "standby"])
+        seconds = await mesh.nodes["a"].harm("election_group", signal.SIGKILL)
+        record_recovery("election_group", "SIGKILL", seconds, request.node.nodeid)
+        await next_token(one, f"after-{name}", **options)  # the new actor has reached the other nodes, and the Raft group
+        for client in (one, other):
+            assert [line.token for line in (await client.elections(group=name)).candidates] == [duty.token, ""]
+        assert duty.is_valid and not second.done()
+    assert await second > duty.token
+
+
+async def test_holder_loses_duty_by_its_own_clock_while_the_actor_is_paused(mesh):
+    node, client = mesh.nodes["b"], await mesh.client("b")
+    pid = await node.pid("election_group")
+    async with client.election("paused", base_overtime_ms=1_000) as duty:
+        send(pid, signal.SIGSTOP)
+        assert await duty.lost() == "the node has not confirmed the duty in time"
+        send(pid, signal.SIGCONT)
+    assert await next_token(client, "paused", base_overtime_ms=1_000) > duty.token
+
+
+@pytest.mark.parametrize(
+    ("fault", "overtime_ms"), [("gateway killed", HOUR_MS), ("node killed", 5_000), ("node stopped", HOUR_MS)]
+)
+async def test_duty_ends_with_the_gateway_or_the_node_and_the_next_takes_over(mesh, fault, overtime_ms):
+    name, at = fault.replace(" ", "-"), "a" if fault == "node stopped" else "c"
+    node, other = mesh.nodes[at], await mesh.client("b")
+    async with (await node.connect()).election(name, base_overtime_ms=overtime_ms) as duty:
+        second = asyncio.create_task(next_token(other, name, base_overtime_ms=overtime_ms))
+        await until_states(other, name, ["on_duty", "standby"])
+        match fault:
+            case "gateway killed":
+                send(await node.pid(f"gateway:{node.ports[0]}"), signal.SIGKILL)
+            case "node killed":
+                await node.stop()
+            case "node stopped":
+                node.process.terminate()
+                assert await node.ended() == 0
+        await duty.lost()
+        assert await asyncio.wait_for(second, PATIENCE_S) > duty.token
+    if fault != "gateway killed":
+        await mesh.stop(at)
+        await mesh.restart(at)
+    await mesh.until_linked()

@@ -1,0 +1,1 @@
+"""Processes, disks, memory and clocks that fail below all features."""

@@ -1,0 +1,1 @@
+"""The reverse proxy, with a real nginx."""

@@ -1,0 +1,76 @@
+"""The real node, which looks and forgets sooner, so that findings come and go within seconds. Its processes may be stopped for
+minutes before they count as hung, and a transfer can be held as in `bad_disk_node`."""
+
+import os
+import shutil
+import sys
+from functools import partial
+
+from msgspec.structs import force_setattr
+
+from majula import findings
+from majula.actors import telemetry
+from majula.actors.identity import renewal
+from majula.actors.proxy import actor as proxy
+from majula.actors.raft import member
+from majula.actors.store import actor as store
+from majula.actors.store import capture, functions, jetstream
+from majula.actorsystem import sockets
+from majula.auth.retained_readers import RetainedReaders
+from majula.election import vacancy
+from majula.link import dialing
+from majula.rates import FailureStreak
+from majula.routing import duplicates
+from majula.runner import machine_watch, next_start, plan
+from majula.runner.__main__ import main
+from majula.store import health, tables
+from majula.supervision import PingSettings, SupervisorSettings
+from majula.topics.retained_order import HERE
+from majula.transfer import writing
+from tests.cluster.rigs.bad_disk_node import FileOnBadDisk
+from tests.cluster.rigs.dns_node import use_records
+
+
+def replace(owner, **values):
+    for name, value in values.items():
+        assert hasattr(owner, name), f"{owner.__name__} has no {name} any more"
+        setattr(owner, name, value)
+
+
+def without_root(found):
+    """Whoever runs the tests may be root."""
+    return lambda actor: (one for one in found(actor) if one.code != findings.NGINX_AS_ROOT.name)
+
+
+if __name__ == "__main__":
+    patient = partial(PingSettings, interval_s=0.25, misses=1_000)
+    replace(plan, PingSettings=patient, _COMPACT_PINGS=patient())
+    force_setattr(SupervisorSettings(children=()).budget, "retry_s", 2.0)  # all supervisors share this default
+    replace(telemetry, TICK_S=0.25)
+    replace(machine_watch, _TICK_S=0.25, _PAUSE_FACTOR=10, _FILES_PAUSE_S=0.0, _INSTALLATION_PAUSE_S=0.0, _STALLED_S=2.0)
+    replace(next_start, _SETTLED_S=0.5)
+    replace(renewal, _CLOCK_S=0.5)
+    replace(dialing, MOST_S=0.5)
+    replace(duplicates, REMEMBERED_S=3.0)
+    replace(proxy, _FILES_S=0.5, RETRY_S=0.2)
+    replace(sockets, RETRY_S=0.2)
+    if folder := os.environ.get("ONLY_PROGRAMS_IN"):  # a machine without nginx and certbot's library
+        replace(shutil, which=lambda name, path=None, which=shutil.which: which(name, path=folder))
+        sys.modules["acme"] = None
+    if "SHOWS_ROOT" not in os.environ:
+        replace(proxy.ProxyManagerActor, findings=without_root(proxy.ProxyManagerActor.findings))
+    if "CANNOT_OPEN" in os.environ:  # as a node before 0.3.0 announces itself
+        replace(RetainedReaders, _tell_here=lambda readers: readers._told.update({HERE: b""}))
+    if "DNS_RECORDS" in os.environ:
+        use_records()
+    replace(member, _SAVE_ENTRIES=1)
+    replace(vacancy, OVERDUE_S=2.0)
+    replace(store, _LOOK_S=0.25)
+    for module in (functions, tables, jetstream):
+        replace(module, BURY_AGAIN_S=0.5)
+    replace(capture, _PROBLEM_S=2.0)
+    replace(health, LOSS_SHOWN_S=2.0, _STALLED_S=1.0)
+    replace(FailureStreak, LASTING_S=1.0)
+    replace(FailureStreak.__init__, __defaults__=(600.0,))  # a cure must end the failures, and not their age
+    replace(writing, PartialFile=FileOnBadDisk)
+    main()

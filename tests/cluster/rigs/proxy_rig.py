@@ -1,0 +1,132 @@
+"""A node with a real nginx, a linked node, and services to put behind them."""
+
+import asyncio
+import contextlib
+import inspect
+import ssl
+
+import aiohttp
+import trustme
+from aiohttp import web
+from yarl import URL
+
+from majula.proxy import operations
+from majula.proxy.operations import ProxiesRequest, ProxySetRequest
+from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
+from tests.cluster.rigs.node_rig import free_ports
+from tests.patience import PATIENCE_S, POLL_S
+
+
+async def until(look):
+    """The first true result, for states that no event announces."""
+    async with asyncio.timeout(PATIENCE_S):
+        while not (found := await look() if inspect.iscoroutinefunction(look) else look()):
+            await asyncio.sleep(POLL_S)
+    return found
+
+
+class Service:
+    """It answers with what it was asked. `/ws` echoes, `/events` never ends. seen: paths. health: status of `/health`."""
+
+    def __init__(self, tls=None):
+        (self.port,), self.seen, self.health, self._tls = free_ports(1), [], 200, tls
+        self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.port}"
+
+    async def __aenter__(self):
+        self._runner = web.ServerRunner(web.Server(self._answer, handler_cancellation=True), shutdown_timeout=0.01)
+        await self._runner.setup()
+        await web.TCPSite(self._runner, "127.0.0.1", self.port, ssl_context=self._tls).start()
+        return self
+
+    async def __aexit__(self, *_):
+        await self._runner.cleanup()
+
+    async def _answer(self, request):
+        if request.path == "/health":
+            return web.Response(status=self.health)
+        self.seen.append(request.raw_path)
+        if request.path == "/ws":
+            await (answer := web.WebSocketResponse()).prepare(request)
+            async for message in answer:
+                await answer.send_str(message.data)
+            return answer
+        if request.path == "/events":
+            await (answer := web.StreamResponse(headers={"Content-Type": "text/event-stream"})).prepare(request)
+            await answer.write(b"data: 1\n\n")
+            await asyncio.Event().wait()
+        size = sum([len(piece) async for piece in request.content.iter_any()])
+        return web.json_response({"port": self.port, "path": request.raw_path, "size": size, **request.headers})
+
+
+class ProxyRig:
+    """The proxy NAME has the host NAME.test. Certificates are `one`, `two` and that of lego; their files are missing at first."""
+
+    @contextlib.asynccontextmanager
+    async def running(self, folder, relays=()):
+        self.folder, (self.http, self.https), self.authority = folder, free_ports(2), trustme.CA()
+        self.authority.cert_pem.write_to_path(folder / "ca.pem")
+        self.trust = ssl.create_default_context(cafile=folder / "ca.pem")
+        names = ("one", "two", "lego/certificates/acme.test")
+        proxy = {
+            "http": f"127.0.0.1:{self.http}",
+            "https": f"127.0.0.1:{self.https}",
+            "certificates": [{"cert_file": f"{folder}/{name}.crt", "key_file": f"{folder}/{name}.key"} for name in names],
+            "challenge_dir": str(folder),
+            "ca_file": f"{folder}/ca.pem",
+        }
+        more = {"*": PATIENT + "\ntunnel: {expose: [{address: 127.0.0.1, ports: [1024-65535]}]}", "a": f"proxy: {proxy}"}
+        connector = aiohttp.TCPConnector(force_close=True)
+        async with (
+            MeshRig(folder, relays=relays, more=more) as mesh,
+            aiohttp.ClientSession(connector=connector) as self.session,
+        ):
+            self.node, self.client = mesh.nodes["a"], await mesh.client("a")
+            self.mesh = mesh
+            self.nginx = self.node.run_dir / "nginx"
+            yield self
+
+    async def set(self, name, *targets, **options):
+        return await self.client.ask(operations.SET, ProxySetRequest(name, (f"{name}.test",), targets, **options))
+
+    async def ask(self, operation):
+        return await self.client.ask(operation, ProxiesRequest())
+
+    async def line(self, name):
+        return next(line for line in (await self.ask(operations.LIST)).proxies if line.name == name)
+
+    async def until_down(self, name):
+        """The error of its first target."""
+
+        async def error():
+            target = (await self.line(name)).targets[0]
+            return target.state == "down" and target.error
+
+        return await until(error)
+
+    def request(self, name, path="/", method="GET", headers=(), **options):
+        url, headers = URL(f"http://127.0.0.1:{self.http}{path}", encoded=True), {"Host": f"{name}.test", **dict(headers)}
+        return self.session.request(method, url, headers=headers, allow_redirects=False, **options)
+
+    async def get(self, *request, **options):
+        """What the service has seen, or the status of a refusal."""
+        async with self.request(*request, **options) as answer:
+            return await answer.json() if answer.status == 200 else answer.status
+
+    def websocket(self, name):
+        return self.session.ws_connect(f"http://127.0.0.1:{self.http}/ws", headers={"Host": f"{name}.test"})
+
+    def issue(self, file, host, **options):
+        """Returns the certificate as DER."""
+        made = self.authority.issue_cert(host, **options)
+        made.private_key_pem.write_to_path(self.folder / f"{file}.key")
+        made.cert_chain_pems[0].write_to_path(self.folder / f"{file}.crt")
+        return ssl.PEM_cert_to_DER_cert(made.cert_chain_pems[0].bytes().decode())
+
+    async def handshake(self, name):
+        """The certificate and the protocol that a browser would get."""
+        context = ssl.create_default_context(cafile=self.folder / "ca.pem")
+        context.set_alpn_protocols(["h2", "http/1.1"])
+        _, writer = await asyncio.open_connection("127.0.0.1", self.https, ssl=context, server_hostname=f"{name}.test")
+        with contextlib.closing(writer):
+            tls = writer.get_extra_info("ssl_object")
+            return tls.getpeercert(True), tls.selected_alpn_protocol()

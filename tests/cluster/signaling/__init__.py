@@ -1,0 +1,1 @@
+"""The signaling server, and the nodes that use it."""

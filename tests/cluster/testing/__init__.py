@@ -1,0 +1,1 @@
+"""Tests of `majula.testing` and of the rigs themselves."""
