@@ -41,14 +41,14 @@ from majula.messages.link import (
     Forgotten,
     Listed,
     Located,
+    NodeKeyClaim,
     TrustApplied,
     TrustChanged,
     Up,
     WayChanged,
 )
-from majula.messages.link import Claim as LinkClaim
 from majula.messages.operations import Caller
-from majula.messages.routing import Busy, Claim, Release
+from majula.messages.routing import Busy, ClientIdClaim, Release
 from majula.routing import effects as mesh
 from majula.routing import listing
 from majula.routing.announcements import SIGNATURE_BYTES
@@ -260,7 +260,7 @@ class RouterActor(MajulaActor):
                 self._core.duplicated(message, now)
                 self._step([])
                 return
-            case Up() | Down() | ChannelState() | WayChanged() | Listed() | Located() | LinkClaim():
+            case Up() | Down() | ChannelState() | WayChanged() | Listed() | Located() | NodeKeyClaim():
                 # From a link that the registry has not named yet: each actor gets the registry at a time of its own.
                 if sender not in self._early and len(self._early) >= EARLY:
                     del self._early[next(iter(self._early))]  # the oldest has most likely died before it was named
@@ -272,7 +272,7 @@ class RouterActor(MajulaActor):
         if gateway is None:
             return  # from a gateway that has ended, or is not in the registry yet and decides by itself after 1 s
         match message:
-            case Claim():
+            case ClientIdClaim():
                 self._change(self._directory.claim(gateway, message, now))
             case Release(client_id=client_id, session=session, reason=reason):
                 self._change(self._directory.release(gateway, client_id, session, reason))

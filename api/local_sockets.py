@@ -8,7 +8,7 @@ from itertools import chain
 from pathlib import Path
 
 from majula.api import folders
-from majula.system import HAS_ALL_PARTS, files, holders
+from majula.system import HAS_SYSTEMD, files, holders
 from majula.system.sockets import is_local_socket
 
 LOCK = "node.lock"
@@ -36,7 +36,7 @@ def run_roots(environment: Mapping[str, str], uid: int, *, temporary: Path = Pat
     if os.path.isabs(root):
         return [Path(root)]
     usual = [Path(runtime) / "majula"] if os.path.isabs(runtime) else []
-    if not HAS_ALL_PARTS:
+    if not HAS_SYSTEMD:
         return [*usual, *files.run_roots(uid)]
     return [*usual, temporary / f"majula-{uid}", spare_root(uid), *_service_roots()]
 

@@ -28,7 +28,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.auth.audit import is_routine
 from majula.auth.book import TOKENS, encode_entry
 from majula.auth.operations import AuditAnswer, AuditRequest, TokenCreateAnswer, TokenCreateRequest, TokenLine
-from majula.auth.registry import AuditNote, Change, ChangeResult, Claim, Create, MarkUsed, Revoke, TokenRegistry
+from majula.auth.registry import AuditNote, Change, ChangeResult, Create, MarkUsed, Revoke, TokenClaim, TokenRegistry
 from majula.auth.store import TokenStore
 from majula.errors import MajulaError, NotFound, Overloaded
 from majula.findings import TOKENS_FULL, Finding
@@ -298,7 +298,7 @@ class TokenWriter:
 
     async def _spend(self, message: Spend, sender: Address) -> None:
         try:
-            await self._queue(Claim(message.token, message.claimant, message.client_id), type(None))
+            await self._queue(TokenClaim(message.token, message.claimant, message.client_id), type(None))
         except MajulaError as error:
             self._actor.send(sender, Spent(message.number, error.code, error.message))
         else:

@@ -25,7 +25,7 @@ from majula.actors.proxy.mapped_paths import MappedPaths
 from majula.actors.proxy.nginx import Nginx
 from majula.actors.proxy.passwords import write_password_files
 from majula.actors.proxy.ports import Ports
-from majula.actors.proxy.sites import Claim, Sites
+from majula.actors.proxy.sites import SiteClaim, Sites
 from majula.actors.proxy.store import EntryStore
 from majula.actors.proxy.targets import Targets, checking_context
 from majula.actorsystem.actor import MajulaActor
@@ -197,7 +197,7 @@ class ProxyManagerActor(MajulaActor):
     async def set_proxy(self, request: ProxySetRequest, caller: Caller) -> ProxyLine:
         return await self._set_proxy(request, caller, None)
 
-    async def _set_proxy(self, request: ProxySetRequest, caller: Caller, claim: Claim | None) -> ProxyLine:
+    async def _set_proxy(self, request: ProxySetRequest, caller: Caller, claim: SiteClaim | None) -> ProxyLine:
         proxy = checked_proxy(request, self.node_id)
         hashed = request.password and await asyncio.to_thread(hash_password, request.password, os.urandom(6))
         self._require_addresses()

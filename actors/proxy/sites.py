@@ -18,7 +18,7 @@ from majula.proxy.sites import check_claim, claimed, own_site, proxy_request, un
 
 _RETRY_S = 5.0
 
-Claim = Callable[[Entries, Entries], Entries]
+SiteClaim = Callable[[Entries, Entries], Entries]
 """Gets the entries before and after a proxy is set, and returns those to store. It may refuse."""
 
 
@@ -34,7 +34,7 @@ class Sites:
         self,
         actor: MajulaActor,
         store: EntryStore,
-        set_proxy: Callable[[ProxySetRequest, Caller, Claim], Awaitable[ProxyLine]],
+        set_proxy: Callable[[ProxySetRequest, Caller, SiteClaim], Awaitable[ProxyLine]],
         until_removed: Callable[[Set[str]], Awaitable[None]],
     ) -> None:
         self._actor = actor

@@ -28,7 +28,7 @@ from majula.raft.messages import decode_message, encode_message
 from majula.raft.problems import Problem
 from majula.raft.settings import RaftGroupSettings
 from majula.raft.snapshots import SnapshotPart, SnapshotSender, SnapshotWanted, decode_transfer, encode_transfer
-from majula.raft.splits import Claim
+from majula.raft.splits import VoterClaim
 from majula.raft.state import Outcome, Snapshot, State, StateWrite
 from majula.raft.store import Store
 from majula.system import clock
@@ -265,7 +265,7 @@ class RaftMember:
         elif error is not None:
             self._actor.crash(error)
 
-    def store_claim(self, claim: Claim | None) -> None:
+    def store_claim(self, claim: VoterClaim | None) -> None:
         """After a restart, this member would otherwise serve until it sees the other group again."""
         if claim != self._claim or not self._is_claim_stored:
             self._claim = claim

@@ -119,7 +119,7 @@ def _only_socket(running: list[Path], searched: list[Path], *, prefers_up: bool)
         run_dirs = [run_dir for run_dir in run_dirs if run_dir == own]
     if not run_dirs:
         real_roots = [root.resolve() for root in searched]
-        _check_locks(lambda folder: folder.parent in real_roots, or_of_up=True)
+        _check_locks(lambda folder: folder.parent in real_roots, or_managed=True)
         places = " and ".join(map(str, searched))
         raise NoSuchNode(f"no node of this user runs (searched {places}); name a node with --run-dir")
     run_dirs = preferred(run_dirs) if prefers_up else without_servers(run_dirs)
@@ -136,23 +136,23 @@ def check_address(address: str) -> None:
         _check_locks(lambda folder: folder == path.parent.resolve())
 
 
-def _check_locks(is_meant: Callable[[Path], bool], *, or_of_up: bool = False) -> None:
+def _check_locks(is_meant: Callable[[Path], bool], *, or_managed: bool = False) -> None:
     """Raise Unavailable if a node holds the lock of a run directory that is meant, and has no control socket.
 
     Args:
-        or_of_up: the node of `majula up` is meant too, wherever its run directory is.
+        or_managed: the node of `majula up` is meant too, wherever its run directory is.
     """
     for pid, locks in lock_holders():
         held = [lock.parent for lock in locks]
-        is_of_up = folders.data_dir().resolve() in held
-        is_wanted = any(map(is_meant, held)) or (or_of_up and is_of_up)
+        is_managed_node = folders.data_dir().resolve() in held
+        is_wanted = any(map(is_meant, held)) or (or_managed and is_managed_node)
         is_node = len(held) > 1  # a command may lock the data directory, but never a run directory too
         if is_wanted and is_node and not any(is_listening(folder / CONTROL) for folder in held):
-            raise _without_socket(pid, locks, is_of_up=is_of_up)
+            raise _without_socket(pid, locks, is_managed_node=is_managed_node)
 
 
-def _without_socket(pid: int, locks: list[Path], *, is_of_up: bool) -> Unavailable:
-    step = "run `majula restart`" if is_of_up else f"stop it by `{KILL_COMMAND} {pid}`, then start it again"
+def _without_socket(pid: int, locks: list[Path], *, is_managed_node: bool) -> Unavailable:
+    step = "run `majula restart`" if is_managed_node else f"stop it by `{KILL_COMMAND} {pid}`, then start it again"
     deleted = [str(lock.parent) for lock in locks if lock.name != LOCK]  # `locks_of` gives a deleted lock another name
     if deleted:
         explanation = f"{' and '.join(deleted)} was deleted; {step}"

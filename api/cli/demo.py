@@ -120,7 +120,7 @@ async def _run(echo: Echo, *, keep: bool) -> None:
     try:
         with ExitStack() as reserved:
             home, laptop, link = (reserved.enter_context(_reserved_port()) for _ in range(3))
-            if not system.HAS_ALL_PARTS:
+            if not system.CAN_FORK_ROLES:
                 reserved.close()  # only Linux lets a node listen meanwhile
             for name, config in _configurations(home, laptop, link).items():
                 nodes.append(_Node(name, folder, config))
@@ -269,7 +269,7 @@ async def _show_restart(home: _Node, weather: majula.Client, echo: Echo) -> None
     killed = await home.pid_of(role)
     os.kill(killed, programs.KILL)
     restarted = await home.pid_of(role, other_than=killed)
-    what = f"kill -9 {killed}, the actor {role}" if system.HAS_ALL_PARTS else f"killed pid {killed}, the process with all actors"
+    what = f"kill -9 {killed}, the actor {role}" if system.CAN_FORK_ROLES else f"killed pid {killed}, the process with all actors"
     echo(f"crash    {what} of home: it is back as pid {restarted}")
     entry = None
     while entry is None:

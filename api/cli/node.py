@@ -23,7 +23,7 @@ from majula.api.cli.unit import unit_text
 from majula.api.folders import FILE_NAME, find_file
 from majula.errors import NoSuchNode
 from majula.identity import operations as identity
-from majula.system import HAS_ALL_PARTS, needs_linux
+from majula.system import HAS_SYSTEMD, needs_linux
 from majula.system.files import quoted
 from majula.system.programs import hand_over
 
@@ -111,7 +111,7 @@ def stop_node(run_dir: Path | None, *, now: bool, yes: bool) -> None:
 
 def _config_of_unit(context: click.Context, parameter: click.Parameter, given: Path | None) -> Path:
     """Without systemd, do not ask for a file first."""
-    if not HAS_ALL_PARTS:
+    if not HAS_SYSTEMD:
         raise click.UsageError(f"{needs_linux('a systemd unit')}: `majula up --service` starts a node at each login")
     return given_or_found(context, parameter, given)
 

@@ -21,7 +21,7 @@ log = logging.getLogger("majula.websocket")
 Message = Text | Binary
 
 
-class Claim(msgspec.Struct, frozen=True):
+class SessionClaim(msgspec.Struct, frozen=True):
     """The client id and secret from the first message. rest: the part of the message to serve after the admission."""
 
     client_id: str
@@ -38,7 +38,7 @@ class Dialect(Protocol):
 
     speaks_flows: bool
 
-    def claim(self, message: Message, client_id: str) -> Claim:
+    def claim(self, message: Message, client_id: str) -> SessionClaim:
         """The claim in the first message; client_id: from the path.
 
         Raises:
@@ -97,12 +97,12 @@ class JsonDialect:
             count_refused_call=self._count_refused_call,
         )
 
-    def claim(self, message: Message, client_id: str) -> Claim:
+    def claim(self, message: Message, client_id: str) -> SessionClaim:
         named = client_named(message.payload) if isinstance(message, Text) else None
         if named is None or (client_id and named[0] not in ("", client_id)):
-            return Claim(client_id, rest=message)  # another id in the package is refused later
+            return SessionClaim(client_id, rest=message)  # another id in the package is refused later
         self.speaks_flows = self._batches and named[2]
-        return Claim(named[0] or client_id, named[1], rest=message)
+        return SessionClaim(named[0] or client_id, named[1], rest=message)
 
     def receive(self, message: Message) -> tuple[bytes, list[Span], bytes, bool]:
         if isinstance(message, Binary):
@@ -133,7 +133,7 @@ class FrameDialect:
         self._frame_limit_bytes = frame_limit_bytes
         self._reader = FrameReader(limit_bytes=frame_limit_bytes)
 
-    def claim(self, message: Message, client_id: str) -> Claim:
+    def claim(self, message: Message, client_id: str) -> SessionClaim:
         if isinstance(message, Text):
             raise ProtocolError("frames are binary messages")
         chunk, spans = FrameReader(limit_bytes=self._frame_limit_bytes).feed(message.payload)
@@ -143,7 +143,7 @@ class FrameDialect:
         if client_id and header.client_id not in {"", client_id}:
             raise InvalidRequest("HELLO and the path name different clients")
         rest = message.payload[spans[0][2] :]
-        return Claim(header.client_id or client_id, header.secret, header.agent, Binary(rest) if rest else None)
+        return SessionClaim(header.client_id or client_id, header.secret, header.agent, Binary(rest) if rest else None)
 
     def bind(self, *, client_id: str, secret: str, node_id: str) -> None:
         """Nothing to do: WELCOME contains the client id."""

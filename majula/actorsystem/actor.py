@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 import msgspec
 
-from majula.actorsystem.mailbox import ActorMailbox, Offspring
+from majula.actorsystem.mailbox import ActorMailbox, Children
 from majula.auth.withdrawal import Withdrawals
 from majula.findings import Finding
 from majula.messages.auth import Audit
@@ -56,7 +56,7 @@ class MajulaActor(Actor):
     incarnation: int = 0
 
     _mailbox: ActorMailbox
-    _offspring: Offspring | None = None
+    _child_actors: Children | None = None
 
     # --- to override
 
@@ -265,21 +265,21 @@ class MajulaActor(Actor):
             ValueError: invalid isolation.
         """
         encoded = config if isinstance(config, bytes) else msgspec.msgpack.encode(config)
-        return self._children().create(cls, Start(role, node_id, incarnation, encoded), isolation)
+        return self._own_children().create(cls, Start(role, node_id, incarnation, encoded), isolation)
 
     def kill_child(self, address: Address, number: int = _SIGKILL) -> None:
         """Send a signal to the process of a child. For a hosted child, the host ends it; a host that does not answer is
         killed."""
-        self._children().kill(address, number)
+        self._own_children().kill(address, number)
 
     def child_pid(self, address: Address) -> int:
         """The pid of a child's process; 0: there is no such child."""
-        return self._children().pid(address)
+        return self._own_children().pid(address)
 
-    def _children(self) -> Offspring:
-        if self._offspring is None:
-            self._offspring = self._mailbox.owner.offspring(self._mailbox)
-        return self._offspring
+    def _own_children(self) -> Children:
+        if self._child_actors is None:
+            self._child_actors = self._mailbox.owner.children_of(self._mailbox)
+        return self._child_actors
 
     def receiveMessage(self, msg: object, sender: object) -> None:
         """Not used: the process answers Thespian's messages, and typed messages go to `on_message`."""

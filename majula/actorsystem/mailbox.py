@@ -70,7 +70,7 @@ class State(IntEnum):
     ENDED = 4
 
 
-class Offspring(Protocol):
+class Children(Protocol):
     """The children of one actor; see the methods of `MajulaActor`."""
 
     def create(self, cls: type[MajulaActor], start: Start, isolation: str) -> Address: ...
@@ -86,7 +86,7 @@ class Offspring(Protocol):
 class Owner(Protocol):
     """The process or the host of the actor."""
 
-    def offspring(self, mailbox: ActorMailbox) -> Offspring:
+    def children_of(self, mailbox: ActorMailbox) -> Children:
         """What makes the children of this actor."""
 
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:

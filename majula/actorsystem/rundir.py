@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES, run_root
-from majula.system import HAS_ALL_PARTS, files
+from majula.system import HAS_SYSTEMD, files
 from majula.system.run_dirs import why_unsafe
 
 _ROOM_BYTES, _ROOM_FILES = 1 << 20, 128
@@ -48,7 +48,7 @@ def prepare(path: Path) -> Path:
 def needs_spare_root() -> bool:
     """Whether the default root of run directories belongs to another user, or its disk is full. That disk often has /tmp too,
     which a boot empties."""
-    if "MAJULA_RUN_ROOT" in os.environ or not HAS_ALL_PARTS:  # only Linux has a spare one
+    if "MAJULA_RUN_ROOT" in os.environ or not HAS_SYSTEMD:  # only Linux has a spare one
         return False
     root = Path(run_root(os.environ, files.user_id()))
     with suppress(OSError):  # it is made at the start

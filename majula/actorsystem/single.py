@@ -29,25 +29,25 @@ class SingleSystem:
     """The `mailbox.Owner` of every actor.
 
     Args:
-        on_spoiled: called with role and reason when an actor with `ends_its_host` has crashed. True: the process will end, so its
-            supervisor must not start it again.
-        why_barred: the reason for which a role must not start now; empty: it may.
+        on_fatal_crash: called with role and reason when an actor with `ends_its_host` has crashed. True: the process will end,
+            so its supervisor must not start it again.
+        quarantine_reason: the reason for which a role must not start now; empty: it may.
     """
 
     def __init__(
-        self, endpoint: LocalEndpoint, *, on_spoiled: Callable[[Role, str], bool], why_barred: Callable[[Role], str]
+        self, endpoint: LocalEndpoint, *, on_fatal_crash: Callable[[Role, str], bool], quarantine_reason: Callable[[Role], str]
     ) -> None:
         self._endpoint = endpoint
-        self._on_spoiled, self._why_barred = on_spoiled, why_barred
+        self._on_fatal_crash, self._quarantine_reason = on_fatal_crash, quarantine_reason
         self._creators: dict[int, Address] = {}
 
     def create(self, cls: type[MajulaActor], creator: Address, role: Role) -> Address:
         """A new actor, which waits for its Start. `creator` gets HostedEnded at its end.
 
         Raises:
-            EndedBadly: the role is barred.
+            EndedBadly: the role is quarantined.
         """
-        if reason := self._why_barred(role):
+        if reason := self._quarantine_reason(role):
             raise EndedBadly(reason)
         local_id, actor = next(self._endpoint.local_ids), cls()
         self._endpoint.mailboxes[local_id] = actor._mailbox = ActorMailbox(actor, self._endpoint, local_id, self)
@@ -68,9 +68,9 @@ class SingleSystem:
                     return mailboxes[id(part)]
         return None
 
-    def offspring(self, mailbox: ActorMailbox) -> _Children:
+    def children_of(self, mailbox: ActorMailbox) -> _LocalChildren:
         """See `mailbox.Owner`."""
-        return _Children(self, mailbox)
+        return _LocalChildren(self, mailbox)
 
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
         """See `mailbox.Owner`."""
@@ -80,16 +80,16 @@ class SingleSystem:
         if error is not None and not isinstance(error, Dropped):
             _log.error("%s (%s) ends", actor.role, mailbox.address, exc_info=error, extra={"actor_role": actor.role})
         reason = "stopped" if error is None else str(error) if isinstance(error, Dropped) else describe(error)
-        if error is not None and mailbox.has_started and actor.ends_its_host and self._on_spoiled(actor.role, reason):
+        if error is not None and mailbox.has_started and actor.ends_its_host and self._on_fatal_crash(actor.role, reason):
             return
-        if actor._offspring is not None:
-            actor._offspring.abandon(f"{actor.role} ended: {reason}")
+        if actor._child_actors is not None:
+            actor._child_actors.abandon(f"{actor.role} ended: {reason}")
         # By the queue, so that it comes after the last messages of the actor.
         self._endpoint.send_message(creator, mailbox.local_id, HostedEnded(mailbox.local_id, reason))
 
 
-class _Children:
-    """A `mailbox.Offspring` within the process."""
+class _LocalChildren:
+    """A `mailbox.Children` within the process."""
 
     def __init__(self, system: SingleSystem, mailbox: ActorMailbox) -> None:
         self._system, self._mailbox = system, mailbox

@@ -127,7 +127,7 @@ class Revoke(Struct, frozen=True):
         return self.token == self.who
 
 
-class Claim(Struct, frozen=True):
+class TokenClaim(Struct, frozen=True):
     """Use a single-use token for a session."""
 
     token: str
@@ -141,7 +141,7 @@ class MarkUsed(Struct, frozen=True):
     at: Mapping[str, float]
 
 
-Change = Create | Revoke | Claim | MarkUsed
+Change = Create | Revoke | TokenClaim | MarkUsed
 
 
 class AuditNote(NamedTuple):
@@ -256,7 +256,7 @@ class TokenRegistry:
                 return self._create(change, wall, random)
             case Revoke():
                 return self._revoke(change, wall)
-            case Claim():
+            case TokenClaim():
                 return self._claim(change, wall)
             case MarkUsed():
                 return self._mark_used(change, wall)
@@ -308,7 +308,7 @@ class TokenRegistry:
         record = self._records[record.id] = replace(record, revoked_at=change.at or wall)
         return ChangeResult(record.line(wall), AuditNote(change.who, "tokens.revoke", {"token": record.id}, change.at))
 
-    def _claim(self, change: Claim, wall: float) -> ChangeResult:
+    def _claim(self, change: TokenClaim, wall: float) -> ChangeResult:
         record = self._records.get(change.token)
         if record is None or record.revoked_at or record.is_expired(wall):
             raise Unauthorized("the token is not valid any more")

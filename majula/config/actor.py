@@ -32,7 +32,7 @@ class ConfigActorSettings(Struct, frozen=True):
     boot_epoch: int = 0
     is_server: bool = False
     """The file is that of a signaling server."""
-    is_of_up: bool = False
+    is_managed_node: bool = False
     """The file is that of `majula up` or `join`."""
 
     def __repr__(self) -> str:
@@ -47,14 +47,19 @@ def surroundings_at_start(settings: ConfigActorSettings, node_id: str) -> Surrou
 
 
 def config_settings(
-    loaded: LoadedConfig, *, transports: tuple[str, ...] = (), version: str = "", boot_epoch: int = 0, is_of_up: bool = False
+    loaded: LoadedConfig,
+    *,
+    transports: tuple[str, ...] = (),
+    version: str = "",
+    boot_epoch: int = 0,
+    is_managed_node: bool = False,
 ) -> ConfigActorSettings:
     """The settings of the config actor, for a node that starts with this configuration."""
     return ConfigActorSettings(
         data_dir=loaded.config.data_dir,
         text=loaded.text,
         # A pipe, as in `majula node run <(...)`, cannot be read again or written.
-        file=str(loaded.path) if loaded.path is not None and (is_of_up or loaded.path.is_file()) else "",
+        file=str(loaded.path) if loaded.path is not None and (is_managed_node or loaded.path.is_file()) else "",
         name=loaded.source,
         directory=str(Path.cwd()),
         secrets=loaded.secrets(),
@@ -62,5 +67,5 @@ def config_settings(
         version=version,
         boot_epoch=boot_epoch,
         is_server=isinstance(loaded.config, ServerNode),
-        is_of_up=is_of_up,
+        is_managed_node=is_managed_node,
     )

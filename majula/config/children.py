@@ -29,7 +29,7 @@ from majula.messages.supervision import SHUTDOWN_S, Children, ChildSpec
 from majula.proxy.settings import AcmeSettings, ProxySettings
 from majula.raft.settings import RaftGroupSettings
 from majula.routing.settings import PUBLIC_CHANNEL, KnownPeer, RouterSettings
-from majula.system import HAS_ALL_PARTS
+from majula.system import HAS_NGINX
 from majula.transfer.settings import Share, TransferSettings
 from majula.tunnel.settings import Exposed, OwnPort, Rule, TunnelSettings
 
@@ -151,7 +151,7 @@ def mesh_settings(
     found: dict[Role, msgspec.Struct] = {roles.ROUTER: _router(config, identity, boot_epoch, version)}
     if has_tunnels(config):
         tunnel = found[roles.TUNNEL] = _tunnel(config, boot_epoch)
-        if HAS_ALL_PARTS:
+        if HAS_NGINX:
             dialling = TunnelSettings(node_id=tunnel.node_id, boot_epoch=0, expose=tunnel.expose, own_ports=tunnel.own_ports)
             found[roles.PROXY_MANAGER] = msgspec.structs.replace(_proxy(config), tunnel=dialling)
     for group in config.raft:

@@ -16,7 +16,7 @@ from majula.config.stores import store_names
 from majula.election.core import ElectionSettings
 from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.messages.base import Role
-from majula.system import HAS_ALL_PARTS
+from majula.system import HAS_NGINX
 from majula.telemetry.settings import TelemetrySettings
 from majula.topics.retained import RetainedSettings
 
@@ -89,7 +89,7 @@ def _gateway(entry: Gateway, config: NodeConfig, transports: tuple[str, ...], ve
 def _unused_roles(config: NodeConfig) -> tuple[Role, ...]:
     used = {
         roles.TUNNEL: has_tunnels(config),
-        roles.PROXY_MANAGER: has_tunnels(config) and HAS_ALL_PARTS,
+        roles.PROXY_MANAGER: has_tunnels(config) and HAS_NGINX,
         roles.STORE_CATALOG: bool(config.stores),
         roles.TRANSFER: has_links(config),
         roles.IDENTITY: has_links(config) or config.mesh.auth == "authority",

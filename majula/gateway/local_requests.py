@@ -39,7 +39,7 @@ from majula.messages.base import Role
 from majula.messages.operations import Caller, OperationRequest, OperationResponse
 from majula.operations import Operation, all_operations
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
-from majula.system import HAS_ALL_PARTS, needs_linux
+from majula.system import HAS_NGINX, needs_linux
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, RAW, Ack, Encoding, Error, Reply, Request
 
@@ -92,7 +92,7 @@ _ONLY_SOME = {
     roles.IDENTITY: "; only a node with channels has it",
     roles.PROXY_MANAGER: (
         "; `majula proxies enable` starts it for proxies, and `majula expose` for mapped paths"
-        if HAS_ALL_PARTS
+        if HAS_NGINX
         else f": {needs_linux('a proxy or a mapped path')}"
     ),
     roles.TRANSFER: "; only a node with channels has it",

@@ -1,6 +1,6 @@
 """The overflows of all outboxes of a gateway: their common budget, and the HOLD frames that keep results at their providers.
 
-    a lane of results is over its mark     HOLD to the provider of each further result, for that caller only; renewed each second
+    a lane is over its high-water mark     HOLD to the provider of each further result, for that caller only; renewed each second
     it is down to half of the mark         HOLD of 0 ms
     all lanes together are over budget     the endpoint that blocks the most loses its newest results: `provider_lost`
 
@@ -63,12 +63,12 @@ class Overflows:
         """Endpoints with holds whose overflow has shrunk: call `release`."""
 
     def put_result(self, end: Endpoint, frame: bytes, number: int, now: float) -> int | None:
-        """Let a RESULT of the call `number` wait. Returns its lane if that was over its mark: then call `hold`."""
+        """Let a RESULT of the call `number` wait. Returns its lane if that was over its high-water mark: then call `hold`."""
         if not end.is_open:
             return None
         overflow = self._overflow_of(end, now)
         lane = LARGE_RESULTS if len(frame) > BULK_BYTES else SMALL_RESULTS
-        is_behind = overflow.lane_bytes[lane] > self._mark_bytes()
+        is_behind = overflow.lane_bytes[lane] > self._high_water_bytes()
         self._put(end, overflow, lane, frame, number)
         if self._bytes > BUDGET_QUEUES * self._limits.queue_bytes:
             self._drop_results(now)
@@ -107,7 +107,7 @@ class Overflows:
     def release(self, now: float) -> None:
         """End the holds whose lanes have room again."""
         shrunk, self.shrunk = self.shrunk, {}
-        low_bytes = self._mark_bytes() // 2
+        low_bytes = self._high_water_bytes() // 2
         for end in shrunk:
             holds = self._holds.get(end, {})
             overflow = self._overflows.get(end)
@@ -141,7 +141,7 @@ class Overflows:
 
     # --- inside
 
-    def _mark_bytes(self) -> int:
+    def _high_water_bytes(self) -> int:
         """A whole queue, or much less if many callers are behind: a quarter of the budget is in use."""
         queue_bytes = self._limits.queue_bytes
         return queue_bytes if 4 * self._bytes < BUDGET_QUEUES * queue_bytes else queue_bytes // BUDGET_QUEUES

@@ -66,7 +66,7 @@ class _Block(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     certificate: bytes
 
 
-class _Claim(NamedTuple):
+class _IdentityClaim(NamedTuple):
     """What a node sends to authenticate itself. signed: the data that signature and MAC cover."""
 
     node_id: str
@@ -162,7 +162,7 @@ class Trust:
         if not is_node_id(hello.node_id):
             return Rejected("malformed", "the node id is malformed")
         signed = (_DIALER if is_dialer else _LISTENER) + transcript
-        claim = _Claim(hello.node_id, hello.key, proof.mode, signed, proof.signature, proof.mac, proof.certificate)
+        claim = _IdentityClaim(hello.node_id, hello.key, proof.mode, signed, proof.signature, proof.mac, proof.certificate)
         return self._verify(claim, self._link_key, known, now_wall_s)
 
     # --- in announcements
@@ -185,7 +185,7 @@ class Trust:
         if not is_node_id(body.node_id) or len(body.sealing_key) != KEY_BYTES or not 0 <= body.boot_epoch < 1 << 43:
             return Rejected("malformed", "the introduction has values out of range")
         signed = _INTRODUCTION + read.body
-        claim = _Claim(body.node_id, body.key, body.mode, signed, read.signature, read.mac, read.certificate)
+        claim = _IdentityClaim(body.node_id, body.key, body.mode, signed, read.signature, read.mac, read.certificate)
         verdict = self._verify(claim, self._introduction_key, known, now_wall_s)
         if isinstance(verdict, Rejected):
             return verdict
@@ -206,7 +206,9 @@ class Trust:
 
     # --- both
 
-    def _verify(self, claim: _Claim, mac_key: bytes, known: Mapping[str, bytes], now_wall_s: float) -> Accepted | Rejected:
+    def _verify(
+        self, claim: _IdentityClaim, mac_key: bytes, known: Mapping[str, bytes], now_wall_s: float
+    ) -> Accepted | Rejected:
         node_id, key = claim.node_id, claim.key
         if claim.mode != self.mode:
             return Rejected("wrong_mode", _two_modes(self.mode, claim.mode))

@@ -44,14 +44,14 @@ class Holder:
         return self._patience.deadline(self.protocol.heartbeat.statistics().heard_at)
 
 
-class Claim:
+class PendingKeyClaim:
     """The claim of one held connection. message: for the router. holder: None: this link has no connection to it.
 
     Attributes:
         kept: the host of a holder that has answered, as far as it is known; None: none has answered.
     """
 
-    def __init__(self, message: link.Claim, holder: Holder | None, *, awaits_router: bool) -> None:
+    def __init__(self, message: link.NodeKeyClaim, holder: Holder | None, *, awaits_router: bool) -> None:
         self.message, self.holder, self.awaits_router = message, holder, awaits_router
         self.kept: str | None = None
         self._awaited = holder

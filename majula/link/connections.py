@@ -24,7 +24,7 @@ from msgspec import Struct, structs
 from majula import roles
 from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED, Rejected
 from majula.link.admission import ConnectionAdmission
-from majula.link.claims import Claim, Holder
+from majula.link.claims import Holder, PendingKeyClaim
 from majula.link.dialing import Dialer
 from majula.link.forwarding import Forwarder, Source
 from majula.link.handshake import DIALER_BYTES, PROBE
@@ -139,7 +139,7 @@ class Connections:
         self._forwarder = forwarder
         self._effects: list[Effect] = []
         self._last_number = 0
-        self._claims: dict[Connection, Claim] = {}  # as many as handshakes at most
+        self._claims: dict[Connection, PendingKeyClaim] = {}  # as many as handshakes at most
         self._last_claim = 0
         self._is_overloaded = False
         self._late_at = -inf
@@ -303,8 +303,10 @@ class Connections:
             holder = Holder(old.protocol, host_of(old.address), now, is_redial=old.peer.boot_epoch == hello.boot_epoch)
             self._effects.append(Write(old))
         self._last_claim += 1
-        message = link.Claim(self._last_claim, hello.node_id, hello.boot_epoch)
-        claim = self._claims[connection] = Claim(message, holder, awaits_router=self._is_held_in_mesh(connection, hello))
+        message = link.NodeKeyClaim(self._last_claim, hello.node_id, hello.boot_epoch)
+        claim = self._claims[connection] = PendingKeyClaim(
+            message, holder, awaits_router=self._is_held_in_mesh(connection, hello)
+        )
         if claim.awaits_router:
             self._send(roles.ROUTER, message)
 

@@ -3,7 +3,7 @@
     link -> router               Up, Down (a connection to a peer is open, has ended), Measured, Received (from the peer's router)
     link:signaling -> router     WayChanged, Listed, Located, DialFailed, Registered
     router -> link               Transmit (to the peer's router), Check, Close, Covered, Dial, Undial
-    link <-> router              Claim, answered by Verdict (another start of a reachable node wants a link)
+    link <-> router              NodeKeyClaim, answered by Verdict (another start of a reachable node wants a link)
     link, signaling -> router    Duplicated (one of two machines with one key was refused)
     router -> link:signaling     Unregister
     election_group -> link       Alert
@@ -169,7 +169,7 @@ class Covered(Message, frozen=True, array_like=True, tag="link.Covered"):
     is_covered: bool
 
 
-class Claim(Message, frozen=True, array_like=True, tag="link.Claim"):
+class NodeKeyClaim(Message, frozen=True, array_like=True, tag="link.Claim"):
     """A machine has proven the key of a node that is reachable with another `boot_epoch`. Its handshake waits for the Verdict.
     Sent again when the router starts."""
 
@@ -179,7 +179,7 @@ class Claim(Message, frozen=True, array_like=True, tag="link.Claim"):
 
 
 class Verdict(Message, frozen=True, array_like=True, tag="link.Verdict"):
-    """The answer to a Claim. is_refused: the other machine has answered. kept: its host; empty: not known."""
+    """The answer to a NodeKeyClaim. is_refused: the other machine has answered. kept: its host; empty: not known."""
 
     number: int
     is_refused: bool

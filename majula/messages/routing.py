@@ -1,8 +1,8 @@
 """Messages between gateways and the router about client ids, beside the tables `sessions` and `clients`; and the load of the
 node.
 
-    gateway -> router       Claim (a client wants an id), Release (its session has ended)
-    router -> gateway       Granted or Refused (answers to a Claim), CloseSession (another session has the id now)
+    gateway -> router       ClientIdClaim (a client wants an id), Release (its session has ended)
+    router -> gateway       Granted or Refused (answers to a ClientIdClaim), CloseSession (another session has the id now)
     gateway -> gateway      CheckSession (a client wants the id of this session), SessionChecked
     telemetry -> router     Busy
 """
@@ -14,7 +14,7 @@ from typing import ClassVar
 from majula.messages.base import Message, Role
 
 
-class Claim(Message, frozen=True, array_like=True, tag="routing.Claim"):
+class ClientIdClaim(Message, frozen=True, array_like=True, tag="routing.Claim"):
     """A client wants this id. The answer is Granted or Refused.
 
     request: the gateway's number of this claim. session: name of the new session, unique in this node. secret_hash: hash of

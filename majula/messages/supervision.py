@@ -2,7 +2,7 @@
 message.
 
     supervisor -> child          Start, Roles, Ping, Drain, Stop
-    child -> supervisor          Started or StartFailed, Pong, Drained, Crashed
+    child -> supervisor          Started or StartFailed, Pong, Drained
     supervisor -> parent         RoleSubtree (the running roles below it), Escalate (a vital child cannot be kept alive)
     supervisor -> runner         Report (one lifecycle event), Roles, Status (the answer to a StatusRequest)
     creator -> host process      HostActor, EndHosted
@@ -173,12 +173,6 @@ class StartFailed(Message, frozen=True, array_like=True, tag="supervision.StartF
     """`on_start` raised; the actor ends. `reason` is one line, `OSError: address in use`."""
 
     incarnation: int
-    reason: str
-
-
-class Crashed(Message, frozen=True, array_like=True, tag="supervision.Crashed"):
-    """This actor ends because of an exception. `reason` is one line, such as `ValueError: bad topic`."""
-
     reason: str
 
 

@@ -28,12 +28,12 @@ from majula.raft.problems import Problem, identity, listed
 from majula.system.terminal import shell_word
 
 SPLIT: Final = "split"
-"""The file in the directory of a group that holds a `Claim`."""
+"""The file in the directory of a group that holds a `VoterClaim`."""
 
 _decode = msgspec.msgpack.Decoder(Member).decode
 
 
-class Claim(msgspec.Struct, frozen=True):
+class VoterClaim(msgspec.Struct, frozen=True):
     """Another group lists this node as a voter, or outranks that of this member."""
 
     own: int
@@ -72,9 +72,9 @@ class Splits:
         """The groups in sight."""
         self.apart: frozenset[str] = frozenset()
         """The nodes whose members are of no use to this group: they belong to another one, or have stopped."""
-        self.claim: Claim | None = None
+        self.claim: VoterClaim | None = None
         """Why this member has stopped; None: it has not."""
-        self.lasting: Claim | None = None
+        self.lasting: VoterClaim | None = None
         """`claim`, if it outlasts a restart."""
 
     def see(self, entries: Mapping[str, bytes]) -> None:
@@ -105,7 +105,7 @@ class Splits:
         for other in self.others:
             if self._yields_to(other, own, own_size):
                 voters = tuple(node for node in other.latest.peers if node != self._node_id)
-                passing = Claim(own.identity, other.latest.identity, voters, _is_outranked(own, other))
+                passing = VoterClaim(own.identity, other.latest.identity, voters, _is_outranked(own, other))
                 if other.is_serving:
                     self.lasting = passing
         self.claim = self.lasting or passing
@@ -127,7 +127,7 @@ class Splits:
             return True
         return (len(other.nodes), latest.identity) > (own_size, own.identity)
 
-    def _lasts(self, claim: Claim, own: Member, has_rights: Callable[[str], bool]) -> bool:
+    def _lasts(self, claim: VoterClaim, own: Member, has_rights: Callable[[str], bool]) -> bool:
         if claim.own != own.identity or not any(map(has_rights, claim.voters)):
             return False
         if claim.is_outranked:
@@ -170,7 +170,7 @@ class Splits:
             f" down, delete the file {path}/{SPLIT}, and restart {self._node_id}",
         )
 
-    def _outranked_text(self, claim: Claim, path: str) -> str:
+    def _outranked_text(self, claim: VoterClaim, path: str) -> str:
         group, node = shell_word(self._group), shell_word(self._node_id)
         restored = f"{self._group} was restored with its machine, and {self._node_id} serves nothing of that copy"
         if claim.own:

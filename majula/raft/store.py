@@ -34,7 +34,7 @@ from majula.raft.commands import decode_command
 from majula.raft.effects import Stored, Write
 from majula.raft.messages import COMMAND, Entry
 from majula.raft.rows import Row, row_crc
-from majula.raft.splits import SPLIT, Claim
+from majula.raft.splits import SPLIT, VoterClaim
 from majula.raft.sqlite import SPARE_BYTES, LogTable, free_bytes, shrink
 from majula.raft.state import IDS_KEPT, Outcome, Remembered, State, StateWrite, Summary, Sweep, decode_part
 from majula.sqlite_file import DAMAGE_CODES, SqliteFile, log_of, placed_crc
@@ -298,7 +298,7 @@ class Store:
             else:
                 self._run("DELETE FROM about WHERE name = 'outvoted'")
 
-    def set_claim(self, claim: Claim | None) -> None:
+    def set_claim(self, claim: VoterClaim | None) -> None:
         """Record why this member has stopped. It has a file of its own, which the operator can delete.
 
         Raises:
@@ -472,10 +472,10 @@ def read_state(store: Store) -> State:
     return state
 
 
-def _read_claim(path: Path) -> Claim | None:
+def _read_claim(path: Path) -> VoterClaim | None:
     data = read_file(path)
     try:
-        return msgspec.json.decode(data, type=Claim) if data else None
+        return msgspec.json.decode(data, type=VoterClaim) if data else None
     except DECODE_ERRORS:
         raise ConfigError(f"{path} is damaged: delete it") from None
 
@@ -487,4 +487,4 @@ def _are_plain(entries: Iterable[Entry]) -> bool:
         return False  # the member stops when it applies that one
 
 
-prepare_for_threads(_File, _Saved, _Progress, _Write, _Rows, Outcome, Claim)
+prepare_for_threads(_File, _Saved, _Progress, _Write, _Rows, Outcome, VoterClaim)

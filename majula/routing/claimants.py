@@ -60,7 +60,7 @@ class Claimant(Struct, frozen=True):
     """A claim, and the link whose handshake waits for the verdict."""
 
     role: Role
-    claim: link.Claim
+    claim: link.NodeKeyClaim
 
 
 class _Open(Struct):
@@ -82,7 +82,7 @@ class Claimants:
         self._open: dict[int, _Open] = {}
         self._last_number = 0
 
-    def add(self, role: Role, claim: link.Claim, now: float) -> None:
+    def add(self, role: Role, claim: link.NodeKeyClaim, now: float) -> None:
         if len(self._open) < CLAIMS:
             self._last_number -= 1
             self._open[self._last_number] = _Open(Claimant(role, claim), now, now + _FORGOTTEN_S)

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 from math import inf
 
 from majula.messages.base import DECODE_ERRORS, Message, Role
-from majula.messages.routing import Claim, CloseSession, Granted, Refused
+from majula.messages.routing import ClientIdClaim, CloseSession, Granted, Refused
 from majula.routing.effects import SendToRole
 from majula.routing.presence import ClientConnected, ClientDisconnected, PresenceChange
 from majula.routing.sessions import SessionRecord, decode_session, encode_session, verdict
@@ -47,7 +47,7 @@ class ClientDirectory:
     def __init__(self) -> None:
         self._claims: dict[str, _Claimed] = {}
         self._grants: dict[str, None] = {}  # ids with a grant that is in no local part yet, oldest first
-        self._waiting: list[tuple[Role, Claim]] = []
+        self._waiting: list[tuple[Role, ClientIdClaim]] = []
         self._is_open = False
         self._effects: list[SendToRole] = []
         self._moves: list[PresenceChange] = []
@@ -56,7 +56,7 @@ class ClientDirectory:
 
     # --- claims
 
-    def claim(self, gateway: Role, claim: Claim, now: float) -> Changes:
+    def claim(self, gateway: Role, claim: ClientIdClaim, now: float) -> Changes:
         """A gateway claims an id. The answer is among the effects, at once or when the local parts have been gathered."""
         if not self._is_open:
             if len(self._waiting) >= WAITING:

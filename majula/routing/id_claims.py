@@ -15,7 +15,7 @@ from math import inf
 import msgspec
 
 from majula.messages.base import Message, Role
-from majula.messages.routing import Claim, CloseSession, Granted, Refused, Release
+from majula.messages.routing import ClientIdClaim, CloseSession, Granted, Refused, Release
 from majula.routing.sessions import SessionRecord, decode_session, encode_session, verdict
 
 # The router answers in 0.1 ms. If it hangs, its supervisor needs 3 s to notice, and a client should not wait for so long.
@@ -83,7 +83,7 @@ class IdClaims:
         if not self._router_is_here:
             return request, self._decide(request, session)
         self._claims[request] = (session, now + CLAIM_S)
-        claim = Claim(
+        claim = ClientIdClaim(
             request=request,
             client_id=session.client_id,
             session=session.session,

@@ -199,7 +199,7 @@ class RouterCore:
                 self._dial(now)
             case link.Received(peer=peer, body=body):
                 self._received(peer, body, now)
-            case link.Claim():
+            case link.NodeKeyClaim():
                 self._claimants.add(role, message, now)
             case link.Duplicated():
                 self.duplicated(message, now)

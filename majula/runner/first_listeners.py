@@ -15,7 +15,7 @@ from majula.errors import ConfigError
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
 from majula.runner.listeners import Listener, Listeners, not_free
-from majula.runner.plan import is_of_up, make_plan
+from majula.runner.plan import is_managed_node, make_plan
 
 
 def open_at_start(listeners: Listeners, wanted: Sequence[Listener], loaded: LoadedConfig) -> None:
@@ -32,7 +32,7 @@ def open_at_start(listeners: Listeners, wanted: Sequence[Listener], loaded: Load
     listeners.open([one for one in wanted if one.name not in listeners.closed])
     closed = listeners.closed
     gateways = [one for one in wanted if one.is_gateway_port]
-    lacking = gateways if all(one.name in closed for one in gateways) and not is_of_up(loaded) else []
+    lacking = gateways if all(one.name in closed for one in gateways) and not is_managed_node(loaded) else []
     if isinstance(loaded.config, ServerNode):
         lacking += [one for one in wanted if one.role == roles.SIGNALING and not one.is_udp and one.name in closed]
     if lacking:

@@ -22,7 +22,7 @@ from majula.runner.node_log import LogBridge
 from majula.runner.plan import Plan
 from majula.runner.process import feed_watchdog, notify_systemd
 from majula.runner.socket_passing import SocketPassing
-from majula.runner.tree import Hearers, TreeEnded
+from majula.runner.tree import TreeCallbacks, TreeEnded
 from majula.supervision import RestartBudget
 from majula.supervision.budget import BudgetLimits
 from majula.system.linux import adopt_orphans
@@ -64,8 +64,8 @@ class ForkedNode(Node):
         feed_watchdog(self._loop)
         self._log_relay.watch(self._loop)
 
-    def _new_tree(self, start: Start, hearers: Hearers) -> ForkedTree:
-        return ForkedTree(self._run_dir, start, hearers, has_logger=self._config.processes != "compact")
+    def _new_tree(self, start: Start, callbacks: TreeCallbacks) -> ForkedTree:
+        return ForkedTree(self._run_dir, start, callbacks, has_logger=self._config.processes != "compact")
 
     def _tree_ended(self, ended: TreeEnded) -> None:
         self._board.tree_ended(ended.reason, self._trees, time.monotonic())

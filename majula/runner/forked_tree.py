@@ -26,7 +26,7 @@ from majula.messages.supervision import (
     Pong,
     Start,
 )
-from majula.runner.tree import Hearers, Tree, TreeEnded
+from majula.runner.tree import Tree, TreeCallbacks, TreeEnded
 from majula.supervision import PingSettings, SupervisorSettings
 from majula.system import linux
 from majula.system.process import reap_others
@@ -44,7 +44,7 @@ class ForkedTree(Tree):
         TreeEnded: it did not start.
     """
 
-    def __init__(self, run_dir: Path, start: Start, hearers: Hearers, *, has_logger: bool) -> None:
+    def __init__(self, run_dir: Path, start: Start, callbacks: TreeCallbacks, *, has_logger: bool) -> None:
         try:
             self._system = System(run_dir, has_logger=has_logger)
         except (ActorSystemException, OSError) as error:
@@ -55,7 +55,7 @@ class ForkedTree(Tree):
             self._system.kill()  # else its admin would run beside that of the next tree
             raise TreeEnded(f"the root supervisor did not start: {describe(error)}") from error
         self._client = ActorClient(run_dir, self._take)
-        super().__init__(start, hearers, self._client)
+        super().__init__(start, callbacks, self._client)
         self._pings = PingSettings()
         self._missed = 0
         self._root_pidfd = -1

@@ -24,7 +24,7 @@ from majula import findings
 from majula.findings import Finding
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
-from majula.system import HAS_ALL_PARTS
+from majula.system import HAS_NGINX
 from majula.system.sockets import PORT_DENIED, bind_local, bind_port, remove_stale
 
 # 1,024: connections that wait while their gateway restarts (two seconds). The kernel drops the SYN of further ones, and they
@@ -208,7 +208,7 @@ def _why_not(listener: Listener, error: OSError, held: list[socket.socket], lowe
 def _in_use(listener: Listener, held: list[socket.socket]) -> str:
     if listener.host and any((one.family, one.type) == _kind(listener) and one.getsockname()[1] == listener.port for one in held):
         return "address in use, as this node has the port already: give that up first, or change the file and restart the node"
-    if listener.port == _HTTP and not listener.is_udp and HAS_ALL_PARTS:
+    if listener.port == _HTTP and not listener.is_udp and HAS_NGINX:
         return "address in use by another program. If that is the system's own nginx: `sudo systemctl disable --now nginx`"
     return "address in use by another program"
 

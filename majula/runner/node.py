@@ -36,7 +36,7 @@ from majula.runner.readiness import Readiness
 from majula.runner.reloading import ConfigReloader
 from majula.runner.status import State, StatusBoard, summary
 from majula.runner.telemetry_reports import TelemetryReports
-from majula.runner.tree import Hearers, Tree, TreeEnded
+from majula.runner.tree import Tree, TreeCallbacks, TreeEnded
 from majula.system.process import has_terminal, new_loop, raise_descriptor_limit
 from majula.telemetry.events import Level, level_of
 
@@ -111,7 +111,7 @@ class Node(ABC):
         """Open the listeners, and call `_run_trees`."""
 
     @abstractmethod
-    def _new_tree(self, start: Start, hearers: Hearers) -> Tree:
+    def _new_tree(self, start: Start, callbacks: TreeCallbacks) -> Tree:
         """Raises TreeEnded if it does not start."""
 
     @abstractmethod
@@ -189,7 +189,7 @@ class Node(ABC):
         """
         self._trees += 1
         start = Start(roles.ROOT_SUPERVISOR, self._config.node_id, self._trees, b"")
-        self._tree = tree = self._new_tree(start, Hearers(self._on_roles, self._on_report, self._on_level, self._on_config))
+        self._tree = tree = self._new_tree(start, TreeCallbacks(self._on_roles, self._on_report, self._on_level, self._on_config))
         try:
             self._loop.run_until_complete(self._serve(tree))
         finally:

@@ -145,7 +145,7 @@ def make_plan(
         keeper = ConfigActorSettings(data_dir=config.data_dir)
     else:
         keeper = config_settings(
-            loaded, transports=transports, version=__version__, boot_epoch=boot_epoch, is_of_up=is_of_up(loaded)
+            loaded, transports=transports, version=__version__, boot_epoch=boot_epoch, is_managed_node=is_managed_node(loaded)
         )
     versions = varying[roles.CONTROL_SUPERVISOR].versions
 
@@ -200,7 +200,7 @@ def _modules(fixed_actors: list[str], varying: Mapping[Role, Children], transpor
     return (*of_actors, *of_transports)
 
 
-def is_of_up(loaded: LoadedConfig) -> bool:
+def is_managed_node(loaded: LoadedConfig) -> bool:
     """Whether this is the file of `majula up` or `join`. A unit may lack the XDG_CONFIG_HOME or HOME with which it was written,
     so its name and first line count too."""
     if loaded.path is None:

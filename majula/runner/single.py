@@ -48,7 +48,7 @@ class End(msgspec.Struct, frozen=True):
     """The role whose crash has caused it; empty: none."""
 
 
-class Memory(msgspec.Struct):
+class RestartState(msgspec.Struct):
     """What the runner of the other layouts keeps from one tree to the next. The watchdog keeps it for this one."""
 
     version: str
@@ -56,10 +56,8 @@ class Memory(msgspec.Struct):
     node_id: str
     start: ConfigActorSettings
     """The configuration at the start of the node."""
-    path: str
-    """Of that configuration."""
+    config_path: str = msgspec.field(name="path")  # after an update, a watchdog of 0.3.0 hands over this name
     warnings: tuple[str, ...]
-    """Of that configuration."""
     plan: Plan
     """With the newest settings."""
     drain_s: float
@@ -73,14 +71,14 @@ class Memory(msgspec.Struct):
     ends: list[End] = []
     """The latest ones, oldest first."""
 
-    def as_word(self) -> bytes:
-        """For a line to the watchdog."""
+    def encode(self) -> bytes:
+        """Encode the state as base64, which fits into one line of the watchdog's pipe."""
         return base64.b64encode(msgspec.msgpack.encode(self))
 
     @staticmethod
-    def of_word(word: bytes) -> Memory:
+    def decode(word: bytes) -> RestartState:
         """Raises msgspec.ValidationError if another version has written it."""
-        return msgspec.msgpack.decode(base64.b64decode(word), type=Memory)
+        return msgspec.msgpack.decode(base64.b64decode(word), type=RestartState)
 
     def note_end(self, reason: str, culprit: Role = "") -> None:
         self.ends = [*self.ends[1 - _ENDS_KEPT :], End(time.monotonic(), reason, self.trees, culprit)]
@@ -106,11 +104,11 @@ def run_watched(loaded: LoadedConfig, plan: Plan) -> int:
         NodeExit: as `locked`.
     """
     config = loaded.config
-    memory = Memory(
+    state = RestartState(
         version=majula.__version__,
         node_id=config.node_id,
         start=config_settings(loaded),
-        path=str(loaded.path or ""),
+        config_path=str(loaded.path or ""),
         warnings=loaded.warnings,
         plan=plan,
         drain_s=config.drain_s,
@@ -119,7 +117,7 @@ def run_watched(loaded: LoadedConfig, plan: Plan) -> int:
     )
     order = {
         "command": COMMAND,
-        "memory": memory.as_word().decode(),
+        "state": state.encode().decode(),
         "hung_ticks": round((HUNG_S + busy_s(config)) / TICK_S),
         "stop_signals": process.STOP_SIGNALS,
         "reload_signals": process.RELOAD_SIGNALS,

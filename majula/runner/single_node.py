@@ -1,6 +1,6 @@
 """The one process of a node with `processes: single`: the runner and all actors on one event loop. Only `watchdog` starts it.
 
-Where another layout starts a new tree, this process ends, and the next one goes on from its `Memory`.
+Where another layout starts a new tree, this process ends, and the next one goes on from its `RestartState`.
 """
 
 from __future__ import annotations
@@ -46,8 +46,8 @@ with paused_collector():
     from majula.runner.listeners import Listeners
     from majula.runner.node import Node
     from majula.runner.node_log import LogBridge
-    from majula.runner.single import Memory
-    from majula.runner.tree import Hearers, Tree, TreeEnded
+    from majula.runner.single import RestartState
+    from majula.runner.tree import Tree, TreeCallbacks, TreeEnded
     from majula.runner.watchdog import TICK_S
     from majula.supervision import SupervisorSettings
     from majula.supervision.budget import BudgetLimits
@@ -61,11 +61,11 @@ _THREADS = 64
 _DESCRIPTORS = 1 << 20
 """If the system allows it: gateways, links and tunnels share one limit."""
 
-_BARRED_S = BudgetLimits().retry_s / 2
+_QUARANTINE_S = BudgetLimits().retry_s / 2
 """Long enough for its supervisor to put a role into quarantine, and over before that one tries it again."""
 
 
-class Leash:
+class WatchdogPipe:
     """The pipes to the watchdog; `watchdog` describes their lines. No other code gets them as standard input and output."""
 
     def __init__(self) -> None:
@@ -76,10 +76,10 @@ class Leash:
         line = self._input.readline()
         if not line.endswith(b"\n"):
             os._exit(CRASHED)
-        pid, memory, reason = line[:-1].split(b" ", 2)
+        pid, state, reason = line[:-1].split(b" ", 2)
         self.pid = int(pid)
         """Of the watchdog."""
-        self.memory = memory
+        self.state = state
         """What the watchdog was last told to keep."""
         self.reason = reason.decode()
         """Why the process before this one has ended."""
@@ -105,13 +105,15 @@ class Leash:
 
 
 class SingleTree(Tree):
-    """The supervisors and actors on the runner's loop. why_barred: see `SingleSystem`."""
+    """The supervisors and actors on the runner's loop. quarantine_reason: see `SingleSystem`."""
 
-    def __init__(self, endpoint: LocalEndpoint, start: Start, hearers: Hearers, *, why_barred: Callable[[Role], str]) -> None:
-        super().__init__(start, hearers, Asker(self._take))
+    def __init__(
+        self, endpoint: LocalEndpoint, start: Start, callbacks: TreeCallbacks, *, quarantine_reason: Callable[[Role], str]
+    ) -> None:
+        super().__init__(start, callbacks, Asker(self._take))
         self._endpoint = endpoint
         self._outside.attach(endpoint)
-        self.system = SingleSystem(endpoint, on_spoiled=self._on_spoiled, why_barred=why_barred)
+        self.system = SingleSystem(endpoint, on_fatal_crash=self._on_fatal_crash, quarantine_reason=quarantine_reason)
         self._is_ending = False
 
     async def serve(self, settings: SupervisorSettings) -> None:
@@ -131,7 +133,7 @@ class SingleTree(Tree):
         """The end of the process does the rest."""
         self._endpoint.stopped = True
 
-    def _on_spoiled(self, role: Role, reason: str) -> bool:
+    def _on_fatal_crash(self, role: Role, reason: str) -> bool:
         if not self._is_ending:  # else the others still stop in order
             self._ended(f"{role}: {reason}", culprit=role)
         return not self._is_ending
@@ -147,31 +149,31 @@ class SingleNode(Node):
 
     _tree: SingleTree | None
 
-    def __init__(self, leash: Leash, memory: Memory) -> None:
-        loaded = read_node_config(memory.start.text, memory.start.name, surroundings_at_start(memory.start, memory.node_id))
-        loaded = dataclasses.replace(loaded, path=Path(memory.path) if memory.path else None, warnings=memory.warnings)
-        super().__init__(loaded, memory.plan, pid=leash.pid, started_at=memory.started_at, is_terminal=memory.is_terminal)
-        self._leash, self._memory = leash, memory
-        self._trees = memory.trees
-        self._is_ready = memory.was_ready
-        self._reloader.drain_s = memory.drain_s
-        self._incarnations = memory.incarnations
-        self._unstored = memory.unstored
-        has_noted_own_end = bool(memory.ends) and memory.ends[-1].tree == memory.trees  # that process knew its reason
-        if leash.reason and not has_noted_own_end:
-            memory.note_end(leash.reason)
-        for end in memory.ends:
+    def __init__(self, watchdog: WatchdogPipe, state: RestartState) -> None:
+        loaded = read_node_config(state.start.text, state.start.name, surroundings_at_start(state.start, state.node_id))
+        loaded = dataclasses.replace(loaded, path=Path(state.config_path) if state.config_path else None, warnings=state.warnings)
+        super().__init__(loaded, state.plan, pid=watchdog.pid, started_at=state.started_at, is_terminal=state.is_terminal)
+        self._watchdog, self._restart_state = watchdog, state
+        self._trees = state.trees
+        self._is_ready = state.was_ready
+        self._reloader.drain_s = state.drain_s
+        self._incarnations = state.incarnations
+        self._unstored = state.unstored
+        has_noted_own_end = bool(state.ends) and state.ends[-1].tree == state.trees  # that process knew its reason
+        if watchdog.reason and not has_noted_own_end:
+            state.note_end(watchdog.reason)
+        for end in state.ends:
             self._board.tree_ended(end.reason, end.tree, end.at)
-        self._delays = memory.delays()
+        self._delays = state.delays()
 
     def _run(self) -> int:
         asyncio.set_event_loop(self._loop)
         self._loop.set_default_executor(ThreadPoolExecutor(_THREADS))
         set_title(f"majula {self._config.node_id} runner")
-        self._leash.listen(self._on_word)
+        self._watchdog.listen(self._on_word)
         LogBridge.install(self._log, self._config.node_id, self._config.log.level)
         with closing(Listeners(())) as listeners:
-            if self._memory.ends:
+            if self._restart_state.ends:
                 with suppress(NodeExit):  # the actors ask for closed sockets again and again
                     open_at_start(listeners, self._plan.listeners, self._loaded)
             else:
@@ -188,7 +190,7 @@ class SingleNode(Node):
         self._beat()
 
     def _run_tree(self) -> None:
-        if self._memory.ends:
+        if self._restart_state.ends:
             self._recover()
         try:
             if not self._signals:
@@ -208,33 +210,33 @@ class SingleNode(Node):
         super()._unhandled(loop, context)
 
     def _on_hang(self, tree: SingleTree, reason: str) -> None:
-        """In the thread of the leash: tell the next process which role has blocked the loop, and the log where."""
+        """Tell the next process which role has blocked the loop, and the log where. This runs in the pipe's thread."""
         top = sys._current_frames()[threading.main_thread().ident or 0]
         mailbox = tree.system.whose(frame for frame, _ in traceback.walk_stack(top))
         role = mailbox.actor.role if mailbox else ""
         place = f"{top.f_code.co_qualname} ({top.f_globals.get('__name__')}, line {top.f_lineno})"
-        self._memory.note_end(f"{role or 'the process'}: {reason}, in {place}", role)
+        self._restart_state.note_end(f"{role or 'the process'}: {reason}, in {place}", role)
         self._keep()
         os._exit(CRASHED)
 
     def _recover(self) -> None:
         """A role that has spent its budget stays out, and the others start at once."""
-        end = self._memory.ends[-1]
+        end = self._restart_state.ends[-1]
         self._say("tree.died", "error", reason=end.reason)
         delay_s = self._delays[end.culprit][1]
         if delay_s is None and not end.culprit:
             raise NodeExit(CRASHED, end.reason)
         self._pause(end.reason, delay_s or 0.0)
 
-    def _new_tree(self, start: Start, hearers: Hearers) -> SingleTree:
+    def _new_tree(self, start: Start, callbacks: TreeCallbacks) -> SingleTree:
         self._keep()
         endpoint = LocalEndpoint(self._loop, str(self._run_dir), outside_name())
-        return SingleTree(endpoint, start, hearers, why_barred=self._why_barred)
+        return SingleTree(endpoint, start, callbacks, quarantine_reason=self._quarantine_reason)
 
-    def _why_barred(self, role: Role) -> str:
+    def _quarantine_reason(self, role: Role) -> str:
         end, delay_s = self._delays.get(role, (None, 0.0))
-        is_barred = end is not None and delay_s is None and time.monotonic() < end.at + _BARRED_S
-        return end.reason.removeprefix(f"{role}: ") if end is not None and is_barred else ""
+        is_quarantined = end is not None and delay_s is None and time.monotonic() < end.at + _QUARANTINE_S
+        return end.reason.removeprefix(f"{role}: ") if end is not None and is_quarantined else ""
 
     def _tree_ended(self, ended: TreeEnded) -> None:
         if self._signals or ended.is_final:
@@ -242,7 +244,7 @@ class SingleNode(Node):
             if self._signals:
                 return
             raise NodeExit(CRASHED, ended.reason)
-        self._memory.note_end(ended.reason, ended.culprit)
+        self._restart_state.note_end(ended.reason, ended.culprit)
         self._keep()
         os._exit(CRASHED)
 
@@ -250,24 +252,24 @@ class SingleNode(Node):
         """Nothing: it may have tasks of actors that were not stopped, and the process ends."""
 
     def _notify(self, state: str) -> None:
-        self._leash.say(b"notify", state.encode())
+        self._watchdog.say(b"notify", state.encode())
 
     def _print(self, text: str) -> None:
-        self._leash.say(b"print", json.dumps(text).encode())
+        self._watchdog.say(b"print", json.dumps(text).encode())
 
     def _beat(self) -> None:
-        self._leash.say(b"alive")
+        self._watchdog.say(b"alive")
         self._loop.call_at(round(self._loop.time()) + TICK_S, self._beat)  # on whole seconds the loop wakes anyway
 
     def _keep(self) -> None:
-        memory = self._memory
-        memory.plan, memory.drain_s, memory.trees, memory.was_ready = (
+        state = self._restart_state
+        state.plan, state.drain_s, state.trees, state.was_ready = (
             self._plan,
             self._reloader.drain_s,
             self._trees,
             self._is_ready,
         )
-        self._leash.say(b"keep", memory.as_word())
+        self._watchdog.say(b"keep", state.encode())
 
     def _on_word(self, word: bytes) -> None:
         if word in (b"stop", b"hangup"):
@@ -280,7 +282,7 @@ class SingleNode(Node):
         self._on_stop_asked(now=False)
 
     def _on_stop_asked(self, now: bool) -> None:
-        self._leash.say(b"exit", b"%d" % OK)
+        self._watchdog.say(b"exit", b"%d" % OK)
         super()._on_stop_asked(now)
 
     def _on_roles(self, running: dict[Role, RoleEntry]) -> None:
@@ -291,20 +293,20 @@ class SingleNode(Node):
         former = self._plan.root
         super()._on_config(message, sender)
         if self._plan.root != former:  # each new config actor repeats the changes since the start of the node
-            self._delays.clear()  # the change may be the cure of a barred role
+            self._delays.clear()  # the change may be the cure of a quarantined role
         if isinstance(message, Settings | Unstored):
             self._keep()
 
 
-def _run(leash: Leash) -> int:
+def _run(watchdog: WatchdogPipe) -> int:
     try:
-        memory = Memory.of_word(leash.memory)
+        state = RestartState.decode(watchdog.state)
     except msgspec.ValidationError:
-        memory = None
-    if memory is None or memory.version != majula.__version__:
-        raise NodeExit(CRASHED, f"{leash.reason}, and another version is installed by now: start the node again")
+        state = None
+    if state is None or state.version != majula.__version__:
+        raise NodeExit(CRASHED, f"{watchdog.reason}, and another version is installed by now: start the node again")
     try:
-        return SingleNode(leash, memory).run()
+        return SingleNode(watchdog, state).run()
     except ConfigError as error:
         raise NodeExit(BAD_CONFIG, "\n".join(error.problems) or error.message) from error
 
@@ -314,13 +316,13 @@ def main() -> NoReturn:
     for number in (*process.STOP_SIGNALS, *process.RELOAD_SIGNALS):
         signal.signal(number, lambda *_: None)  # a terminal or systemd sends them to both, and the watchdog passes them on
     terminal.take_over()
-    leash = Leash()
+    watchdog = WatchdogPipe()
     try:
-        code = _run(leash)
+        code = _run(watchdog)
     except NodeExit as error:
         os.write(2, f"majula: {error.reason}\n".encode(errors="backslashreplace"))
         code = error.code
-    leash.say(b"exit", b"%d" % code)
+    watchdog.say(b"exit", b"%d" % code)
     sys.stderr.flush()
     os._exit(code)  # without waiting for threads: one may wait for a stalled disk
 

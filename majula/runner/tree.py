@@ -52,7 +52,7 @@ class TreeEnded(Exception):
         self.culprit = culprit
 
 
-class Hearers(NamedTuple):
+class TreeCallbacks(NamedTuple):
     """What a tree tells the runner."""
 
     on_roles: Callable[[dict[Role, RoleEntry]], None]
@@ -77,9 +77,9 @@ class Tree(ABC):
     _root: Address
     _end: asyncio.Future[None]
 
-    def __init__(self, start: Start, hearers: Hearers, outside: Asker) -> None:
+    def __init__(self, start: Start, callbacks: TreeCallbacks, outside: Asker) -> None:
         self._start, self._outside = start, outside
-        self._on_roles, self._on_report, self._on_level, self._on_config = hearers
+        self._on_roles, self._on_report, self._on_level, self._on_config = callbacks
         self._numbers = 0
         self._root_pid = 0
         self.roles: dict[Role, RoleEntry] = {}

@@ -3,9 +3,9 @@ hangs. It holds the node's locks, gets its signals and writes its log. It import
 
 The two talk in lines over the child's standard input and output:
 
-    to the child    first `PID MEMORY REASON`: this pid, the last `keep`, and why the child before it ended. Then `stop`,
+    to the child    first `PID RESTART_STATE REASON`: this pid, the last `keep`, and why the child before it ended. Then `stop`,
                     `hangup`, and the reason for which it will be killed at the next tick: it may note where it hangs
-    from the child  `alive`, each second; `keep MEMORY`, for the next child; `notify STATE`, for systemd; `print TEXT`;
+    from the child  `alive`, each second; `keep RESTART_STATE`, for the next child; `notify STATE`, for systemd; `print TEXT`;
                     `exit CODE`: whenever this child ends, the node ends with that code
 
 The child ends when its input does. Time is counted in ticks, not read from a clock: a machine that has slept has missed none.
@@ -39,12 +39,12 @@ class Watchdog:
     """Runs one child after the other.
 
     Args:
-        order: the child's `command` and first `memory`; `hung_ticks`; `stop_signals`; `reload_signals`; `log_file`, or empty.
+        order: the child's `command` and first `state`; `hung_ticks`; `stop_signals`; `reload_signals`; `log_file`, or empty.
     """
 
     def __init__(self, order: dict[str, Any]) -> None:
         self._order = order
-        self._memory: bytes = order["memory"].encode()
+        self._state: bytes = order["state"].encode()
         self._log = _Log(order["log_file"])
         # Both are short: the child says little and waits for no answer, and signals that come together count once.
         self._events: SimpleQueue[bytes] = SimpleQueue()
@@ -61,7 +61,7 @@ class Watchdog:
         while self._code is None:
             self._has_kept = False
             reason = self._watch_child(reason)
-            # A child keeps its memory once it has counted the death before it. One that has not cannot end a loop of crashes.
+            # A child keeps its state once it has counted the death before it. One that has not cannot end a loop of crashes.
             false_starts = 0 if self._has_kept else false_starts + 1
             if self._code is None and false_starts == _FALSE_STARTS:
                 os.write(self._log.entrance, f"majula: the node's process does not start: {reason}\n".encode())
@@ -82,7 +82,7 @@ class Watchdog:
         except OSError as error:
             return str(error)
         self._to_child = SimpleQueue()
-        self._to_child.put(b"%d %s %s" % (os.getpid(), self._memory, former_reason.encode()))
+        self._to_child.put(b"%d %s %s" % (os.getpid(), self._state, former_reason.encode()))
         _begin(_write_lines, self._to_child, child.stdin)
         _begin(_read_lines, child.stdout, self._events)
         patience = _STARTING_TICKS
@@ -122,7 +122,7 @@ class Watchdog:
     def _take(self, line: bytes) -> None:
         word, _, rest = line.partition(b" ")
         if word == b"keep":
-            self._memory, self._has_kept = rest, True
+            self._state, self._has_kept = rest, True
         elif word == b"notify":
             self._notify(rest.decode())
         elif word == b"print":

@@ -24,8 +24,14 @@ from typing import Final
 NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.get(sys.platform, sys.platform)
 """For people."""
 
-HAS_ALL_PARTS: Final = sys.platform == "linux"
-"""Whether a node can have a process for each role, nginx and mapped paths."""
+CAN_FORK_ROLES: Final = sys.platform == "linux"
+"""Whether a node can have a process for each role."""
+
+HAS_NGINX: Final = sys.platform == "linux"
+"""Whether a node can have a proxy manager, and so nginx and mapped paths."""
+
+HAS_SYSTEMD: Final = sys.platform == "linux"
+"""Whether services and run directories follow the conventions of systemd. It need not be running."""
 
 HAS_WINDOWS_PATHS: Final = sys.platform == "win32"
 """Whether paths have backslashes and no control characters, and users write variables in them as `%NAME%`."""
@@ -35,5 +41,5 @@ RUNS_NODES: Final = sys.platform in ("linux", "darwin", "win32")
 
 
 def needs_linux(part: str) -> str:
-    """The sentence that refuses a part which `HAS_ALL_PARTS` names."""
+    """The sentence that refuses a part which only Linux has."""
     return f"{part} needs Linux, and this is {NAME}"

@@ -21,7 +21,7 @@ from majula.config.plain import given_values
 from majula.config.rundir import MAX_RUN_DIR_BYTES
 from majula.errors import InvalidRequest, MajulaError, Unavailable
 from majula.roles import SUPERVISORS
-from majula.system import HAS_ALL_PARTS, NAME, RUNS_NODES, needs_linux
+from majula.system import CAN_FORK_ROLES, NAME, RUNS_NODES, needs_linux
 from majula.system.programs import child_command
 from majula.testing.processes import descendants, free_ports, is_alive, send
 
@@ -136,7 +136,7 @@ class Node:
         below = descendants(self.process.pid) if self.process.returncode is None else set()
         if self.process.returncode is None:
             self.process.kill()
-        if HAS_ALL_PARTS:
+        if CAN_FORK_ROLES:
             for pid in below:
                 send(pid, signal.Signals["SIGCONT"])  # a paused process must notice the end of its parent
         await self._watching
@@ -273,13 +273,13 @@ class Node:
 
     async def _target(self, role: str) -> tuple[int, bool]:
         """The pid of a role for a fault, and whether all roles have it."""
-        if not HAS_ALL_PARTS:
+        if not CAN_FORK_ROLES:
             raise InvalidRequest(f"{needs_linux('a fault of a process')}; skip this test here")
         return await self.pid(role), self._is_single
 
     @property
     def _is_single(self) -> bool:
-        return not HAS_ALL_PARTS or given_values(self.config.read_bytes()).get("processes") == "single"
+        return not CAN_FORK_ROLES or given_values(self.config.read_bytes()).get("processes") == "single"
 
     async def _next_status(self) -> dict[str, Any]:
         """As `status`, but it waits while a watchdog replaces the process that answers."""

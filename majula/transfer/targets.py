@@ -63,7 +63,7 @@ class Target(Struct, frozen=True):
                     remove(tree.folder(names[:-1]), names[-1])
 
 
-class _Claim(Struct):
+class _TargetClaim(Struct):
     target: Target
     progress: Progress
     peak_bytes: int = 0
@@ -90,7 +90,7 @@ class Targets:
         self._notes = notes
         self._idle_file = notes.with_suffix(".idle")
         self._idle: dict[str, _Idle] = {}
-        self._claims: dict[str, _Claim] = {}
+        self._claims: dict[str, _TargetClaim] = {}
         self._changed = threading.Condition()
         self._reserving: dict[str, threading.Lock] = {}  # by root, as a disk may hang
 
@@ -114,7 +114,7 @@ class Targets:
                 raise Overloaded("the disk does not answer")
             if not self._changed.wait_for(is_free, _OTHER_S):
                 raise Conflict(f"another transfer is writing {shown(target.names)}")
-            self._claims[owner] = _Claim(target, progress)
+            self._claims[owner] = _TargetClaim(target, progress)
         try:
             yield
         finally:

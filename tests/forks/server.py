@@ -83,8 +83,8 @@ def _preload() -> None:
 
     def hand_over(module, arguments):
         sys.stdout.flush()
-        while programs.posix.turns:
-            os.close(programs.posix.turns.pop())  # as the real exec does
+        while programs.posix.held_locks:
+            os.close(programs.posix.held_locks.pop())  # as the real exec does
         _run_and_exit([module, *arguments])
 
     def start_detached(command, real=programs.start_detached, **options):

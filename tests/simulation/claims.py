@@ -14,7 +14,7 @@ from __future__ import annotations
 from math import inf
 
 from majula.messages.base import Message
-from majula.messages.routing import Claim, CloseSession, Granted, Refused, Release
+from majula.messages.routing import ClientIdClaim, CloseSession, Granted, Refused, Release
 from majula.routing.clients import ClientDirectory
 from majula.routing.id_claims import Admitted, AskRouter, Close, Effect, IdClaims, Rejected
 from majula.routing.sessions import CLIENTS, SESSIONS, SessionRecord, decode_session
@@ -162,7 +162,7 @@ class _Router(Actor["_World"]):
         if gateway is None:
             return
         match message:
-            case Claim():
+            case ClientIdClaim():
                 self.change(self.directory.claim(gateway, message, now))
             case Release(client_id=client_id, session=session):
                 self.change(self.directory.release(gateway, client_id, session))

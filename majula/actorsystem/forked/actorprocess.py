@@ -19,7 +19,7 @@ from thespian.system.messages.status import Thespian_ActorStatus, Thespian_Statu
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.address import SocketAddress
-from majula.actorsystem.forked.children import Children
+from majula.actorsystem.forked.children import ForkedChildren
 from majula.actorsystem.forked.endpoint import Endpoint
 from majula.actorsystem.forked.forking import watch_main
 from majula.actorsystem.forked.host import Host
@@ -92,9 +92,9 @@ class ActorProcess:
         if self._error is not None:
             raise self._error
 
-    def offspring(self, mailbox: ActorMailbox) -> Children:
+    def children_of(self, mailbox: ActorMailbox) -> ForkedChildren:
         """See `mailbox.Owner`."""
-        return Children(mailbox)
+        return ForkedChildren(mailbox)
 
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
         """See `mailbox.Owner`. The loop stops after this turn; then `run` raises the exception."""

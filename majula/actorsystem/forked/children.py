@@ -26,8 +26,8 @@ _KILLED_S: Final = 1.0
 """A killed process that is not gone after this time waits for a stalled disk."""
 
 
-class Children:
-    """A `mailbox.Offspring` that forks. It reports their ends to the actor."""
+class ForkedChildren:
+    """A `mailbox.Children` that forks. It reports their ends to the actor."""
 
     def __init__(self, mailbox: ActorMailbox) -> None:
         assert isinstance(mailbox.endpoint, Endpoint)

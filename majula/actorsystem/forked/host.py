@@ -12,7 +12,7 @@ import logging
 from typing import Any
 
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.forked.children import Children
+from majula.actorsystem.forked.children import ForkedChildren
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.actorsystem.process import Dropped, EndedBadly, describe
 from majula.messages.base import Address
@@ -49,9 +49,9 @@ class Host(MajulaActor):
         if isinstance(mailbox, ActorMailbox) and mailbox is not self._mailbox:
             mailbox.crash(Dropped("killed"))
 
-    def offspring(self, mailbox: ActorMailbox) -> Children:
+    def children_of(self, mailbox: ActorMailbox) -> ForkedChildren:
         """See `mailbox.Owner`."""
-        return Children(mailbox)
+        return ForkedChildren(mailbox)
 
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
         """See `mailbox.Owner`: a hosted actor has ended."""
@@ -59,8 +59,8 @@ class Host(MajulaActor):
         if error is not None and not isinstance(error, Dropped):
             _log.error("%s (%s) ends", mailbox.actor.role, mailbox.address, exc_info=error)
         reason = "stopped" if error is None else "killed" if isinstance(error, Dropped) else describe(error)
-        if mailbox.actor._offspring is not None:
-            mailbox.actor._offspring.abandon(reason)
+        if mailbox.actor._child_actors is not None:
+            mailbox.actor._child_actors.abandon(reason)
         ends_host = error is not None and mailbox.has_started and mailbox.actor.ends_its_host
         self.send(self._mailbox.parent, HostedEnded(local_id=mailbox.local_id, reason=reason, ends_host=ends_host))
         if ends_host:

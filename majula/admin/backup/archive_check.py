@@ -37,7 +37,7 @@ from majula.operations import rfc3339
 from majula.proxy.entries import decode_entries
 from majula.runner.exits import BAD_ARCHIVE, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
 from majula.runner.stored_files import damaged_files
-from majula.system import HAS_ALL_PARTS, files
+from majula.system import CAN_FORK_ROLES, HAS_NGINX, files
 from majula.system.folders import HAS_SHARES
 
 _Line = tuple[str, str]
@@ -133,8 +133,10 @@ def _load_config(text: bytes, stage: Path, manifest: Manifest) -> LoadedConfig:
     given = given_values(text)
     data = stage / archive.DATA
     change: Change = {"node_id": manifest.node_id, "data_dir": str(data), "run_dir": "run"}
-    if not HAS_ALL_PARTS:
-        change |= {"processes": "single", "proxy": None}
+    if not CAN_FORK_ROLES:
+        change["processes"] = "single"
+    if not HAS_NGINX:
+        change["proxy"] = None
     if not HAS_SHARES:
         change["files"] = None
     written = dict(named_files(given))

@@ -23,7 +23,7 @@ from majula.proxy.entries import decode_entries
 from majula.proxy.installation import missing_programs
 from majula.routing.settings import PUBLIC_CHANNEL
 from majula.signaling.forward_proxy import read_proxy, variables_of
-from majula.system import HAS_ALL_PARTS
+from majula.system import HAS_SYSTEMD
 from majula.system.files import AND_THEN, command_for, quoted
 
 
@@ -36,7 +36,7 @@ def left_to_do(
     yield from _moves(config)
     yield from _kept_proxy(config)
     if not has_service:
-        yield f"to start the node at {'boot' if HAS_ALL_PARTS else 'logon'}, run `majula up --service`"
+        yield f"to start the node at {'boot' if HAS_SYSTEMD else 'logon'}, run `majula up --service`"
     for share in config.files:
         if not os.path.isdir(share.path):
             yield f"the shared folder {quoted(share.path)} is missing: bring it back, or change it in the node's file"

@@ -40,7 +40,7 @@ from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLET
 from majula.runner.lock import DirectoryLock
 from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
 from majula.storage import UNCHANGED, make_file, sync_directory, write_file
-from majula.system import HAS_ALL_PARTS, files
+from majula.system import CAN_FORK_ROLES, files
 from majula.system.terminal import held_interrupts
 from majula.wire.backup import read_backup
 
@@ -213,7 +213,7 @@ def _change_of_folders(given: dict[str, Any], manifest: Manifest) -> Change:
     change: Change = {"node_id": manifest.node_id}
     origin = archive.path_of_origin(manifest.directory)
     has_other_paths = not Path(manifest.directory).is_absolute()  # one of the two machines has Windows
-    if "processes" in given and not HAS_ALL_PARTS:
+    if "processes" in given and not CAN_FORK_ROLES:
         change["processes"] = None
     if _meaning(str(given.get("data_dir", ""))) != folders.data_dir():
         change["data_dir"] = str(folders.data_dir())

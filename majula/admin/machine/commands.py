@@ -38,7 +38,7 @@ from majula.identity.keys import fingerprint
 from majula.operations import rfc3339
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, WRONG_SYSTEM, NodeExit, unusable
 from majula.storage import DISK_FAULTS, read_file
-from majula.system import HAS_ALL_PARTS, files, needs_linux, programs
+from majula.system import CAN_FORK_ROLES, files, needs_linux, programs
 
 JOIN_LINK_S = 20.0
 _UP_LINK_S = 3.0
@@ -55,7 +55,7 @@ def run(arguments: list[str]) -> int:
         options = msgspec.convert(json.loads(text), Options)
     except (KeyError, ValueError):
         raise NodeExit(USAGE, "use `majula up`, `join`, `restart` or `down`") from None
-    if options.compact and not HAS_ALL_PARTS:
+    if options.compact and not CAN_FORK_ROLES:
         raise NodeExit(WRONG_SYSTEM, f"{needs_linux('--compact')}: leave it out, and the node runs in one process")
     try:
         with _alone():
@@ -263,16 +263,16 @@ def _disable(service: AnyService, *, is_running: bool) -> None:
 def _alone() -> Iterator[None]:
     """One command at a time."""
     folder = folders.log_file().with_name("command")  # its parent may be the data directory too
-    with ExitStack() as turn:
+    with ExitStack() as locks:
         try:
             try:
                 if not folder.is_dir():
                     files.make_private_folder(folder)
-                turn.enter_context(programs.alone(folder))
+                locks.enter_context(programs.exclusive_lock(folder))
             except OSError as error:
                 if error.errno not in DISK_FAULTS:
                     raise
-                turn.enter_context(programs.alone(Path(os.path.expanduser("~"))))
+                locks.enter_context(programs.exclusive_lock(Path(os.path.expanduser("~"))))
         except BlockingIOError:
             raise NodeExit(
                 ALREADY_RUNNING, "another `majula up`, `join`, `restart` or `down` is under way: wait for its end"

@@ -16,7 +16,7 @@ from majula.system import programs
 
 
 def run_detached(work: Callable[[], None], log: Path) -> None:
-    """Do the work in a process without terminal, parent or output, and wait for it. It inherits the command's turn.
+    """Do the work in a process without terminal, parent or output, and wait for it. It inherits the command's lock.
 
     Args:
         work: it must be fit for pickle.

@@ -16,7 +16,7 @@ from majula.config import NodeConfig
 from majula.config.files import replace_file
 from majula.runner.exits import BAD_CONFIG, NOT_READY, USAGE, NodeExit
 from majula.runner.process import LOG_FILE
-from majula.system import HAS_ALL_PARTS, files
+from majula.system import HAS_SYSTEMD, files
 from majula.system.programs import open_log
 from majula.system.services import Launch, LoginJob, Refused
 
@@ -126,7 +126,7 @@ AnyService = Service | LoginService
 
 def service_of(file: Path) -> AnyService:
     """That of this system and user."""
-    return Service(file, files.user_id()) if HAS_ALL_PARTS else LoginService(file)
+    return Service(file, files.user_id()) if HAS_SYSTEMD else LoginService(file)
 
 
 @contextmanager

@@ -55,7 +55,7 @@ for folder in sys.argv[1:]:
 """
 
 
-class Way(msgspec.Struct, frozen=True):
+class LaunchSpec(msgspec.Struct, frozen=True):
     """How a node is started."""
 
     text: bytes
@@ -83,10 +83,10 @@ def stop(service: AnyService, data_dir: Path, *, kill_after_s: float | None = No
         service.stop()  # its manager may be about to restart a node that has failed
 
 
-def check_restart(pid: int, file: Path, status: dict[str, Any], former: Way, config: NodeConfig) -> None:
+def check_restart(pid: int, file: Path, status: dict[str, Any], former: LaunchSpec, config: NodeConfig) -> None:
     """Refuse if it is known already that the node would not come back, or would lose a revocation."""
     name, data_dir = former.config.node_id, Path(former.config.data_dir)
-    if not former.by_unit and programs.is_of_process_one(pid):
+    if not former.by_unit and programs.is_run_by_init(pid):
         raise NodeExit(USAGE, f"{name} is the command of a container or another service (pid {pid}): restart it there")
     for one in background.findings_of(status):
         is_revocation = (one.code, one.subject) == (findings.AUDIT_NOT_STORED.name, findings.REVOCATIONS)
@@ -105,7 +105,7 @@ def check_restart(pid: int, file: Path, status: dict[str, Any], former: Way, con
         raise NodeExit(BAD_CONFIG, "\n".join([f"{name} keeps running, as it would not start again:", *problems]))
 
 
-def _unusable_paths(former: Way) -> Iterator[str]:
+def _unusable_paths(former: LaunchSpec) -> Iterator[str]:
     """The running node has opened its files long ago. A start needs them anew."""
     config, data_dir = former.config, Path(former.config.data_dir)
     if has_links(config):
@@ -139,7 +139,7 @@ def _is_stalled(*directories: Path) -> bool:
 class Restart:
     """One restart. keeps_edits: the file has edits by hand that `former` lacks; the way back puts them aside."""
 
-    def __init__(self, file: Path, service: AnyService, former: Way, new: Way, *, keeps_edits: bool) -> None:
+    def __init__(self, file: Path, service: AnyService, former: LaunchSpec, new: LaunchSpec, *, keeps_edits: bool) -> None:
         self._file, self._service, self._former, self._new = file, service, former, new
         self._data_dir = Path(former.config.data_dir)
         self._target = Path(os.path.realpath(file))

@@ -112,7 +112,7 @@ class LiveConfiguration:
         certificate: see `check.Certificate`.
         prepare: see `Prepare`. Called before a change, and again with the old sockets if the change fails.
         count: see `engines.Count`.
-        is_of_up: the file is that of `majula up`, so the next start needs a note if it is refused: see `fallback`.
+        is_managed_node: the file is that of `majula up`, so the next start needs a note if it is refused: see `fallback`.
     """
 
     def __init__(
@@ -126,7 +126,7 @@ class LiveConfiguration:
         certificate: Certificate = lambda cert_file, key_file: "",
         prepare: Prepare = lambda listening: "",
         count: Count = _count_nothing,
-        is_of_up: bool = False,
+        is_managed_node: bool = False,
     ) -> None:
         self._file, self._read, self._store, self._derive = file, read, store, derive
         self._certificate, self._prepare, self._count = certificate, prepare, count
@@ -137,7 +137,7 @@ class LiveConfiguration:
         self._settings: dict[Role, bytes] = {}
         self.temporary = TemporaryTunnels()
         self._initial = self._encoded(started.config)
-        self._is_of_up = is_of_up
+        self._is_managed_node = is_managed_node
         self._refused: tuple[str, ...] = ()
         self._refused_digest = ""
         self.not_noted = ""
@@ -214,7 +214,7 @@ class LiveConfiguration:
             self._signature = self._latest_signature = None  # changed in the meantime: the next checks find it
             if self._file is not None and (note := fallback.note_of(self._file)) is not None:
                 self._refused, self._refused_digest = note.problems, note.file_digest
-        elif self._file is not None and self._is_of_up:
+        elif self._file is not None and self._is_managed_node:
             fallback.remove_note(self._file)
         if is_kept:
             return None
@@ -397,7 +397,7 @@ class LiveConfiguration:
         Raises:
             MajulaError: it cannot; `not_noted` has the reason too.
         """
-        if self._file is None or not self._is_of_up or not self._refused:
+        if self._file is None or not self._is_managed_node or not self._refused:
             return
         text = self._newest.text
         note = fallback.Note(self._refused_digest, self._refused, self.config.data_dir, self.revision, fallback.digest_of(text))
@@ -508,7 +508,7 @@ class LiveConfiguration:
         certificates = unusable_certificates(loaded, self._certificate, self._awaited_certificates(loaded.config))
         if loaded.refusals:
             return loaded.refusals
-        if self._is_of_up and (lost := fallback.lost_identity(self._newest, loaded)):
+        if self._is_managed_node and (lost := fallback.lost_identity(self._newest, loaded)):
             return lost
         if certificates:
             return certificates
@@ -578,7 +578,7 @@ class LiveConfiguration:
 
     def _end_refusal(self, file: Path) -> None:
         self._refused, self.not_noted = (), ""
-        if self._is_of_up:  # the new revision may be in memory only, and the file may get the refused text again
+        if self._is_managed_node:  # the new revision may be in memory only, and the file may get the refused text again
             fallback.remove_note(file)
 
     def _file_text(self) -> bytes:
@@ -660,7 +660,7 @@ def open_live(
         certificate=certificate,
         prepare=prepare,
         count=count,
-        is_of_up=settings.is_of_up,
+        is_managed_node=settings.is_managed_node,
     )
 
 

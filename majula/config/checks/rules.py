@@ -19,7 +19,7 @@ from majula.config.schema.signaling_server import ServerNode, warn_server
 from majula.config.values import NO_WILDCARD, is_loopback, split_address
 from majula.identity.settings import FORMER_ADDRESSES
 from majula.link.settings import SIGNALING
-from majula.system import HAS_ALL_PARTS, needs_linux
+from majula.system import CAN_FORK_ROLES, HAS_NGINX, needs_linux
 from majula.system.files import comparable
 from majula.system.folders import HAS_SHARES
 from majula.transfer.settings import NO_SHARES
@@ -97,8 +97,7 @@ def check_node(config: NodeConfig, places: Places, problems: Problems) -> None:
     _check_tunnel(config, listeners_of, places, problems)
     _check_public(config, listeners_of, places, problems)
     _check_mesh(config, places, problems)
-    if not HAS_ALL_PARTS:
-        _check_system(config, places, problems)
+    _check_system(config, places, problems)
     if config.signaling_server.ca_file and urlsplit(config.signaling_server.url).scheme != "wss":
         problems.add(
             places.mark("signaling_server", "ca_file"), "ws:// has no certificate: use a wss:// url, or remove 'ca_file'"
@@ -107,9 +106,9 @@ def check_node(config: NodeConfig, places: Places, problems: Problems) -> None:
 
 def _check_system(config: NodeConfig, places: Places, problems: Problems) -> None:
     """What runs only on Linux."""
-    if config.processes != "single":
+    if not CAN_FORK_ROLES and config.processes != "single":
         problems.add(places.mark("processes"), f"{needs_linux(f'`processes: {config.processes}`')}: remove this line")
-    if key := next(iter(config.proxy.addresses), ""):
+    if not HAS_NGINX and (key := next(iter(config.proxy.addresses), "")):
         problems.add(places.mark("proxy", key), f"{needs_linux('a proxy with nginx')}: use `majula serve --at` a node on Linux")
 
 
@@ -206,7 +205,7 @@ def _check_nginx_paths(config: NodeConfig, places: Places, problems: Problems) -
         ("proxy", "ca_file"): config.proxy.ca_file,
     }
     for key, path in paths.items():
-        if HAS_ALL_PARTS and (not path.isprintable() or re.search(r"[$\"'\\]", path)):
+        if HAS_NGINX and (not path.isprintable() or re.search(r"[$\"'\\]", path)):
             text = f"nginx cannot use {quote(path)}: set a {key[-1]} without $, quotes, backslashes and control characters"
             problems.add(places.mark(*key), text)
 

@@ -20,7 +20,7 @@ from majula.config.schema.stores import Store
 from majula.config.schema.tunnel import Tunnel
 from majula.config.values import GIB, KIB, MIB, meta, split_address
 from majula.identity.settings import NODE_S
-from majula.system import HAS_ALL_PARTS
+from majula.system import CAN_FORK_ROLES
 from majula.wire.sizes import MAX_MESSAGE_BYTES
 
 
@@ -498,7 +498,7 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             " other layout.",
             shown="`separate` on Linux, else `single`",
         ),
-    ] = "separate" if HAS_ALL_PARTS else "single"
+    ] = "separate" if CAN_FORK_ROLES else "single"
     majula_servers: Annotated[tuple[Gateway, ...], meta("The gateways of the node.", shown="one entry, port 18080")] = ()
     limits: Annotated[Limits, meta("Limits of all gateways. A gateway can have its own.", applies="at_once")] = Limits()
     token_issuers: Annotated[

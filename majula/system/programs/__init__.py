@@ -16,11 +16,11 @@ if sys.platform == "win32":
     from majula.system.programs.windows import (
         HAS_SIGNALS,
         KILL,
-        alone,
         child_command,
         claim_name,
+        exclusive_lock,
         hand_over,
-        is_of_process_one,
+        is_run_by_init,
         open_log,
         run_detached,
         signal_group,
@@ -28,21 +28,21 @@ if sys.platform == "win32":
         stop_program,
     )
 else:
-    from majula.system.programs.posix import HAS_SIGNALS, KILL, alone, hand_over, open_log, signal_group, start_detached
+    from majula.system.programs.posix import HAS_SIGNALS, KILL, exclusive_lock, hand_over, open_log, signal_group, start_detached
 
     if sys.platform == "linux":
-        from majula.system.programs.linux import child_command, claim_name, is_of_process_one, run_detached, stop_program
+        from majula.system.programs.linux import child_command, claim_name, is_run_by_init, run_detached, stop_program
     else:
-        from majula.system.programs.macos import child_command, claim_name, is_of_process_one, run_detached, stop_program
+        from majula.system.programs.macos import child_command, claim_name, is_run_by_init, run_detached, stop_program
 
 __all__ = [
     "HAS_SIGNALS",
     "KILL",
-    "alone",
     "child_command",
     "claim_name",
+    "exclusive_lock",
     "hand_over",
-    "is_of_process_one",
+    "is_run_by_init",
     "open_log",
     "run_detached",
     "signal_group",

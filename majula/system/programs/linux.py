@@ -79,7 +79,7 @@ def stop_program(
     return True
 
 
-def is_of_process_one(pid: int) -> bool:
+def is_run_by_init(pid: int) -> bool:
     """Whether a process is a container's command, or that of a service manager, which may not start it again."""
     try:
         parent = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[1]

@@ -38,7 +38,7 @@ def run_detached(work: Callable[[], bytes]) -> bytes:
     """Without fork: the system's libraries for names and proxies crash in a forked process."""
     from majula.system.programs import worker  # noqa: PLC0415 - most commands need no pickle
 
-    return worker.delegate(work, partial(posix.start_detached, pass_fds=tuple(posix.turns)))
+    return worker.delegate(work, partial(posix.start_detached, pass_fds=tuple(posix.held_locks)))
 
 
 def stop_program(
@@ -54,7 +54,7 @@ def stop_program(
     return not lasts(is_meant, patience_s, pause_s=_POLL_S)
 
 
-def is_of_process_one(pid: int) -> bool:
+def is_run_by_init(pid: int) -> bool:
     """False: launchd is the parent of every node in the background too."""
     return False
 

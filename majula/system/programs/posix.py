@@ -23,7 +23,7 @@ HAS_SIGNALS: Final[bool] = True
 KILL: Final[int] = signal.SIGKILL
 """With it `os.kill` ends a process at once."""
 
-turns: Final[set[int]] = set()
+held_locks: Final[set[int]] = set()
 """The descriptors of `alone`."""
 
 
@@ -38,7 +38,7 @@ def open_log(path: Path) -> int:
 
 
 def hand_over(module: str, arguments: Sequence[str]) -> NoReturn:
-    """Replace this process by `python -m MODULE ARGUMENTS`. That ends a turn of `alone`."""
+    """Replace this process by `python -m MODULE ARGUMENTS`. That releases an `exclusive_lock`."""
     command = [sys.executable, "-P", "-m", module, *arguments]  # -P: a folder `majula` here is not the package
     sys.stdout.flush()
     with held_interrupts():
@@ -46,8 +46,8 @@ def hand_over(module: str, arguments: Sequence[str]) -> NoReturn:
 
 
 @contextmanager
-def alone(folder: Path) -> Iterator[None]:
-    """A turn that one process has at a time, and passes on to `run_detached`. It writes nothing to a full or stalled disk.
+def exclusive_lock(folder: Path) -> Iterator[None]:
+    """Hold the lock of this folder, which `run_detached` passes on. It writes nothing to a full or stalled disk.
 
     Raises:
         BlockingIOError: another process has it.
@@ -55,10 +55,10 @@ def alone(folder: Path) -> Iterator[None]:
     lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        turns.add(lock)
+        held_locks.add(lock)
         yield
     finally:
-        turns.discard(lock)
+        held_locks.discard(lock)
         os.close(lock)
 
 

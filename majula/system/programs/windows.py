@@ -81,13 +81,13 @@ def hand_over(module: str, arguments: Sequence[str]) -> NoReturn:
 
 
 @contextmanager
-def alone(folder: Path) -> Iterator[None]:
+def exclusive_lock(folder: Path) -> Iterator[None]:
     """By an empty file that only one can open for writing. Unlike a lock, that passes to a child with the handle."""
     try:
         handle = open_handle(folder / "turn", _winapi.GENERIC_WRITE, shared=_SHARE_READING, creation=_OPEN_ALWAYS)
     except OSError as error:
         if error.winerror == _SHARING_VIOLATION:
-            raise BlockingIOError(errno.EAGAIN, "Another process has the turn") from error
+            raise BlockingIOError(errno.EAGAIN, "Another process holds the lock") from error
         raise OSError(error.errno, error.strerror, str(folder)) from error
     _turns.add(handle)
     try:
@@ -171,7 +171,7 @@ def signal_group(pid: int, number: int) -> None:
                 member.kill()
 
 
-def is_of_process_one(pid: int) -> bool:
+def is_run_by_init(pid: int) -> bool:
     return False
 
 

@@ -9,7 +9,7 @@ from majula.errors import MajulaError, Unavailable
 from majula.messages.supervision import ChildSpec
 from majula.raft import operations as raft
 from majula.raft.settings import RaftGroupSettings
-from majula.raft.splits import SPLIT, Claim
+from majula.raft.splits import SPLIT, VoterClaim
 from tests.patience import POLL_S
 
 from .rig import ControlRig
@@ -52,7 +52,7 @@ async def test_member_with_a_stored_claim_serves_nothing_from_its_start(tmp_path
         await rig.ready()
         await at_leader(rig, ORDERS, raft.PUT, raft.PutRequest("orders", "k", 1, id="one"))
         own = int((await rig.perform(ORDERS, raft.STATUS, raft.StatusRequest("orders"))).identity, 16)
-        (tmp_path / "orders" / SPLIT).write_bytes(msgspec.json.encode(Claim(own, own + 1, ("a", "b"))))
+        (tmp_path / "orders" / SPLIT).write_bytes(msgspec.json.encode(VoterClaim(own, own + 1, ("a", "b"))))
         await rig.recovered(ORDERS, rig.harm(ORDERS, "exception in handler"))
         while (kind := (await rig.perform(ORDERS, raft.STATUS, raft.StatusRequest("orders"))).problem_kind) == "file":
             await asyncio.sleep(0.05)

@@ -10,7 +10,7 @@ import pytest_asyncio
 
 from majula.errors import NotFound
 from majula.messages.base import Role
-from majula.messages.routing import Claim, CloseSession, Granted, Refused, Release
+from majula.messages.routing import ClientIdClaim, CloseSession, Granted, Refused, Release
 from majula.messages.supervision import ChildSpec
 from majula.messages.telemetry import Event
 from majula.routing.operations import DISCONNECT, DisconnectRequest
@@ -39,7 +39,7 @@ def entry(client_id: str, session: str, gateway: Role) -> bytes:
 
 
 async def connect(rig: ControlRig, gateway: Role, client_id: str, session: str = "s1") -> None:
-    rig.say(gateway, ROLE, Claim(1, client_id, session, b"secret", 1.0))
+    rig.say(gateway, ROLE, ClientIdClaim(1, client_id, session, b"secret", 1.0))
     assert await rig.hears(gateway, Granted) == Granted(1)
     assert await rig.confirmed(gateway, SESSIONS, client_id, entry(client_id, session, gateway))
 
@@ -59,7 +59,7 @@ async def test_an_id_is_granted_taken_over_by_its_secret_and_refused_to_others_a
     await connect(rig, ONE, "ann")
     assert decode_session((await rig.held(TWO, CLIENTS))["ann"]).gateway == ONE
     assert await told(rig) == ("connected", {"client_id": "ann", "gateway": ONE, "surface": "native", "agent": "me/1"})
-    rig.say(TWO, ROLE, Claim(5, "ann", "s2", b"other", 2.0))
+    rig.say(TWO, ROLE, ClientIdClaim(5, "ann", "s2", b"other", 2.0))
     assert await rig.hears(TWO, Refused) == Refused(5, "conflict", entry("ann", "s1", ONE))
     await connect(rig, TWO, "ann", "s2")
     assert await rig.hears(ONE, CloseSession) == CloseSession("ann", "s1", "taken_over")
@@ -104,5 +104,5 @@ async def test_a_router_that_comes_back_tells_who_came_and_went_meanwhile_and_of
     seen = [await told(rig), await told(rig)]
     assert [(name, fields["client_id"]) for name, fields in seen] == [("disconnected", "goes"), ("connected", "comes")]
     assert seen[0][1]["reason"] == "router_away"
-    rig.say(TWO, ROLE, Claim(9, "stays", "s2", b"other", 2.0))
+    rig.say(TWO, ROLE, ClientIdClaim(9, "stays", "s2", b"other", 2.0))
     assert await rig.hears(TWO, Refused) == Refused(9, "conflict", entry("stays", "s1", ONE))

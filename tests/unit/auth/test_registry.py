@@ -17,10 +17,10 @@ from majula.auth.registry import (
     KEPT_S,
     AuditNote,
     ChangeResult,
-    Claim,
     Create,
     MarkUsed,
     Revoke,
+    TokenClaim,
     TokenRecord,
     TokenRegistry,
     decode_registry,
@@ -217,7 +217,7 @@ def test_of_many_claims_of_a_single_use_token_exactly_one_claimant_wins(claimant
     winners = set()
     for claimant in claimants:
         try:
-            registry.apply(Claim("tok-1", claimant), NOW, randomness())
+            registry.apply(TokenClaim("tok-1", claimant), NOW, randomness())
             winners.add(claimant)
         except Unauthorized:
             pass
@@ -226,15 +226,15 @@ def test_of_many_claims_of_a_single_use_token_exactly_one_claimant_wins(claimant
 
 def test_claim_is_noted_once_and_wins_again_for_its_claimant() -> None:
     registry = TokenRegistry([record(1, single_use=True)])
-    first = registry.apply(Claim("tok-1", "s1", "ann"), NOW, randomness())
+    first = registry.apply(TokenClaim("tok-1", "s1", "ann"), NOW, randomness())
     assert first == ChangeResult(None, AuditNote("tok-1", "tokens.spend", {"token": "tok-1", "client": "ann"}))
-    assert registry.apply(Claim("tok-1", "s1", "ann"), NOW + 1, randomness()).audit_note is None
+    assert registry.apply(TokenClaim("tok-1", "s1", "ann"), NOW + 1, randomness()).audit_note is None
     assert registry.get("tok-1").state(NOW) == "used"
 
 
 def test_used_token_stays_in_the_table_for_the_session_that_used_it() -> None:
     registry = TokenRegistry([record(1, single_use=True)])
-    registry.apply(Claim("tok-1", "s1"), NOW, randomness())
+    registry.apply(TokenClaim("tok-1", "s1"), NOW, randomness())
     (entry,) = registry.entries(NOW).values()
     assert entry.used_by == "s1"
 
@@ -242,17 +242,17 @@ def test_used_token_stays_in_the_table_for_the_session_that_used_it() -> None:
 @pytest.mark.parametrize("fields", [{"revoked_at": NOW}, {"expires_at": NOW - LEEWAY_S}])
 def test_dead_token_is_not_claimed(fields: dict[str, float]) -> None:
     with pytest.raises(Unauthorized):
-        TokenRegistry([record(1, single_use=True, **fields)]).apply(Claim("tok-1", "s1"), NOW, randomness())
+        TokenRegistry([record(1, single_use=True, **fields)]).apply(TokenClaim("tok-1", "s1"), NOW, randomness())
 
 
 def test_unknown_token_is_not_claimed() -> None:
     with pytest.raises(Unauthorized):
-        TokenRegistry().apply(Claim("tok-1", "s1"), NOW, randomness())
+        TokenRegistry().apply(TokenClaim("tok-1", "s1"), NOW, randomness())
 
 
 def test_claim_of_a_token_for_many_uses_changes_nothing() -> None:
     registry = TokenRegistry([record(1)])
-    assert registry.apply(Claim("tok-1", "s1"), NOW, randomness()) == ChangeResult(None, None)
+    assert registry.apply(TokenClaim("tok-1", "s1"), NOW, randomness()) == ChangeResult(None, None)
     assert registry.get("tok-1") == record(1)
 
 

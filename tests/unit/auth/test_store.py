@@ -21,7 +21,7 @@ import pytest
 from majula import datadir, storage
 from majula.auth import digest_of, store
 from majula.auth.operations import AuditRequest, TokenCreateAnswer, TokenCreateRequest
-from majula.auth.registry import AuditNote, ChangeResult, Claim, Create, MarkUsed, Revoke
+from majula.auth.registry import AuditNote, ChangeResult, Create, MarkUsed, Revoke, TokenClaim
 from majula.auth.store import USES_WRITTEN_S, AuditFiles, TokenStore
 from majula.errors import ConfigError, DiskFull, InvalidRequest, MajulaError, Unauthorized, Unavailable
 from majula.storage import write_synced
@@ -96,7 +96,9 @@ def test_secret_is_in_no_file(tmp_path: Path) -> None:
 def test_each_change_has_its_entry_in_the_audit(tmp_path: Path) -> None:
     found = token_store(tmp_path)
     made = answer(found.commit([creation(single_use=True)], NOW)[0])
-    found.commit([Claim(made.token.id, "s1", "ann"), Claim(made.token.id, "s2", "bob"), Revoke(made.token.id, "uid:2")], NOW)
+    found.commit(
+        [TokenClaim(made.token.id, "s1", "ann"), TokenClaim(made.token.id, "s2", "bob"), Revoke(made.token.id, "uid:2")], NOW
+    )
     found.note([AuditNote("uid:3", "clients.disconnect", {"client": "ann"})], NOW)
     entries = token_store(tmp_path).audited(AuditRequest()).entries
     assert [(entry.number, entry.who, entry.what) for entry in entries] == [
@@ -163,7 +165,7 @@ def test_change_that_cannot_be_stored_is_refused_and_has_no_entry(
 def test_claim_after_one_that_could_not_be_stored_may_win(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     found = token_store(tmp_path)
     token = answer(found.commit([creation(single_use=True)], NOW)[0]).token.id
-    claims = [Claim(token, "s1"), Claim(token, "s2"), Claim("tok-none", "s3")]
+    claims = [TokenClaim(token, "s1"), TokenClaim(token, "s2"), TokenClaim("tok-none", "s3")]
     with monkeypatch.context() as broken:
         fail(broken, errno.ENOSPC)
         assert [type(result) for result in found.commit(claims, NOW)] == [DiskFull, DiskFull, Unauthorized]

@@ -40,16 +40,16 @@ WRONG = {
 class Machine:
     """The file of a node in the working directory, and the configuration of its latest start."""
 
-    def __init__(self, text: bytes = EXPOSED, *, is_of_up: bool = True) -> None:
+    def __init__(self, text: bytes = EXPOSED, *, is_managed_node: bool = True) -> None:
         self.file = Path("majula.yaml").absolute()
         self.file.write_bytes(text)
-        self._is_of_up = is_of_up
+        self._is_managed_node = is_managed_node
         self.live = self.boot()
 
     def boot(self, prepare=lambda listening: "") -> LiveConfiguration:
         found = fallback_of(self.file, unbindable)
         loaded = load_node_config(self.file) if found is None else found.loaded
-        self.live = open_live(config_settings(loaded, is_of_up=self._is_of_up), "home", lambda *files: "", prepare)
+        self.live = open_live(config_settings(loaded, is_managed_node=self._is_managed_node), "home", lambda *files: "", prepare)
         self.live.begin(is_first=True, at=1.0)
         return self.live
 
@@ -96,7 +96,7 @@ def test_corrected_file_applies_after_such_a_boot() -> None:
 
 
 def test_node_with_a_file_of_its_own_has_no_fallback() -> None:
-    machine = Machine(is_of_up=False)
+    machine = Machine(is_managed_node=False)
     machine.refuse(TYPO)
     assert fallback_of(machine.file, unbindable) is None
 

@@ -225,7 +225,7 @@ def test_router_decides_if_the_first_machine_is_reached_in_another_way(site: Sit
     site.reach(EPOCH)
     copy = site.connect(EPOCH + 1)
     site.run(2.0)
-    (claim,) = site.told(link.Claim)
+    (claim,) = site.told(link.NodeKeyClaim)
     assert (copy.state, claim.peer, claim.boot_epoch) == ("waiting", "a", EPOCH + 1)
     site.connections.verdict(link.Verdict(claim.number, is_refused), site.now, WALL_S)
     site.run(0.03)
@@ -236,7 +236,7 @@ def test_restarted_router_is_asked_again(site: Site) -> None:
     site.reach(EPOCH)
     site.connect(EPOCH + 1)
     site.connections.report_to_router(WALL_S)
-    assert told(site.connections.take_effects(), roles.ROUTER) == site.told(link.Claim) != []
+    assert told(site.connections.take_effects(), roles.ROUTER) == site.told(link.NodeKeyClaim) != []
 
 
 def test_stranger_with_the_name_and_the_public_key_starts_no_probe(site: Site) -> None:
@@ -245,7 +245,7 @@ def test_stranger_with_the_name_and_the_public_key_starts_no_probe(site: Site) -
     stranger = site.connect(EPOCH + 1, b"2", token="another")
     assert stranger.state == "wrong_token"
     assert site.connections.claims_deadline() == float("inf")
-    assert site.told(link.Claim) == site.told(link.Duplicated) == []
+    assert site.told(link.NodeKeyClaim) == site.told(link.Duplicated) == []
 
 
 @pytest.mark.parametrize("has_proven", [False, True])

@@ -4,7 +4,7 @@ import pytest
 
 from majula.errors import ConfigError
 from majula.raft.groups import GroupMerge, Member, member_entry
-from majula.raft.splits import SPLIT, Claim, Splits
+from majula.raft.splits import SPLIT, Splits, VoterClaim
 from majula.raft.store import Store
 from tests.unit.raft.group import Group
 
@@ -99,7 +99,7 @@ def test_voters_of_another_group_and_stopped_ones_are_apart_but_empty_ones_are_n
 
 def test_stored_claim_does_not_stop_a_member_with_other_files():
     sight = Sight("c")
-    sight.splits.lasting = Claim(own=5, other=1, voters=("a",))
+    sight.splits.lasting = VoterClaim(own=5, other=1, voters=("a",))
     assert not sight.is_stopped()
 
 

@@ -7,7 +7,7 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
-from majula.messages.routing import Claim, CloseSession, Granted, Refused, Release
+from majula.messages.routing import ClientIdClaim, CloseSession, Granted, Refused, Release
 from majula.routing.id_claims import CLAIM_S, CLAIMS, Admitted, AskRouter, Close, IdClaims, Rejected
 from majula.routing.sessions import SessionRecord, encode_session
 
@@ -31,7 +31,7 @@ def know(admission: IdClaims, other: SessionRecord) -> None:
 
 def test_router_is_asked_where_it_is_there() -> None:
     request, effects = with_router().claim(session("s1", at=3.0), 3.0)
-    assert effects == [AskRouter(Claim(request, "ann", "s1", b"secret", 3.0))]
+    assert effects == [AskRouter(ClientIdClaim(request, "ann", "s1", b"secret", 3.0))]
 
 
 def test_routers_word_is_the_verdict() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from majula.messages.routing import Claim, CloseSession, Granted, Refused, Release
+from majula.messages.routing import ClientIdClaim, CloseSession, Granted, Refused, Release
 from majula.routing.clients import GRANT_S, WAITING, ClientDirectory
 from majula.routing.effects import SendToRole
 from majula.routing.sessions import SessionRecord, decode_session, encode_session
@@ -25,7 +25,7 @@ def open_directory() -> ClientDirectory:
 def claim(
     directory: ClientDirectory, gateway: str, session: str, secret: bytes, *, request: int = 1, at: float = 0.0
 ) -> list[SendToRole]:
-    directory.claim(gateway, Claim(request, "ann", session, secret, at), at)
+    directory.claim(gateway, ClientIdClaim(request, "ann", session, secret, at), at)
     return directory.take_effects()
 
 
@@ -61,7 +61,7 @@ def test_id_goes_to_the_next_client_if_the_older_did_not_answer_or_the_newer_own
     directory = open_directory()
     claim(directory, ONE, "s1", SECRET)
     served(directory, ONE, "s1", SECRET)
-    directory.claim(TWO, Claim(1, "ann", "s2", OTHER, 1.0, **right), 1.0)
+    directory.claim(TWO, ClientIdClaim(1, "ann", "s2", OTHER, 1.0, **right), 1.0)
     assert directory.take_effects() == [SendToRole(ONE, CloseSession("ann", "s1", "taken_over")), SendToRole(TWO, Granted(1))]
     served(directory, ONE, "s1", SECRET)  # a late table of the older gateway does not change it
     assert owner(directory) == "s2"
@@ -69,8 +69,8 @@ def test_id_goes_to_the_next_client_if_the_older_did_not_answer_or_the_newer_own
 
 def test_two_clients_that_own_an_id_do_not_take_it_from_each_other() -> None:
     directory = open_directory()
-    directory.claim(ONE, Claim(1, "ann", "s1", SECRET, 0.0, owns=True), 0.0)
-    directory.claim(TWO, Claim(2, "ann", "s2", OTHER, 1.0, owns=True), 1.0)
+    directory.claim(ONE, ClientIdClaim(1, "ann", "s1", SECRET, 0.0, owns=True), 0.0)
+    directory.claim(TWO, ClientIdClaim(2, "ann", "s2", OTHER, 1.0, owns=True), 1.0)
     assert owner(directory) == "s1"
 
 
@@ -158,7 +158,7 @@ def test_claims_wait_until_the_local_parts_are_gathered() -> None:
 def test_claims_that_wait_are_bounded() -> None:
     directory = ClientDirectory()
     for request in range(WAITING + 1):
-        directory.claim(ONE, Claim(request, f"c{request}", "s", NONE, 0.0), 0.0)
+        directory.claim(ONE, ClientIdClaim(request, f"c{request}", "s", NONE, 0.0), 0.0)
     assert directory.take_effects() == [SendToRole(ONE, Refused(WAITING, "overloaded"))]
 
 

@@ -49,20 +49,20 @@ def codes(made: World) -> dict[str, list[str]]:
 @pytest.mark.parametrize("holder", ["n1", "n2"])
 def test_claim_is_refused_while_the_holder_answers_as_a_neighbour_or_behind_one(holder: str, epoch: int) -> None:
     made = world((0, 1), (1, 2))
-    heard = tell(made, "n0", link.Claim(7, holder, epoch))
+    heard = tell(made, "n0", link.NodeKeyClaim(7, holder, epoch))
     made.run(made.now + 5.0)
     assert [(one.number, one.is_refused) for one in told(heard, link.Verdict)] == [(7, True)]
 
 
 @pytest.mark.parametrize(("peer", "epoch"), [("n9", 2), ("n1", 1)])
 def test_claim_is_admitted_at_once_if_no_other_start_is_reachable(peer: str, epoch: int) -> None:
-    assert told(tell(world((0, 1)), "n0", link.Claim(7, peer, epoch)), link.Verdict) == [link.Verdict(7, False)]
+    assert told(tell(world((0, 1)), "n0", link.NodeKeyClaim(7, peer, epoch)), link.Verdict) == [link.Verdict(7, False)]
 
 
 def test_claim_is_admitted_within_two_seconds_if_the_holder_is_dead_and_nobody_has_noticed() -> None:
     made = world((0, 1), (1, 2))
     made.nodes["n2"].stop()
-    heard = tell(made, "n0", link.Claim(7, "n2", 2))
+    heard = tell(made, "n0", link.NodeKeyClaim(7, "n2", 2))
     made.run(made.now + 1.6)
     assert told(heard, link.Verdict) == [link.Verdict(7, False)]
 
@@ -71,7 +71,7 @@ def test_restart_of_either_router_admits_no_copy() -> None:
     for restarted in ("n0", "n2"):
         made = world((0, 1), (1, 2))
         made.restart_router(restarted)
-        heard = tell(made, "n0", link.Claim(7, "n2", 2))
+        heard = tell(made, "n0", link.NodeKeyClaim(7, "n2", 2))
         made.run(made.now + 5.0)
         assert [one.is_refused for one in told(heard, link.Verdict)] == [True]
 
@@ -79,7 +79,7 @@ def test_restart_of_either_router_admits_no_copy() -> None:
 def test_neighbour_whose_bytes_come_is_awaited_for_longer() -> None:
     made = world((0, 1))
     made.nodes["n1"].stop()
-    heard = tell(made, "n0", link.Claim(7, "n1", 2))
+    heard = tell(made, "n0", link.NodeKeyClaim(7, "n1", 2))
     measured = link.Measured("n1", made.alive[ends("n0", "n1")], 1.0, 0.0, 0.0, 0, 0, 0, 0, 0, 0, 0, True, silent_s=0.1)
     for _ in range(4):
         made.run(made.now + 1.0)
@@ -94,7 +94,7 @@ def claimants_with(cost_ms: float, heard_at: Callable[[], float]) -> Claimants:
         return SimpleNamespace(measured=SimpleNamespace(silent_s=0.0), measured_at=heard_at())
 
     made = Claimants(lambda _: Hop("n1", ROLE, cost_ms, 1, b"", b"", 1), SimpleNamespace(get=neighbour))
-    made.add(ROLE, link.Claim(7, "n1", 2), 0.0)
+    made.add(ROLE, link.NodeKeyClaim(7, "n1", 2), 0.0)
     made.step(0.0)
     return made
 
@@ -117,7 +117,7 @@ def test_claim_without_a_verdict_is_forgotten_after_its_handshake() -> None:
 def test_claims_end_with_their_link() -> None:
     made = world((0, 1))
     made.nodes["n1"].stop()
-    heard = tell(made, "n0", link.Claim(7, "n1", 2))
+    heard = tell(made, "n0", link.NodeKeyClaim(7, "n1", 2))
     core(made.nodes["n0"]).role_changed(ROLE, 1, made.now, is_here=False)
     made.run(made.now + 5.0)
     assert told(heard, link.Verdict) == []
@@ -125,7 +125,7 @@ def test_claims_end_with_their_link() -> None:
 
 def test_answer_of_the_claimant_itself_does_not_refuse_it() -> None:
     made = world((0, 1))
-    heard = tell(made, "n0", link.Claim(7, "n1", 2))
+    heard = tell(made, "n0", link.NodeKeyClaim(7, "n1", 2))
     core(made.nodes["n0"]).frame("n1", 2, encode_message(Pong(-1))[PREFIX_BYTES:], made.now)
     made.nodes["n0"].step()
     assert told(heard, link.Verdict) == []
@@ -135,7 +135,7 @@ def test_open_claims_are_bounded() -> None:
     made = world((0, 1))
     heard = listen(made.nodes["n0"])
     for number in range(CLAIMS + 5):
-        core(made.nodes["n0"]).link_message(ROLE, link.Claim(number, "n9", 2), made.now)
+        core(made.nodes["n0"]).link_message(ROLE, link.NodeKeyClaim(number, "n9", 2), made.now)
     made.nodes["n0"].step()
     assert len(told(heard, link.Verdict)) == CLAIMS
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from majula.messages.routing import Claim
+from majula.messages.routing import ClientIdClaim
 from majula.routing.clients import ClientDirectory
 from majula.routing.presence import UNSEEN, ClientConnected, ClientDisconnected, Presence, PresenceChange
 from majula.routing.sessions import SessionRecord, encode_session
@@ -34,7 +34,7 @@ def directory() -> ClientDirectory:
 
 def test_session_comes_when_it_stands_in_its_slice() -> None:
     found = directory()
-    found.claim(ONE, Claim(1, "ann", "s1", b"", 0.0), 0.0)
+    found.claim(ONE, ClientIdClaim(1, "ann", "s1", b"", 0.0), 0.0)
     assert found.take_presence_changes() == []
     assert appear(found, session()) == [ClientConnected(session())]
 
@@ -47,7 +47,7 @@ def test_session_that_is_written_again_has_not_come_again() -> None:
 
 def test_claim_that_nobody_used_has_neither_come_nor_gone() -> None:
     found = directory()
-    found.claim(ONE, Claim(1, "ann", "s1", b"", 0.0), 0.0)
+    found.claim(ONE, ClientIdClaim(1, "ann", "s1", b"", 0.0), 0.0)
     found.timer(found.next_deadline())
     assert found.take_presence_changes() == []
 
@@ -70,7 +70,7 @@ def test_end_without_a_reason_is_the_clients_own() -> None:
 def test_session_that_is_taken_over_goes_before_the_newer_comes() -> None:
     found = directory()
     appear(found, session(secret=b"x"))
-    found.claim(TWO, Claim(1, "ann", "s2", b"x", 1.0), 1.0)
+    found.claim(TWO, ClientIdClaim(1, "ann", "s2", b"x", 1.0), 1.0)
     newer = session("s2", TWO, secret=b"x", at=1.0)
     assert [*found.take_presence_changes(), *appear(found, newer)] == [
         ClientDisconnected("ann", ONE, "taken_over"),

@@ -12,12 +12,12 @@ import pytest
 from majula.config import load_node_config
 from majula.config.actor import config_settings
 from majula.runner.plan import make_plan
-from majula.runner.single import Memory
+from majula.runner.single import RestartState
 
 WATCHDOG = "from majula.runner import watchdog; watchdog.TICK_S = 0.05; watchdog._STARTING_TICKS = 2000; watchdog.main()"
 CHILD = """
 import os, sys, time
-pid, memory, reason = sys.stdin.readline().rstrip("\\n").split(" ", 2)
+pid, state, reason = sys.stdin.readline().rstrip("\\n").split(" ", 2)
 def say(line): print(line, flush=True)
 def log(line): print(line, file=sys.stderr, flush=True)
 """
@@ -26,7 +26,7 @@ def log(line): print(line, file=sys.stderr, flush=True)
 def start(program, *, before="", log_file="", hung_ticks=3, **options):
     order = {
         "command": [sys.executable, "-I", "-S", "-c", CHILD + program],
-        "memory": "first",
+        "state": "first",
         "hung_ticks": hung_ticks,
         "stop_signals": [signal.SIGTERM],
         "reload_signals": [signal.SIGHUP],
@@ -48,7 +48,7 @@ def run(program, **options):
 
 def second_after(end):
     return f"""
-if memory == "first":
+if state == "first":
     say("keep second"); {end}
 log(reason.partition(") ")[2]); say("exit 7")
 """
@@ -64,8 +64,8 @@ log(reason.partition(") ")[2]); say("exit 7")
         ("print('keep to', end='', flush=True); os._exit(1)", "ended with status 1"),
     ],
 )
-def test_next_child_gets_the_last_whole_memory_and_the_reason(end, reason):
-    assert run(second_after(end) + "log(memory)") == (7, "", f"{reason}\nsecond\n")
+def test_next_child_gets_the_last_whole_state_and_the_reason(end, reason):
+    assert run(second_after(end) + "log(state)") == (7, "", f"{reason}\nsecond\n")
 
 
 def test_ctrl_c_does_not_interrupt_a_child_that_starts():
@@ -87,7 +87,7 @@ def test_exit_code_is_the_childs_word_also_if_sigchld_is_ignored():
     assert run("say('exit 69')", before="import signal; signal.signal(signal.SIGCHLD, signal.SIG_IGN); ")[0] == 69
 
 
-def test_child_that_never_gets_as_far_as_its_memory_is_started_three_times():
+def test_child_that_never_gets_as_far_as_its_state_is_started_three_times():
     code, _, errors = run("log('try'); sys.exit(1)")
     *tries, last = errors.splitlines()
     assert (code, tries) == (70, ["try"] * 3)
@@ -136,9 +136,9 @@ def test_systemd_hears_the_states_from_the_main_process():
 
 def test_each_culprit_has_its_own_budget_which_outlasts_the_process(tmp_path):
     loaded = load_node_config(None, directory=tmp_path, keeps_name=False)
-    memory = Memory("1", "n", config_settings(loaded), "", (), make_plan(loaded.config), 1.0, 0.0, False)
+    state = RestartState("1", "n", config_settings(loaded), "", (), make_plan(loaded.config), 1.0, 0.0, False)
     for culprit in ("tunnel", "", *["nats"] * 6):
-        memory.note_end("failed", culprit)
-        memory = Memory.of_word(memory.as_word())
-    assert {role: delay_s for role, (_, delay_s) in memory.delays().items()} == {"tunnel": 0.0, "": 0.0, "nats": None}
-    assert memory.plan == make_plan(loaded.config)
+        state.note_end("failed", culprit)
+        state = RestartState.decode(state.encode())
+    assert {role: delay_s for role, (_, delay_s) in state.delays().items()} == {"tunnel": 0.0, "": 0.0, "nats": None}
+    assert state.plan == make_plan(loaded.config)

@@ -17,7 +17,7 @@ from majula.config.checks import rules
 from majula.errors import ConfigError, InvalidRequest
 from majula.identity.operations import invite_command
 from majula.runner.exits import WRONG_SYSTEM, NodeExit
-from majula.system import HAS_ALL_PARTS, files, terminal
+from majula.system import CAN_FORK_ROLES, files, terminal
 from majula.testing import Mesh, Node, SyncNode
 from majula.testing.processes import descendants, is_alive
 from tests.unit.system.access import open_to_all
@@ -37,7 +37,7 @@ def test_two_layouts_are_refused(command) -> None:
 def test_compact_is_refused_elsewhere_before_anything_is_written(tmp_path: Path, monkeypatch, command: str) -> None:
     for name in ("CONFIG", "DATA", "STATE"):
         monkeypatch.setenv(f"XDG_{name}_HOME", str(tmp_path / "home"))
-    monkeypatch.setattr(commands, "HAS_ALL_PARTS", False)
+    monkeypatch.setattr(commands, "CAN_FORK_ROLES", False)
     with pytest.raises(NodeExit, match="--compact needs Linux") as refused:
         commands.run([command, json.dumps({"compact": True})])
     assert refused.value.code == WRONG_SYSTEM and not (tmp_path / "home").exists()
@@ -46,14 +46,15 @@ def test_compact_is_refused_elsewhere_before_anything_is_written(tmp_path: Path,
 @pytest.mark.parametrize("words", [[], [__file__]], ids=["no file", "file"])
 def test_unit_of_systemd_is_refused_elsewhere(enter, monkeypatch, words: list[str]) -> None:
     monkeypatch.chdir(enter("ada"))
-    monkeypatch.setattr(node_commands, "HAS_ALL_PARTS", False)
+    monkeypatch.setattr(node_commands, "HAS_SYSTEMD", False)
     done = CliRunner().invoke(node_commands.print_unit, words)
     assert done.exit_code == 2 and "a systemd unit needs Linux" in done.output
 
 
 @pytest.mark.parametrize("text", ["processes: compact", "proxy: {http: '[::]:80', https: '[::]:443'}\nrun_dir: 'a\\b'"])
 def test_part_for_linux_is_refused_in_one_line_before_the_name_is_stored(tmp_path: Path, monkeypatch, text: str) -> None:
-    monkeypatch.setattr(rules, "HAS_ALL_PARTS", False)
+    monkeypatch.setattr(rules, "CAN_FORK_ROLES", False)
+    monkeypatch.setattr(rules, "HAS_NGINX", False)
     (file := tmp_path / "node.yaml").write_text(text if "processes" in text else f"{text}\nprocesses: single")
     with pytest.raises(ConfigError) as refused:
         load_node_config(file, directory=tmp_path)
@@ -64,7 +65,7 @@ def test_part_for_linux_is_refused_in_one_line_before_the_name_is_stored(tmp_pat
 async def test_fault_of_a_role_hits_the_whole_process_or_is_refused() -> None:
     async with Node(extra="processes: single") as node:
         former = await node.pid("config")
-        if HAS_ALL_PARTS:
+        if CAN_FORK_ROLES:
             await node.pause("router")
             await node.resume("router")
             await node.kill("router")

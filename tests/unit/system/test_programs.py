@@ -44,14 +44,15 @@ def test_child_tidies_up_when_its_parent_is_killed(tmp_path: Path) -> None:
         assert parent.stdout.read() == "tidy\n"
 
 
-def test_program_that_takes_over_gets_the_arguments_and_a_free_turn_and_gives_the_exit_code(tmp_path: Path) -> None:
+def test_program_that_takes_over_gets_the_arguments_and_a_free_lock_and_gives_the_exit_code(tmp_path: Path) -> None:
     successor = (
-        "import pathlib, sys\nfrom majula.system.programs import alone\nwith alone(pathlib.Path(sys.argv[1])): sys.exit(7)"
+        "import pathlib, sys\nfrom majula.system.programs import exclusive_lock\n"
+        "with exclusive_lock(pathlib.Path(sys.argv[1])): sys.exit(7)"
     )
     (tmp_path / "successor.py").write_text(successor)
     (folder := tmp_path / "Zoë Müller").mkdir()
     with python(
-        f"with programs.alone(Path({str(folder)!r})): programs.hand_over('successor', [{str(folder)!r}])", tmp_path
+        f"with programs.exclusive_lock(Path({str(folder)!r})): programs.hand_over('successor', [{str(folder)!r}])", tmp_path
     ) as one:
         assert one.wait() == 7
 
@@ -63,11 +64,11 @@ def test_detached_work_keeps_the_turn_and_goes_on_when_its_command_is_killed(tmp
     )
     with socket.create_server(("127.0.0.1", 0)) as server:
         work = f"functools.partial(work.work, {server.getsockname()[1]})"
-        code = f"import functools, work\nwith programs.alone(Path({str(tmp_path)!r})): programs.run_detached({work})"
+        code = f"import functools, work\nwith programs.exclusive_lock(Path({str(tmp_path)!r})): programs.run_detached({work})"
         with python(code, tmp_path) as command, server.accept()[0] as worker:
             command.kill()
             command.wait()
-            with pytest.raises(BlockingIOError), programs.alone(tmp_path):
+            with pytest.raises(BlockingIOError), programs.exclusive_lock(tmp_path):
                 pass
             worker.sendall(b"x")
             assert worker.recv(1) == b"x"

@@ -37,7 +37,7 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("HOME", str(tmp_path))
     for name, folder in (("CONFIG", "R & ü"), ("DATA", "data"), ("STATE", "state")):
         monkeypatch.setenv(f"XDG_{name}_HOME", str(tmp_path / folder))
-    monkeypatch.setattr(login_service, "HAS_ALL_PARTS", False)
+    monkeypatch.setattr(login_service, "HAS_SYSTEMD", False)
     return tmp_path / "manager"
 
 

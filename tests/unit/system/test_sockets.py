@@ -19,7 +19,7 @@ from majula.actors.io import loopback
 from majula.actors.io.udp import BatchSocket, UdpSocket
 from majula.actors.tunnel import tcp
 from majula.config.families import has_ipv6
-from majula.system import HAS_ALL_PARTS, files, sockets
+from majula.system import HAS_NGINX, files, sockets
 from majula.system.process import new_loop
 
 
@@ -231,7 +231,7 @@ def test_copies_of_a_listening_socket_are_served_one_after_the_other() -> None:
 
 
 def test_the_socket_for_nginx_opens_only_where_the_kernel_names_its_peers() -> None:
-    if not HAS_ALL_PARTS:
+    if not HAS_NGINX:
         with pytest.raises(OSError, match="needs Linux"):
             loopback.listening(("127.0.0.1", 0))
     assert sockets.is_own_address("127.0.0.1")

@@ -142,7 +142,8 @@ def test_variables_users_and_folders_of_the_other_machine_are_not_needed(check):
 
 def test_archive_of_a_linux_server_is_whole_on_a_system_without_its_parts(check, monkeypatch):
     for module in ("majula.config.checks.rules", archive_check.__name__):
-        monkeypatch.setattr(f"{module}.HAS_ALL_PARTS", False)
+        monkeypatch.setattr(f"{module}.CAN_FORK_ROLES", False)
+        monkeypatch.setattr(f"{module}.HAS_NGINX", False)
         monkeypatch.setattr(f"{module}.HAS_SHARES", False)
     text = CONFIGURATION.replace(b'"single"', b"compact") + b"proxy: {http: '127.0.0.1:7002'}\nfiles: [{path: /srv/photos}]\n"
     code, said = check(repacked(ENTRIES | {"majula.yaml": text}))

@@ -67,7 +67,7 @@ def test_node_is_not_stopped_while_its_disk_stalls(first_text, monkeypatch):
 
 
 def test_node_that_is_the_command_of_a_container_is_not_stopped(first_text, monkeypatch):
-    monkeypatch.setattr("majula.system.programs.is_of_process_one", lambda pid: True)
+    monkeypatch.setattr("majula.system.programs.is_run_by_init", lambda pid: True)
     with pytest.raises(NodeExit, match="restart it there") as refused:
         OwnNode(Options()).apply(first_text, restarts=True)
     assert refused.value.code == USAGE
