@@ -17,9 +17,9 @@ from typing import Any, Protocol, cast
 
 from majula.errors import ConfigError
 from majula.gateway.settings import GatewaySettings
+from majula.inbound.certificates import server_context
 from majula.inbound.meter import Meter, Turns
 from majula.inbound.tls import TlsServer
-from majula.system import files
 
 _log = logging.getLogger(__name__)
 
@@ -204,29 +204,3 @@ class RefusedConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         cast(asyncio.Transport, transport).abort()
-
-
-def server_context(cert_file: str, key_file: str) -> ssl.SSLContext:
-    """TLS 1.2 or newer with this certificate, for HTTP/1.1 and the native port. Reads two small files.
-
-    Raises:
-        ConfigError: a file cannot be read, they do not belong together, or others than its owner may read the key.
-    """
-    try:
-        exposure = files.exposure(key_file)
-    except OSError as error:
-        raise ConfigError(f"the key {key_file} cannot be read: {error.strerror}") from error
-    if exposure:
-        raise ConfigError(f"the key {key_file} can be read by others {exposure}")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    # TLS 1.2 only: a client that renegotiates again and again would keep the gateway busy.
-    context.options |= ssl.OP_NO_RENEGOTIATION
-    context.set_alpn_protocols(["http/1.1"])
-    try:
-        # A passphrase is not asked for on the terminal: the empty one does not open the key.
-        context.load_cert_chain(cert_file, key_file, password="")
-    except OSError as error:  # ssl.SSLError is one
-        reason = getattr(error, "reason", None) or error.strerror or "no key and certificate that belong together"
-        raise ConfigError(f"the certificate {cert_file} with the key {key_file} cannot be used: {reason}") from error
-    return context

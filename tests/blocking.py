@@ -45,7 +45,7 @@ ARGUED = {
     "runner/control.py:close": "the same",
     "api/sdk/pool.py:": "a lock that its holders keep for a few instructions",
     "api/local_sockets.py:_service_roots": "the names in /run, which is in memory, once for the summary of a start",
-    "api/listener.py:server_context": "two files of some KiB, at the start and when the certificate is another",
+    "inbound/certificates.py:server_context": "two files of some KiB, at the start and when the certificate is another",
     "system/process/linux.py:_open": "standard error is opened non-blocking, once in each process",
     "system/sockets/windows.py:read_now": "the socket does not block; only the object that borrows it does not know that",
     "system/sockets/windows_local.py:open_local": "a hundred bytes; connecting to a Unix socket waits for the file system too",

@@ -45,6 +45,7 @@ from majula.config.children import VARYING, ChildChange, child_changes, remote_p
 from majula.config.offers import offers_of
 from majula.errors import ConfigError, MajulaError
 from majula.findings import Finding
+from majula.inbound.certificates import why_unusable
 from majula.messages.auth import Unstored, Withdrawn
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import (
@@ -268,7 +269,7 @@ class ConfigActor(MajulaActor):
     # --- the configuration
 
     def _open(self, settings: ConfigActorSettings) -> LiveConfiguration:
-        live = open_live(settings, self.node_id, _certificate, self._prepare, self._count_waiting)
+        live = open_live(settings, self.node_id, why_unusable, self._prepare, self._count_waiting)
         error = live.begin(is_first=self.incarnation == 1, at=time.time(), now=clock.now(), unstored=self._unstored.revision)
         if error is not None:
             _log.warning("config.not_kept", extra={"reason": error.message})
@@ -552,14 +553,3 @@ class ConfigActor(MajulaActor):
     def _send_runner(self, message: Message) -> None:
         if self._runner:
             self.send(self._runner, message)
-
-
-def _certificate(cert_file: str, key_file: str) -> str:
-    """Why a gateway cannot use this certificate and key; empty: it can."""
-    import ssl  # noqa: PLC0415 - 3 MB, where a certificate is configured
-
-    try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(cert_file, key_file, password=lambda: b"")
-    except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
-        return f"the certificate {cert_file} with the key {key_file} cannot be used: {error}"
-    return ""

@@ -20,7 +20,6 @@ from typing import Any, assert_never
 
 from majula import roles
 from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
-from majula.actors.io.certificates import why_unusable
 from majula.actors.io.loopback import SharedAddresses
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.sockets import late_sockets, take_sockets
@@ -42,6 +41,7 @@ from majula.gateway.session_changes import CONFIRM_S
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.switch import Switch
 from majula.gateway.transport import Transport
+from majula.inbound.certificates import why_unusable
 from majula.messages import link, operations, tables, telemetry
 from majula.messages.base import Address, Message, Role
 from majula.proxy.entries import MAPPINGS

@@ -2,7 +2,7 @@
 
 `streams` carries byte streams to the same role of other nodes. `udp` has UDP sockets, `dialing` addresses and failures as text.
 `last_seen` keeps on disk when other nodes were reachable. `loopback` has TCP sockets that only the node's user can use.
-`nats` keeps a connection to NATS, by `nats_client`. `certificates` checks the files of a listener. `late_write` repeats a write
+`nats` keeps a connection to NATS, by `nats_client`. `late_write` repeats a write
 until a full or stalled disk takes it. `approaching` reaches a signaling server, also by port 443 and through the proxy of
 `proxy_file`. `resolving` looks names up, and remembers the address of a server. `node_requests` asks other nodes.
 """

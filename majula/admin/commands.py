@@ -12,13 +12,13 @@ from pathlib import Path
 
 from majula.admin.tokens import create_token
 from majula.api import folders
-from majula.api.listener import server_context
 from majula.auth.operations import TokenCreateRequest
 from majula.config.checks.check import CLOSED, REFUSED, Checked, check_file
 from majula.config.files import generated_name, replace_file, shown
 from majula.config.load import Surroundings, load_node_config, read_node_config
 from majula.config.template import first_node_file, node_template, signaling_template
 from majula.errors import ConfigError
+from majula.inbound.certificates import why_unusable
 from majula.runner.exits import BAD_CONFIG, OK, USAGE, NodeExit
 from majula.system.files import quoted
 from majula.system.terminal import HANGUP_SIGNALS, command_line
@@ -38,7 +38,7 @@ def check(arguments: list[str]) -> int:
         raise NodeExit(USAGE, "usage: python -m majula.runner check FILE [--json]")
     file = Path(names[0])
     directory = file.parent if file.absolute() == folders.node_file() else None  # `majula up` runs its node there
-    found = check_file(file, directory=directory, certificate=_certificate)
+    found = check_file(file, directory=directory, certificate=why_unusable)
     if "--json" in arguments:
         print(json.dumps({"kind": found.kind, "starts": found.starts, **_parts(found)}))
     else:
@@ -193,15 +193,6 @@ COMMANDS: Mapping[str, Callable[[list[str]], int]] = {
     "archive": archive,
 }
 """By first argument, in place of a configuration file. A file with such a name must be given as `./check`."""
-
-
-def _certificate(cert_file: str, key_file: str) -> str:
-    """Why a certificate cannot be used; empty: it can."""
-    try:
-        server_context(cert_file, key_file)
-    except ConfigError as error:
-        return error.message
-    return ""
 
 
 def _parts(found: Checked) -> dict[str, list[str]]:

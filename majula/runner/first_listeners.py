@@ -7,11 +7,10 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from majula import roles
-from majula.api.listener import server_context
 from majula.config import LoadedConfig, NodeConfig
 from majula.config.derive import gateway_role
 from majula.config.schema.signaling_server import ServerNode
-from majula.errors import ConfigError
+from majula.inbound.certificates import why_unusable
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
 from majula.runner.listeners import Listener, Listeners, not_free
@@ -52,9 +51,6 @@ def _unusable_certificates(config: NodeConfig) -> dict[Role, str]:
     """The reasons, by gateway. Each gateway checks this too, but only after the decision whether the node starts."""
     found = {}
     for entry in config.majula_servers:
-        if entry.tls is not None:
-            try:
-                server_context(entry.tls.cert_file, entry.tls.key_file)
-            except ConfigError as error:
-                found[gateway_role(entry)] = error.message
+        if entry.tls is not None and (reason := why_unusable(entry.tls.cert_file, entry.tls.key_file)):
+            found[gateway_role(entry)] = reason
     return found

@@ -12,9 +12,10 @@ import pytest
 import trustme
 from cryptography.hazmat.primitives import serialization
 
-from majula.api.listener import TcpListener, server_context
+from majula.api.listener import TcpListener
 from majula.errors import ConfigError
 from majula.gateway.settings import GatewayLimits, GatewaySettings
+from majula.inbound.certificates import server_context
 from majula.wire.frames import encode_run
 from majula.wire.headers import Ack, Publish, Subscribe
 from tests.local_gateway import body_of, client_frame, request, status_of
