@@ -7,19 +7,18 @@ import os
 from pathlib import Path
 
 from majula.errors import DiskFull, Unavailable
-from majula.system import files
+from majula.system import FULL_DISK_ERRORS, files
 
 UNCHANGED = "; nothing was changed"
 
-_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
-DISK_FAULTS = (*_FULL, errno.EROFS, errno.EIO)
+DISK_FAULTS = (*FULL_DISK_ERRORS, errno.EROFS, errno.EIO)
 """Errors of a disk that is full or failing. Unlike a wrong path or owner, they may end without a change of the node."""
 
 
 def not_stored(error: OSError) -> DiskFull | Unavailable:
     """What a client is told whose change could not be written."""
-    if error.errno in _FULL:
+    if error.errno in FULL_DISK_ERRORS:
         return DiskFull(f"the disk of the data directory is full{UNCHANGED}", retry_after_s=60.0)
     return Unavailable(f"the change cannot be stored: {error.strerror}{UNCHANGED}")
 

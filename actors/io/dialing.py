@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeGuard, TypeVar
 
 from majula.system.sockets import error_text
+from majula.wire.addresses import join_address
 
 DIAL_S = 5.0
 """Timeout for connecting, TLS included. A SYN that is lost twice is sent again after 3 s."""
@@ -38,7 +39,7 @@ def is_closed_silently(transport: asyncio.BaseTransport | None) -> bool:
 
 def joined(where: Any) -> str:
     """A socket's address as `host:port` or `[v6]:port`."""
-    return f"[{where[0]}]:{where[1]}" if ":" in where[0] else f"{where[0]}:{where[1]}"
+    return join_address(where[0], where[1])
 
 
 def describe(error: Exception) -> str:

@@ -35,9 +35,10 @@ from majula.proxy.health import (
 )
 from majula.proxy.operations import MAP, ProxyTraffic
 from majula.proxy.traffic import count_requests
-from majula.proxy.upstreams import address_text, is_opaque
+from majula.proxy.upstreams import is_opaque
 from majula.tunnel.failures import NODE_AWAY
 from majula.tunnel.settings import TunnelSettings
+from majula.wire.addresses import join_address
 
 _RETIRED_S = 60.0  # an old worker of nginx waits so long for the request of a connection that it has accepted
 _CONNECT_S = 2.0  # for the service of a new entry
@@ -184,7 +185,7 @@ class Targets:
         for name, one in self.health.items():
             is_here = one.target.node == self._actor.node_id
             direct = self._direct.address_for_nginx(service_of(one.target.url)) if is_here else None
-            routes[name] = Route(address_text(*direct or self.endpoint(name)), name in tried)
+            routes[name] = Route(join_address(*direct or self.endpoint(name)), name in tried)
         self._routing = routes, self._direct.permit
 
     async def _close_later(self, name: str) -> None:

@@ -17,13 +17,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TextIO
 
-from majula.system import terminal
+from majula.system import FULL_DISK_ERRORS, terminal
 
 CLOSED_PIPE = 141
 """The exit code that a shell reports for SIGPIPE."""
 
-_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
-_OUTPUT_FAILURES = (*_FULL, errno.EIO, errno.EBADF, errno.EPIPE)
+_OUTPUT_FAILURES = (*FULL_DISK_ERRORS, errno.EIO, errno.EBADF, errno.EPIPE)
 
 _CONTROLS = re.compile(r"(?![\t\n]|\r\n)[\x00-\x1f\x7f-\x9f]")
 
@@ -126,7 +125,7 @@ def output_errors() -> Iterator[None]:
             discard_output(1, 2)
             sys.exit(CLOSED_PIPE)
         # The error of a write does not name its file.
-        what = "standard output" if error.errno not in _FULL or terminal.may_be_full(1, error) else "a file"
+        what = "standard output" if error.errno not in FULL_DISK_ERRORS or terminal.may_be_full(1, error) else "a file"
         discard_output(1)
         with suppress(OSError):
             print(f"Error: {what} cannot be written: {error.strerror}", file=sys.stderr, flush=True)

@@ -23,7 +23,6 @@ from urllib.parse import urlsplit
 import msgspec
 
 from majula.admin import uplink
-from majula.config.checks.reach import shown_address
 from majula.config.files import read_secret
 from majula.config.load import load_node_config
 from majula.errors import ConfigError
@@ -36,6 +35,7 @@ from majula.operations import rfc3339
 from majula.runner.exits import BAD_CONFIG, OK, USAGE, NodeExit
 from majula.runner.lock import DirectoryLock
 from majula.system import files, terminal
+from majula.wire.addresses import join_address
 from majula.wire.saved_text import is_utf16
 
 ANSWER_S = 15.0
@@ -241,4 +241,4 @@ def _url(address: str) -> str:
         host, port = None, 0
     if not host or parts.scheme not in ("http", "https"):
         raise NodeExit(USAGE, f"invalid address {address}: expected HOST:PORT, http://HOST:PORT or https://HOST:PORT")
-    return f"{parts.scheme}://{shown_address(host, port)}{_PATH}"
+    return f"{parts.scheme}://{join_address(host, port)}{_PATH}"

@@ -16,7 +16,6 @@ from typing import Any
 from msgspec import Struct
 
 from majula.config import LoadedConfig, load_node_config
-from majula.config.checks.reach import shown_address
 from majula.config.files import read_limited, shown
 from majula.config.load import Surroundings
 from majula.config.plain import given_values
@@ -31,6 +30,7 @@ from majula.runner.listeners import not_free
 from majula.runner.plan import make_plan
 from majula.storage import make_file, read_file, write_file
 from majula.system.files import comparable, make_private_folder
+from majula.wire.addresses import join_address
 
 MAX_NODES = 64
 """Maximum number of nodes: each has a dozen processes."""
@@ -227,4 +227,4 @@ def _member(path: Path, found: LoadedConfig) -> Member:
     if isinstance(found.config, ServerNode):  # its port takes no commands
         return Member(path, found.config.node_id, f"unix:{gateway.native.unix_path}")
     scheme = "http" if gateway.tls is None else "https"
-    return Member(path, found.config.node_id, f"{scheme}://{shown_address(gateway.bind, gateway.port)}")
+    return Member(path, found.config.node_id, f"{scheme}://{join_address(gateway.bind, gateway.port)}")

@@ -11,7 +11,6 @@ import msgspec
 from majula import roles
 from majula.auth.remote_policy import RemoteRule
 from majula.config.channels import AUTO, has_links, listens_at
-from majula.config.checks.reach import shown_address
 from majula.config.checks.rules import is_loopback_host, signaling_host
 from majula.config.families import listening_hosts, usable_address
 from majula.config.files import has_certificate
@@ -32,6 +31,7 @@ from majula.routing.settings import PUBLIC_CHANNEL, KnownPeer, RouterSettings
 from majula.system import HAS_NGINX
 from majula.transfer.settings import Share, TransferSettings
 from majula.tunnel.settings import Exposed, OwnPort, Rule, TunnelSettings
+from majula.wire.addresses import join_address
 
 LINKS_HOST = "host:links"
 """Isolation of the links and the tunnels, unless `mesh.links_in` says otherwise."""
@@ -509,7 +509,7 @@ def _sockets(channel: Channel, config: NodeConfig) -> dict[str, tuple[str, int]]
             addresses.append((former_host, joining_port + 1))
     suffix = "/udp" if channel.protocol == "kcp" else ""
     # The name has the address: when that changes, the new socket is bound while the channel still uses the old one.
-    return {f"link-{channel.name}@{shown_address(*address)}{suffix}": address for address in addresses}
+    return {f"link-{channel.name}@{join_address(*address)}{suffix}": address for address in addresses}
 
 
 def _may_have_both_families(channel: Channel, port: int, config: NodeConfig) -> bool:

@@ -11,6 +11,7 @@ from functools import cache
 from ipaddress import ip_address
 
 from majula.config.values import split_address
+from majula.wire.addresses import join_address
 
 ALL_IPV4 = "0.0.0.0"  # noqa: S104 - only where the configuration asks for all addresses
 
@@ -43,4 +44,4 @@ def usable_address(address: str) -> str:
         return ""
     given, port = split_address(address)
     host = listening_hosts(given)[0]
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return join_address(host, port)

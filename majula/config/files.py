@@ -5,7 +5,6 @@ Writing is atomic: write a new file beside the old one, sync it, and rename it o
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 import socket
@@ -20,7 +19,7 @@ from majula.datadir import load_file, store_new_file
 from majula.errors import ConfigError, Conflict, DiskFull
 from majula.identity.settings import AUTHORITY_REGISTER, NODE_CERTIFICATE
 from majula.storage import DISK_FAULTS
-from majula.system import HAS_WINDOWS_PATHS, files
+from majula.system import FULL_DISK_ERRORS, HAS_WINDOWS_PATHS, files
 from majula.system.files.atomic import NewFile
 from majula.wire.saved_text import decode_saved, is_utf16
 
@@ -30,7 +29,6 @@ _HOME = re.compile(rf"~([^/{re.escape(os.sep)}]*)")
 _VARIABLE = re.compile(r"\$(?:([A-Za-z_][A-Za-z0-9_]*)|\{([^}]+)\})")
 _PERCENT_VARIABLE = re.compile(r"%([A-Za-z_][\w()]*)%")
 _CONTROL = re.compile(r"[\x00-\x1f]")
-_FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
 def read_limited(path: Path) -> bytes:
@@ -238,6 +236,6 @@ def replace_file(path: Path, data: bytes, *, mode: int | None = None) -> None:
 
 def write_error(path: Path, error: OSError) -> DiskFull | Conflict:
     """The answer to a caller when a file cannot be written."""
-    if error.errno in _FULL:
+    if error.errno in FULL_DISK_ERRORS:
         return DiskFull(f"the disk is full, {shown(path)} was not written; nothing was changed")
     return Conflict(f"{shown(path)} cannot be written ({error.strerror}); nothing was changed", path=str(path))

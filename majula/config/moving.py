@@ -13,6 +13,7 @@ from msgspec import Struct
 from majula.config.families import listening_hosts
 from majula.config.values import split_address
 from majula.routing.settings import PUBLIC_CHANNEL
+from majula.wire.addresses import join_address
 
 if TYPE_CHECKING:
     from majula.config.schema.node import Channel, NodeConfig
@@ -24,7 +25,7 @@ def canonical(address: str) -> str:
     host, port = split_address(address)
     with suppress(ValueError):  # a name
         host = str(ip_address(host))
-    return f"[{host}]:{port}" if ":" in host else f"{host.lower()}:{port}"
+    return join_address(host if ":" in host else host.lower(), port)  # the zone of an IPv6 address keeps its case
 
 
 def link_address(address: str) -> str:

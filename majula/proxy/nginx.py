@@ -15,6 +15,7 @@ from majula.proxy.settings import ProxySettings
 from majula.proxy.signaling_route import ENVELOPE, signaling_route, signaling_upstream
 from majula.proxy.traffic import LOG_FORMAT
 from majula.proxy.upstreams import permit_check, upstream
+from majula.wire.addresses import bracketed
 
 ERROR_LOG: Final = "error.log"
 PID_FILE: Final = "nginx.pid"
@@ -132,7 +133,7 @@ def _servers(
 
 def _public_server(host: str, certificate: Certificate, settings: ProxySettings, machine: Machine) -> Iterator[Directive]:
     """For the host of a public node, if no site serves it by HTTPS."""
-    named = [line("server_name", f"[{host}]" if ":" in host else host), *_certificate_files(certificate)]
+    named = [line("server_name", bracketed(host)), *_certificate_files(certificate)]
     yield from _server(_listen(settings, machine, "https", "ssl"), *named, *signaling_route(), everything(444))
 
 

@@ -92,8 +92,3 @@ def direct_address(service: Service, tunnel: TunnelSettings, is_own_address: Cal
     except PermissionDenied:
         return None
     return host, service.port
-
-
-def address_text(host: str, port: int) -> str:
-    """As nginx writes it."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

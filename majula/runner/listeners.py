@@ -26,6 +26,7 @@ from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
 from majula.system import HAS_NGINX
 from majula.system.sockets import PORT_DENIED, bind_local, bind_port, remove_stale
+from majula.wire.addresses import join_address
 
 # 1,024: connections that wait while their gateway restarts (two seconds). The kernel drops the SYN of further ones, and they
 # retry.
@@ -61,7 +62,7 @@ class Listener(Struct, frozen=True):
         """The address for people."""
         if not self.host:
             return f"unix:{self.path}"
-        address = f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        address = join_address(self.host, self.port)
         return f"{address}/udp" if self.is_udp else address
 
     @property

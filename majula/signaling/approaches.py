@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from majula.signaling.forward_proxy import ForwardProxy, ProxyVariables, is_this_machine
+from majula.wire.addresses import bracketed
 
 PREFIX: Final = "/majula/signaling"
 WEB_PORT: Final = 443
@@ -54,7 +55,7 @@ def approaches(url: str, variables: ProxyVariables, *, tries_443: bool) -> list[
     host, has_tls = parts.hostname or "", parts.scheme in ("wss", "https")
     direct = [Approach(url, host, parts.port or (WEB_PORT if has_tls else 80))]
     if tries_443 and not has_tls and not is_this_machine(host):
-        name = f"[{host}]" if ":" in host else host
+        name = bracketed(host)
         direct.append(Approach(f"{parts.scheme}s://{name}:{WEB_PORT}{PREFIX}{parts.path}", host, WEB_PORT, is_envelope=True))
     proxied = []
     for one in sorted(direct, key=lambda one: one.port != WEB_PORT):  # most proxies connect to 443 only

@@ -18,6 +18,7 @@ or `windows`. `posix` has what the first two share.
 
 from __future__ import annotations
 
+import errno
 import sys
 from typing import Final
 
@@ -38,6 +39,9 @@ HAS_WINDOWS_PATHS: Final = sys.platform == "win32"
 
 RUNS_NODES: Final = sys.platform in ("linux", "darwin", "win32")
 """On other systems only clients run."""
+
+FULL_DISK_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+"""A write fails with one of these at the limit of the disk, of a quota, or of a file's size."""
 
 
 def needs_linux(part: str) -> str:

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from majula.errors import Conflict, DiskFull, InternalError, InvalidRequest, MajulaError, NotFound, Overloaded, PermissionDenied
+from majula.system import FULL_DISK_ERRORS
 from majula.system.databases import close_file, is_open_database
 from majula.system.folders import (
     ROOT_ALIASES,
@@ -34,9 +35,10 @@ from majula.transfer.settings import MOST_LEVELS, Names, Place, Share, is_folder
 _ERRORS: Final[dict[int | None, type[MajulaError]]] = {
     errno.ENOENT: NotFound,
     errno.EISDIR: Conflict,
-    **dict.fromkeys((errno.ENOSPC, errno.EDQUOT), DiskFull),
+    **dict.fromkeys(FULL_DISK_ERRORS, DiskFull),
+    errno.EFBIG: InvalidRequest,  # free space would not help this file
     **dict.fromkeys((errno.EACCES, errno.EPERM, errno.EROFS), PermissionDenied),
-    **dict.fromkeys((errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EFBIG, errno.EINVAL), InvalidRequest),
+    **dict.fromkeys((errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EINVAL), InvalidRequest),
     **dict.fromkeys((errno.EMFILE, errno.ENFILE, errno.ENOMEM), Overloaded),
 }
 

@@ -6,11 +6,11 @@ import json
 from pathlib import Path
 
 from majula.config.changes.editing import Change, edited, merged
-from majula.config.checks.reach import shown_address
 from majula.config.moving import link_address, signaling_keys
 from majula.config.plain import given_values
 from majula.config.schema.signaling import Public
 from majula.routing.settings import PUBLIC_CHANNEL
+from majula.wire.addresses import join_address
 
 CHANNEL = PUBLIC_CHANNEL
 
@@ -52,13 +52,13 @@ def as_single(text: bytes) -> bytes:
 def as_public(text: bytes, address: str) -> bytes:
     """The node that others join at `address`, HOST:PORT."""
     public = Public(address=address)
-    channel = {"type": "server", "listen_addr": shown_address(public.listen_host, public.port + 1)}
+    channel = {"type": "server", "listen_addr": join_address(public.listen_host, public.port + 1)}
     return _changed(text, {"public": {"address": address}, "channels": _channels(text, channel), "mesh": {"auth": "authority"}})
 
 
 def as_moved(text: bytes, public: Public, channel: str) -> bytes:
     """A public node with other addresses. channel: the name of the one that members dial."""
-    listening = {"type": "server", "listen_addr": shown_address(public.listen_host, public.port + 1)}
+    listening = {"type": "server", "listen_addr": join_address(public.listen_host, public.port + 1)}
     channels = _channels(text, listening) if channel == CHANNEL else {channel: {"name": CHANNEL, **listening}}
     return _changed(text, {"public": {"address": public.address, "former": list(public.former) or None}, "channels": channels})
 

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from majula.auth.grants import grants_of
 from majula.auth.withdrawal import Withdrawals, can_be_withdrawn
 from majula.config.changes.tunnels import LOOPBACK, listen_address, local_address
-from majula.config.checks.reach import shown_address
 from majula.config.schema.tunnel import Tunnel, TunnelRule
 from majula.config.values import name as node_name
 from majula.config.values import split_address, split_ports
@@ -23,6 +22,7 @@ from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
 from majula.messages.operations import Caller, SessionRenewed
 from majula.tunnel.operations import OPEN, TunnelOpenRequest, TunnelStartRequest, split_protocol
 from majula.tunnel.settings import TunnelSettings
+from majula.wire.addresses import join_address
 
 MOST = 256
 """Temporary tunnels of a node."""
@@ -172,13 +172,13 @@ class TemporaryTunnels(Struct, frozen=True):
                 " add the address there, or open the port by `majula tunnels add`"
             )
         if not wants_free:
-            return (shown_address(host, port),)
+            return (join_address(host, port),)
         allowed = {port for first, last in ranges for port in range(first, last + 1)}
         free = allowed - self._taken_ports(tunnel, host)
         if not free:
             raise Conflict(f"every port that `tunnel.listen` of this node allows at {host} has a tunnel")
         usual = [port for port in free if port >= _FIRST_FREE] or list(free)
-        return tuple(shown_address(host, port) for port in sample(usual, min(_TRIED, len(usual))))
+        return tuple(join_address(host, port) for port in sample(usual, min(_TRIED, len(usual))))
 
     def _taken_ports(self, tunnel: Tunnel, host: str) -> set[int]:
         """The ports that these tunnels and those of the file have at this address."""

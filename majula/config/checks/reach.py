@@ -9,6 +9,7 @@ from majula.config.schema.node import Channel, Gateway, NodeConfig
 from majula.config.schema.signaling_server import ServerNode, server_of
 from majula.config.values import is_loopback, split_address
 from majula.system import HAS_WINDOWS_PATHS
+from majula.wire.addresses import join_address
 
 
 def reachable(config: NodeConfig) -> tuple[str, ...]:
@@ -29,7 +30,7 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
             continue
         host, port = split_address(rule.listen)
         where = "programs on this machine" if _is_here(host) else _where(host)
-        shown = f"{shown_address(host, port)}{'/udp' if rule.protocol == 'udp' else ''}"
+        shown = f"{join_address(host, port)}{'/udp' if rule.protocol == 'udp' else ''}"
         found.append(f"tunnel {rule.name} {shown}: {where}, to {rule.target} behind node {rule.node}")
     for scheme, given in config.proxy.addresses.items():
         host = split_address(given)[0]
@@ -50,14 +51,14 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
     if server := server_of(config):
         network = server.network
         where = "this machine only" if _is_here(network.host) else _where(network.host)
-        address = shown_address(network.host, network.http_port)
+        address = join_address(network.host, network.http_port)
         found.append(f"signaling ws://{address}/ws: {where}, {_peers(config)}; links are encrypted, names of nodes are not")
         found.append(f"signaling udp {address} and port {network.udp_port}: {where}; tells each sender its address")
         if config.public is not None:
             found.append(f"joining port http://{address}: {where}; certificates for invites and for keys of members")
         for host, port in former_listeners(config.public):
             where = "this machine only" if _is_here(host) else _where(host)
-            found.append(f"former address {shown_address(host, port)} and port {port + 1}: {where}; as the present one")
+            found.append(f"former address {join_address(host, port)} and port {port + 1}: {where}; as the present one")
     return tuple(found)
 
 
@@ -65,10 +66,10 @@ def _gateway(entry: Gateway, run_dir: str) -> list[str]:
     scheme = "http" if entry.tls is None else "https"
     origins = [origin for origin in entry.origins if "*" not in origin]  # the others match nothing
     sites = f"; pages of {', '.join(origins)} may use it" if origins else ""
-    found = [f"gateway {scheme}://{shown_address(entry.bind, entry.port)}: {_tcp(entry, entry.bind)}{sites}"]
+    found = [f"gateway {scheme}://{join_address(entry.bind, entry.port)}: {_tcp(entry, entry.bind)}{sites}"]
     address = entry.native.tcp_address
     if address is not None:
-        found.append(f"native port {shown_address(*address)}: {_tcp(entry, address[0])}")
+        found.append(f"native port {join_address(*address)}: {_tcp(entry, address[0])}")
     path = entry.native.unix_path
     if path is not None and (HAS_WINDOWS_PATHS or path.startswith(f"{run_dir}/")):  # Windows has no chmod
         found.append(f"native port {path}: the node's own user only, with all permissions")
@@ -94,7 +95,7 @@ def _channel(channel: Channel, config: NodeConfig) -> str:
     where = "this machine only" if _is_here(host) else _where(host)
     allowed = f", from {', '.join(options.ip_whitelist)} only" if options.ip_whitelist else ""
     tls = "not encrypted" if channel.tcp.tls == "off" else "encrypted"
-    return f"channel {channel.protocol} {shown_address(host, port)}: {where}{allowed}, {_peers(config)}, {tls}"
+    return f"channel {channel.protocol} {join_address(host, port)}: {where}{allowed}, {_peers(config)}, {tls}"
 
 
 def _peers(config: NodeConfig) -> str:
@@ -122,8 +123,3 @@ def _is_here(host: str) -> bool:
         return is_loopback(host)
     except ValueError:
         return host.lower() == "localhost"
-
-
-def shown_address(host: str, port: int) -> str:
-    """`host:port`, an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
