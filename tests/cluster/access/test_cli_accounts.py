@@ -14,9 +14,8 @@ import pytest
 
 import majula
 from majula.testing import SyncNode
+from tests.cluster.rigs.terminal import MAJULA, Terminal
 from tests.patience import PATIENCE_S, POLL_S
-
-from .terminal import MAJULA, Terminal
 
 
 @pytest.fixture(scope="module")

@@ -13,11 +13,10 @@ import pytest
 
 import majula
 from majula.testing import SyncNode
+from tests.cluster.rigs.node_rig import REPOSITORY
+from tests.cluster.rigs.shared_node import until_deserted
+from tests.cluster.rigs.terminal import MAJULA, Terminal
 from tests.patience import PATIENCE_S
-
-from .node_rig import REPOSITORY
-from .shared_node import until_deserted
-from .terminal import MAJULA, Terminal
 
 pytestmark = pytest.mark.compact
 

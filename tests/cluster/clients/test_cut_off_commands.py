@@ -16,10 +16,9 @@ from click.testing import CliRunner
 from majula.api.cli.main import main
 from majula.election import operations as election
 from majula.testing import Node
+from tests.cluster.rigs.node_rig import REPOSITORY
+from tests.cluster.rigs.terminal import MAJULA
 from tests.patience import POLL_S
-
-from .node_rig import REPOSITORY
-from .terminal import MAJULA
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

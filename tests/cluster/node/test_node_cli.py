@@ -13,9 +13,8 @@ from pathlib import Path
 import pytest
 
 from majula.testing.processes import children, is_alive
-
-from .node_rig import REPOSITORY, NodeRig
-from .terminal import MAJULA, run_majula
+from tests.cluster.rigs.node_rig import REPOSITORY, NodeRig
+from tests.cluster.rigs.terminal import MAJULA, run_majula
 
 
 @pytest.fixture

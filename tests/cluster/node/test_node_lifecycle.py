@@ -15,9 +15,8 @@ import pytest
 import pytest_asyncio
 
 from majula.api.cli.control import ask
+from tests.cluster.rigs.node_rig import PROBES, REPOSITORY, NodeRig, descendants, is_alive
 from tests.crashes import provokes
-
-from .node_rig import PROBES, REPOSITORY, NodeRig, descendants, is_alive
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

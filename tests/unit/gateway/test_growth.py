@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tests.sizes import sizes_of
+from tests.unit.gateway.mesh.test_mesh import subscriber
 
 from .mesh_world import LINK, Mesh
-from .test_mesh import subscriber
 
 
 def test_channels_that_go_while_publications_wait_for_them_leave_no_queues() -> None:

@@ -8,9 +8,9 @@ from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import FrameReader, frame_body, read_header
 from majula.wire.headers import HOLD_MS, Call, Cancel, Hold, Pong, Publish, Result, Subscribe
 from majula.wire.mesh import BULK
+from tests.unit.gateway.rpc.test_calls import called, fault, provider
 
 from .mesh_world import LINK, Mesh
-from .test_calls import called, fault, provider
 from .world import Client, Node
 
 SMALL = GatewayLimits(queue_bytes=100_000, slow_policy="disconnect")  # the budget is 6.4 MB

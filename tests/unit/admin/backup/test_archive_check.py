@@ -173,7 +173,7 @@ def test_restore_keeps_a_damaged_store_with_the_rest_and_names_its_repair(enter,
             raise NodeExit(USAGE, "systemd does not answer")
 
     enter("ada")
-    monkeypatch.setattr(restore.machine, "run", start)
+    monkeypatch.setattr(restore.commands, "run", start)
     Path("a.tar").write_bytes(repacked(ENTRIES | WRONG_ROW))
     refused = refusal(restore.restore, RestoreOptions("a.tar"))
     assert (refused.code, "`majula store accept-loss jobs`" in refused.reason) == (INCOMPLETE if starts else USAGE, True)

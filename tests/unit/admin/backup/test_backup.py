@@ -480,7 +480,7 @@ def test_restore_whose_start_fails_names_its_options_and_the_missing_unit(enter:
         raise NodeExit(USAGE, "systemd does not answer")
 
     enter("ada")
-    monkeypatch.setattr(restore.machine, "run", fail)
+    monkeypatch.setattr(restore.commands, "run", fail)
     refused = refusal(restore.restore, RestoreOptions(str(STORED), port=7_000, service=True))
     assert "`majula up --port 7000 --service`" in refused.reason
     assert "to start the node at boot" in capsys.readouterr().out

@@ -4,8 +4,8 @@ import json
 
 from majula.auth.remote_policy import RemoteRule
 from majula.wire.headers import JSON, Call, Error, Request, Result
+from tests.unit.gateway.mesh_world import Mesh
 
-from .mesh_world import Mesh
 from .test_mesh import provider, subscriber
 
 

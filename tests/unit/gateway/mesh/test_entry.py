@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from majula.wire.headers import Slow
+from tests.unit.gateway.mesh_world import Mesh, Sent
 
-from .mesh_world import Mesh, Sent
 from .test_mesh import subscriber
 
 

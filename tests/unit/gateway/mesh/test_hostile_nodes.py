@@ -7,8 +7,8 @@ import pytest
 from majula.wire.frames import FrameReader, encode_frame, encode_run
 from majula.wire.headers import Call, Publish, Send, Slow
 from majula.wire.mesh import INTERACTIVE, TOPIC, ForwardHeader, encode_forward_header, forward_frame, life
+from tests.unit.gateway.mesh_world import Mesh
 
-from .mesh_world import Mesh
 from .test_mesh import called, provider, subscriber, total
 
 RUN = encode_run([b"x"])

@@ -41,9 +41,8 @@ from majula.wire.mesh import (
     forward_frame,
     life,
 )
-
-from .mesh_world import Mesh
-from .world import Client, Node
+from tests.unit.gateway.mesh_world import Mesh
+from tests.unit.gateway.world import Client, Node
 
 
 def subscriber(

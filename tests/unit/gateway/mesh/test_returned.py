@@ -10,8 +10,8 @@ import pytest
 from majula.wire.frames import PREFIX_BYTES
 from majula.wire.headers import JSON, Call, Error, Fault, Receipt, Request, Result, Send
 from majula.wire.mesh import INTERACTIVE, encode_forward_header, forward_frame, life
+from tests.unit.gateway.mesh_world import Mesh
 
-from .mesh_world import Mesh
 from .test_mesh import called, fault, message, provider
 
 

@@ -7,9 +7,8 @@ import pytest
 
 from majula.wire.frames import encode_run, split_run
 from majula.wire.headers import JSON, Error, Request, Send
-
-from .mesh_world import Mesh
-from .world import Client
+from tests.unit.gateway.mesh_world import Mesh
+from tests.unit.gateway.world import Client
 
 
 def told(mesh: Mesh, sender: Client, *, after_s: float = 2.1, **more: str) -> dict[str, object]:

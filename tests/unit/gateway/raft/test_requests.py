@@ -19,9 +19,8 @@ from majula.raft.groups import GroupMerge, Member, NotLeader, member_entry
 from majula.tables.mesh import mesh_key
 from majula.wire.calls import AWAY_S
 from majula.wire.headers import JSON, MSGPACK, Error, Reply, Request
-
-from .mesh_world import Mesh
-from .world import Client
+from tests.unit.gateway.mesh_world import Mesh
+from tests.unit.gateway.world import Client
 
 VOTERS = ("a", "b", "c")
 ROLE = "raft_group:orders"

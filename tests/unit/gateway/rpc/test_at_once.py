@@ -8,9 +8,8 @@ from majula.gateway.mesh.egress import RUN_BYTES
 from majula.wire.frames import encode_frame, find_frames
 from majula.wire.headers import Call, Ping, Pong, Register, Result
 from majula.wire.mesh import INTERACTIVE
-
-from .mesh_world import LINK, Mesh
-from .world import Client
+from tests.unit.gateway.mesh_world import LINK, Mesh
+from tests.unit.gateway.world import Client
 
 
 @pytest.fixture

@@ -8,8 +8,7 @@ import msgspec
 import pytest
 
 from majula.wire.headers import JSON, MSGPACK, RAW, Call, Register, Reply, Request, Result
-
-from .world import Client, Node, value
+from tests.unit.gateway.world import Client, Node, value
 
 
 def call(function: str, arguments: Any = None, *, client: Client | None = None) -> Any:

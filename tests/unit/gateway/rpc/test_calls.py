@@ -20,8 +20,7 @@ from majula.wire.headers import (
     Subscribe,
     Unregister,
 )
-
-from .world import Client, Node
+from tests.unit.gateway.world import Client, Node
 
 
 def provider(node: Node, client_id: str, gateway: int = 1, *, function: str = "f", idempotent: bool = False) -> Client:

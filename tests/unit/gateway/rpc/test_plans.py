@@ -8,9 +8,8 @@ import pytest
 from majula.auth.remote_policy import RemoteRule
 from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.wire.headers import JSON, Call, Cancel, Error, Fault, Register, Result, Unregister
-
-from .mesh_world import Mesh
-from .world import Client, Node
+from tests.unit.gateway.mesh_world import Mesh
+from tests.unit.gateway.world import Client, Node
 
 NUMBERS = [1, 127, 128, 255, 256, 65_535, 65_536, (1 << 32) - 1, 1 << 32, (1 << 63) - 1]
 

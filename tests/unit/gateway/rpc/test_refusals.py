@@ -6,10 +6,10 @@ import pytest
 
 from majula.gateway.settings import GatewayLimits
 from majula.wire.headers import NOT_BEGUN, Call, Fault, Result
+from tests.unit.gateway.mesh_world import Mesh
+from tests.unit.gateway.world import Client, Node
 
-from .mesh_world import Mesh
 from .test_calls import called, fault, provider
-from .world import Client, Node
 
 FULL = Fault("overloaded", "full", NOT_BEGUN, 0.1)
 
