@@ -312,7 +312,7 @@ def test_certificate_that_cannot_be_used_is_refused_with_its_reason(operator: Op
         server_context(operator.cert_file, operator.key_file)
     assert operator.key_file in refusal.value.message and "\n" not in refusal.value.message
     if damage == "readable":
-        assert "can be read by others (mode 0644)" in refusal.value.message
+        assert f"other users have access to the private key {operator.key_file} (mode 0644)" in refusal.value.message
 
 
 def test_key_with_a_passphrase_is_refused_and_asks_nobody(operator: Operator) -> None:
