@@ -116,7 +116,7 @@ def _check_fields(value: object, given: Any) -> None:
 
 
 def _check_version(data: bytes) -> None:
-    """Before the rest is decoded: a newer format may have other fields. Raises as `decode_stored`."""
+    """Check the version before the rest is decoded: a newer format may have other fields. Raises as `decode_stored`."""
     try:
         version = msgspec.json.decode(data, type=_Versioned).version
     except RecursionError:
@@ -177,7 +177,7 @@ def store_file(path: Path, content: bytes) -> None:
 
 
 def replace_stored_file(path: Path, content: bytes) -> None:
-    """As `store_file`, but the folder is not synced yet: after a power cut the old file may be there."""
+    """Replace a stored file and its copy, without syncing the folder: after a power cut the old file may be there."""
     data = with_checksum(content)
     with _inventoried(path, data):
         _replace(path, data)
@@ -205,7 +205,7 @@ def load_file(
 
     Args:
         decode: raises ValueError if it cannot use the content.
-        or_copy: of a damaged file, take the copy. The file stays as it is until the next write, so `find_damage` reports it.
+        or_copy: take the copy if the file is damaged. The file stays as it is until the next write, so `find_damage` reports it.
         on_copy: gets the reason if the copy is taken. For files that `find_damage` does not report.
     Raises:
         ConfigError: the file is damaged or of a newer version. The message names it and says what to do.
@@ -391,7 +391,7 @@ def _good(path: Path, copied: bytes, decode: Callable[[bytes], object] = bytes) 
 
 
 def _substitute(path: Path, damaged: bytes, copied: bytes, decode: Callable[[bytes], object]) -> bytes | None:
-    """As `_good`, but None also if the damaged file shows that the copy is of another write: it may lack a revocation.
+    """The content of a damaged file's copy; None: it has no good one, or one of another write, which may lack a revocation.
 
     A node never leaves an older copy (`_replace`), but somebody may have put one there.
     """

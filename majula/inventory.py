@@ -23,7 +23,7 @@ from majula.system import files
 FOLDER: Final = "inventory"
 
 _REISSUED: Final = ("identity/node.crt", "identity/authority.crt", "identity/removed.json")
-"""The mesh gives a node these again, so any file in their place ends their loss."""
+"""The files that the mesh gives a node again, so any file in their place ends their loss."""
 
 KEPT: Final = (
     "identity.key",
@@ -61,7 +61,7 @@ class Entry:
             self._write(b"")
 
     def remove(self) -> None:
-        """Raises OSError if the entry stays."""
+        """Remove the entry. Raises OSError if the entry stays."""
         if self.exists():
             files.remove(self.path)
             sync_directory(self.path.parent)
@@ -154,13 +154,13 @@ class FileEntry(Entry):
         return True
 
     def _write(self, content: bytes) -> None:
-        """A command of root reads these files too, and must not take the inventory away from the node's user."""
+        """Write the entry only as its owner: a command of root must not take the inventory away from the node's user."""
         with suppress(OSError):
             if files.owner_of(self.path if self.exists() else self._file) == files.user_id():
                 super()._write(content)
 
     def _append(self, mark: bytes) -> None:
-        """Several processes may make the node's key at once, and any of them may win."""
+        """Add a mark to the entry. Several processes may make the node's key at once, and any of them may win."""
         with suppress(OSError):  # as in `_write`
             write_synced(self.path, b" " + mark, os.O_APPEND)
 

@@ -41,7 +41,7 @@ class Bucket:
 
     @property
     def ready_at(self) -> float:
-        """From when on one can be taken."""
+        """When a token can be taken."""
         return self.full_at + self.interval_s - self.burst_s
 
     def wait_s(self, now: float) -> float:
@@ -91,7 +91,7 @@ class FailureStreak:
         self.end()
 
     def end(self) -> None:
-        """It has worked."""
+        """End the streak after a success."""
         self._first_at = self._last_at = -inf
 
     def add(self, now: float) -> None:

@@ -31,7 +31,7 @@ from majula.errors import MajulaError
 from majula.system.databases import OpenDatabase
 
 FULL_SYNCS: Final = "PRAGMA fullfsync=ON"
-"""Else a commit on macOS ends in the cache of the drive. Other systems ignore it."""
+"""The statement without which a commit on macOS ends in the cache of the drive. Other systems ignore it."""
 
 DAMAGE_CODES: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR)
 """The results of SQLite which mean that the content of a file is invalid. With the last one it says "no such table"."""
@@ -106,7 +106,7 @@ class SqliteFile:
         self._record.add_log()
 
     def close(self) -> None:
-        """An open transaction is rolled back."""
+        """Close the file; an open transaction is rolled back."""
         self._closing.close()
 
 
@@ -129,7 +129,7 @@ def uri_of(path: PurePath) -> str:
 
 
 def check_structure(connection: sqlite3.Connection) -> None:
-    """Raises ValueError if a page is malformed or lost, or an index differs from its table."""
+    """Check a file's integrity. Raises ValueError if a page is malformed or lost, or an index differs from its table."""
     if connection.execute("PRAGMA integrity_check(1)").fetchone()[0] != "ok":
         raise ValueError("its structure is broken")
 
@@ -236,7 +236,7 @@ def _is_whole(log_header: bytes) -> bool:
 
 
 def _checksum(data: bytes, magic: int, before: bytes = bytes(8)) -> bytes:
-    """Section 4.2 of the file format. before: the checksum that this one continues."""
+    """The checksum in a write-ahead log (section 4.2 of the file format). before: the checksum that this one continues."""
     first, second = struct.unpack(">2I", before)
     for even, odd in struct.iter_unpack(">2I" if magic & 1 else "<2I", data):
         first = (first + even + second) & 0xFFFFFFFF

@@ -20,7 +20,7 @@ class Pause(Struct):
     ahead: set[Name]
     """The candidates that go first."""
     until: float = inf
-    """inf until the rules are applied."""
+    """When the pause ends at the latest; inf until the rules are applied."""
 
 
 class Candidate(Struct):
@@ -28,15 +28,15 @@ class Candidate(Struct):
 
     group: Group
     name: str
-    """Empty: the node itself is the candidate, and needs no heartbeats."""
+    """The candidate's name; empty: the node itself is the candidate, and needs no heartbeats."""
     row: Row
     heard_at: float
     busy_until: float
-    """inf: it is not busy."""
+    """When the state `busy` ends; inf: the candidate is not busy."""
     lease: Lease | None = None
     pause: Pause | None = None
     line: Line = Line()
-    """As the node of the former holder has passed it on."""
+    """The waiting candidates, as the node of the former holder has passed them on."""
     awaited: int = 0
     """The number of its `Confirm` or `Ask`."""
     problem: str = ""
@@ -55,7 +55,7 @@ class Group:
     def __init__(self, name: str) -> None:
         self.name = name
         self.rows: dict[Name, Row] = {}
-        """Of all nodes."""
+        """The rows of the candidates of all nodes."""
         self.own: dict[str, Candidate] = {}
         """The candidates of this node, by name."""
         self.vanished: dict[str, float] = {}
@@ -63,12 +63,12 @@ class Group:
         self.holder = ""
         """The full name of the candidate on duty."""
         self.warning = ""
-        """The last one about hidden candidates."""
+        """The last warning about hidden candidates."""
         self.due = inf
         """When to apply the rules again."""
 
     def in_line(self) -> list[Name]:
-        """Holders first, with the highest token in front; then the others by their places."""
+        """All candidates in order: holders first, with the highest token in front; then the others by their places."""
         holders = [name for name, row in self.rows.items() if row.counter]
         holders.sort(key=self._strength, reverse=True)
         waiting = sorted((row.place, name) for name, row in self.rows.items() if not row.counter)

@@ -232,7 +232,7 @@ class Elections:
                 yield CandidateLine(group_name, *name, row.state, token_of(row.counter, *name), row.overtime_ms, row.backed_by)
 
     def warnings(self, lines: Iterable[CandidateLine]) -> tuple[str, ...]:
-        """One for each group of these lines in which the policy hides candidates."""
+        """A warning for each group of these lines in which the policy hides candidates."""
         groups = dict.fromkeys(line.group for line in lines)
         return tuple(warning for group in groups if (warning := self._hidden.warning(group, self._node_id)))
 
@@ -363,7 +363,7 @@ class Elections:
 
     @property
     def has_candidates(self) -> bool:
-        """Whether this node has any."""
+        """Whether this node has any candidate."""
         return bool(self._joined)
 
     def statistics(self) -> dict[str, int]:
@@ -427,7 +427,7 @@ class Elections:
                 del group.vanished[node]
 
     def _follow_line(self, candidate: Candidate, *, is_first: bool) -> None:
-        """Without `backed_by`, the first in line is on duty."""
+        """Apply the rule of a group without `backed_by`: the first in line is on duty."""
         group = candidate.group
         may_miss_holder = not self._is_mesh_known or bool(group.vanished)
         if candidate.row.counter and not is_first:
@@ -516,7 +516,7 @@ class Elections:
             self._effects.append(Confirm(self._await(candidate), row.overtime_s))
 
     def _set(self, candidate: Candidate, state: State, *, counter: int = 0, reason: str = "") -> None:
-        """reason: why its present duty ends."""
+        """Change a candidate's state and publish its row. reason: why its present duty ends."""
         row = replace(candidate.row, state=state, counter=counter)
         if candidate.row.counter:
             self._report("election.lost", candidate, token=self._token(candidate), reason=reason)
@@ -538,7 +538,10 @@ class Elections:
         self._end_lease(candidate, has_stopped=has_stopped or not candidate.row.counter)
 
     def _publish(self, candidate: Candidate, row: Row | None, *, may_wait: bool = False) -> None:
-        """may_wait: the other nodes need not know at once, if the line of a lock has another candidate of this node."""
+        """Set a candidate's row; None removes it.
+
+        may_wait: the other nodes need not know at once, if the line of a lock has another candidate of this node.
+        """
         group = self._touch(candidate.group.name)
         if row is None:
             del group.rows[self._node_id, candidate.name]
@@ -616,7 +619,7 @@ class Elections:
             group.vanished[node] = now + old.overtime_s  # `_decide` drops this if the node is still reachable
 
     def _read_row(self, node: str, group_name: str, name: str, value: bytes) -> Row | None:
-        """None: it is malformed, or `mesh.remote_policy` refuses it."""
+        """Decode the row of a remote candidate; None: it is malformed, or `mesh.remote_policy` refuses it."""
         try:
             check_name(group_name)
             check_name(name, may_be_empty=True)

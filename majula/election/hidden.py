@@ -11,7 +11,10 @@ _MOST_NAMED: Final = 8
 
 
 class HiddenCandidates:
-    """Their nodes and names, by group. They are rows of `mesh.candidates`, which the router bounds."""
+    """The nodes and names of the candidates that the policy hides, by group.
+
+    They are rows of `mesh.candidates`, which the router bounds.
+    """
 
     def __init__(self) -> None:
         self._groups: dict[str, set[tuple[str, str]]] = {}

@@ -29,7 +29,7 @@ DRIFT: Final = 0.99
 """The share of a timeout on which a holder relies. The rest allows for a clock that is slower than those of other machines."""
 
 REFUSALS: Final = frozenset(error.code for error in (Conflict, InvalidRequest, NotFound, PermissionDenied))
-"""After these errors a request has changed nothing, and repeating it does not help."""
+"""The errors after which a request has changed nothing, and repeating it does not help."""
 
 _WATCH_S: Final = 1.0  # a request for changes outlasts a candidate that leaves, so it is kept short
 
@@ -41,10 +41,10 @@ class _Value(msgspec.Struct, frozen=True):
 
     holder: str
     counter: int
-    """Of the duty's token; 0 in the first write, whose revision it becomes."""
+    """The counter of the duty's token; 0 in the first write, whose revision it becomes."""
     overtime_ms: Overtime
     place: int = 0
-    """Tells the holder from others that have had its name. Older nodes write none."""
+    """The holder's place in line, which tells it from others that have had its name. Older nodes write none."""
 
 
 class Lease:
@@ -52,15 +52,15 @@ class Lease:
 
     Args:
         holder: the candidate's full name.
-        place: of the candidate's row.
-        counter: of a duty that the candidate had before the actor restarted.
+        place: the place in the candidate's row.
+        counter: the fencing counter of a duty that the candidate had before the actor restarted.
     """
 
     def __init__(
         self, *, raft_group: str, group: str, holder: str, place: int, overtime_ms: int, counter: int, now: float
     ) -> None:
         self.counter = counter
-        """Of its duty; 0: it has none."""
+        """The fencing counter of the candidate's duty; 0: it has none."""
         self.valid_until = -inf
         """Nobody else is on duty before this time."""
         self.is_in_doubt = False
@@ -172,13 +172,13 @@ class Lease:
         return True
 
     def give(self, revision: int) -> None:
-        """For a lease without a duty: the one that the key has recorded at this revision is over."""
+        """Tell a lease without a duty that the duty which the key has recorded at this revision is over."""
         self._revision = self._given = revision
         self._free_at = -inf
         self._is_current = self._has_tried = True
 
     def note_replaced(self) -> None:
-        """Its candidate has a new lease, whose first write looks like this one's. A duty may have come of that write.
+        """Note that the candidate has a new lease, whose first write looks like this one's. A duty may have come of that write.
 
         From now on it has only a key that it wrote itself. To pass on a given one after a failed write would replace the new
         lease too, and that one the next, without end.

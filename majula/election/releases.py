@@ -36,7 +36,7 @@ class _Release(Struct):
     candidate: Candidate
     lease: Lease
     revision: int = 0
-    """Of the key; 0 while the lease is in doubt."""
+    """The revision of the key; 0 while the lease is in doubt."""
     is_deleting: bool = False
     tries: int = 0
 
@@ -45,7 +45,7 @@ class Releases:
     """The keys that one node has to free. A `Wake` of the candidate ends each release.
 
     Args:
-        numbers: for each `Ask`.
+        numbers: yields the number of each `Ask`.
         emit: takes an effect.
         announce: gives the other nodes the rows that they lack. They need them unless the key is passed on directly.
         line_after: who waits for the key of this candidate.
@@ -153,7 +153,7 @@ class Releases:
         self._delete(release)
 
     def _delete(self, release: _Release) -> None:
-        """The rows decide who tries next."""
+        """Delete the key. The rows decide who tries next."""
         self._announce()
         release.is_deleting = True
         key = duty_key(release.candidate.group.name)

@@ -34,13 +34,13 @@ class Row(msgspec.Struct, frozen=True, array_like=True):
 
     state: State
     place: Counter
-    """The candidate with the lowest one is next."""
+    """The candidate's place in line; the lowest is next."""
     counter: Counter
-    """Of its token; 0: it is not on duty."""
+    """The counter of the candidate's fencing token; 0: it is not on duty."""
     overtime_ms: Overtime
     backed_by: ClientName = ""
     gateway: str = ""
-    """With `client` and `session`, the connection with which it ends; empty: it has none."""
+    """The gateway of the connection (`client`, `session`) with which the candidate ends; empty: it has none."""
     client: str = ""
     session: str = ""
     who: str = ""
@@ -86,7 +86,7 @@ class LogicalClock:
 
     @property
     def highest(self) -> int:
-        """The next tick is above this."""
+        """The highest number so far: the next tick is above it."""
         return self._highest
 
     def witness(self, number: int) -> bool:

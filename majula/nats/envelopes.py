@@ -134,7 +134,7 @@ def unpack_request(data: bytes, headers: dict[str, str]) -> tuple[Encoded, float
     """Arguments and timeout of a request; an empty one has no arguments. What they came from is removed from `headers`.
 
     Raises:
-        InvalidRequest: as `unpack`, or the timeout is invalid.
+        InvalidRequest: `unpack` refuses the payload, or the timeout is invalid.
     """
     given = headers.pop(TIMEOUT, None)
     if given is not None and not (given.isascii() and given.isdecimal() and len(given) < 20 and int(given)):

@@ -23,12 +23,12 @@ class NatsSettings(msgspec.Struct, frozen=True, kw_only=True):
     domain: str = ""
 
     def __repr__(self) -> str:
-        """Without the password: a traceback or a log may show this text."""
+        """Leave out the password: a traceback or a log may show this text."""
         return f"NatsSettings(servers={self.servers!r}, site={self.site!r})"
 
 
 class BridgeSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings of the role `nats`. socket: of a gateway of its node. exports, imports, functions: patterns."""
+    """Settings of the role `nats`. socket: the socket of a gateway of its node. exports, imports, functions: patterns."""
 
     connection: NatsSettings
     socket: str

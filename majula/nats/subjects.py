@@ -33,7 +33,7 @@ def check_import(subject: str, patterns: Iterable[str]) -> None:
     """Check a received subject. JetStream delivers a message to any subscription that a client names, under its stored subject.
 
     Raises:
-        InvalidRequest: as `check_subject`.
+        InvalidRequest: `check_subject` refuses it.
         PermissionDenied: it matches none of the patterns.
     """
     check_subject(subject)

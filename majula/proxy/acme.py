@@ -19,10 +19,10 @@ from msgspec.structs import replace
 from majula.proxy.certificates import Certificate, is_address
 
 CHALLENGE_ROOT: Final = "challenges"
-"""In nginx's folder: the web root of the node's own orders."""
+"""The web root of the node's own orders, in nginx's folder."""
 CHALLENGE_PATH: Final = "/.well-known/acme-challenge/"
 PATIENCE_S: Final = 90.0
-"""For which an order polls the authority."""
+"""How long an order polls the authority at most."""
 SLOW_S: Final = 600.0
 """A longer wait for a certificate is reported, also if nothing has failed."""
 NOT_COMPLETED: Final = "the authority has not completed the order in time"
@@ -42,7 +42,7 @@ _RESERVED: Final = re.compile(
 
 
 class Limit(NamedTuple):
-    """At most so many within the window. The default is no limit."""
+    """A rate limit: at most `most` events within `window_s`. The default is no limit."""
 
     most: int = 0
     window_s: float = 0.0
@@ -55,11 +55,11 @@ class Limits(NamedTuple):
     """The limits that an authority publishes, with a margin."""
 
     failures: Limit = Limit()
-    """Of one host."""
+    """The limit on the failed orders of one host."""
     issued: Limit = Limit()
-    """Of one host."""
+    """The limit on the certificates of one host."""
     orders: Limit = Limit()
-    """Of one account."""
+    """The limit on the orders of one account."""
 
 
 _LETS_ENCRYPT: Final = Limits(Limit(4, _HOUR_S), Limit(5, _WEEK_S), Limit(290, 3 * _HOUR_S))  # it allows 5, 5 and 300
@@ -70,7 +70,7 @@ class NextOrder(NamedTuple):
     """When the next order may begin."""
 
     at: float
-    """0 if nothing delays it."""
+    """The earliest time of the order; 0 if nothing delays it."""
     reason: str
     """Why it may begin only then, for people."""
 
@@ -81,7 +81,7 @@ class Unfinished(Struct, frozen=True):
     url: str
     began_at: float
     key: str = ""
-    """PEM; empty if it is that of the former certificate."""
+    """The order's private key in PEM; empty if it is that of the former certificate."""
     is_finalized: bool = False
 
 
@@ -93,13 +93,13 @@ class Order(Struct, frozen=True):
     directory: str
     ca_file: str
     account_file: str
-    """Holds the account's key."""
+    """The file with the account's key."""
     challenges: str
     """The folder that nginx serves."""
     former_file: str
     """The certificate to be renewed, whose key is kept."""
     unfinished: Unfinished | None = None
-    """Is continued in place of a new order."""
+    """An earlier order to continue in place of a new one."""
     patience_s: float = PATIENCE_S
 
 
@@ -115,7 +115,7 @@ class OrderResult(Struct, frozen=True):
     """The authority demands that pause for all hosts."""
     unfinished: Unfinished | None = None
     life_s: float = 0.0
-    """Of the certificate, once it is stored."""
+    """The lifetime of the certificate, once it is stored."""
 
 
 class HostOrders(Struct, frozen=True):
@@ -124,13 +124,13 @@ class HostOrders(Struct, frozen=True):
     failed: tuple[float, ...] = ()
     issued: tuple[float, ...] = ()
     failures: int = 0
-    """In a row."""
+    """How many orders have failed in a row."""
     error: str = ""
-    """Of the last order."""
+    """The error of the last order."""
     refused_until: float = 0.0
-    """As the authority has demanded."""
+    """The end of the pause that the authority has demanded for this host."""
     life_s: float = 0.0
-    """Of the last certificate."""
+    """The lifetime of the last certificate."""
     unfinished: Unfinished | None = None
     is_waiting: bool = False
     """The authority is working on `unfinished`."""
@@ -144,7 +144,7 @@ class OrderHistory(Struct, frozen=True):
     """The latest orders of all hosts."""
     version: int = 1
     refused_until: float = 0.0
-    """For all hosts."""
+    """The end of the pause that the authority has demanded for all hosts."""
 
     def of(self, host: str) -> HostOrders:
         return self.hosts.get(host, HostOrders())
@@ -152,10 +152,10 @@ class OrderHistory(Struct, frozen=True):
     def next_order(
         self, host: str, limits: Limits, certificate: Certificate | None, *, is_lost: bool = False, is_hurried: bool = False
     ) -> NextOrder:
-        """The earliest time of its next order.
+        """The earliest time of a host's next order.
 
         Args:
-            certificate: that visitors get.
+            certificate: the certificate that visitors get.
             is_lost: the file of that certificate is gone or damaged.
             is_hurried: a user has asked again, which ends the pause after a failure.
         """
@@ -183,7 +183,10 @@ class OrderHistory(Struct, frozen=True):
         return max(candidates, key=lambda one: one.at)
 
     def begun(self, host: str, limits: Limits, now: float) -> OrderHistory:
-        """With an order that counts as failed until it has ended. Hosts without an order for a week are forgotten."""
+        """The history with a new order that counts as failed until it has ended.
+
+        Hosts without an order for a week are forgotten.
+        """
         own = self.of(host)
         failed = (*own.failed, now)[-max(_BURST, limits.failures.most) :]
         own = replace(own, failed=failed, failures=own.failures + 1, is_waiting=False)
@@ -191,10 +194,12 @@ class OrderHistory(Struct, frozen=True):
         return replace(self, hosts=kept | {host: own}, began=(*self.began, now)[-max(1, limits.orders.most) :])
 
     def ended(self, host: str, result: OrderResult, certificate: Certificate | None, now: float) -> OrderHistory:
-        """A result with a certificate and an error is one that was issued, and could not be stored or used.
+        """The history with the result of an order.
+
+        A result with a certificate and an error is one that was issued, and could not be stored or used.
 
         Args:
-            certificate: that the order was to replace.
+            certificate: the certificate that the order was to replace.
         """
         own = self.of(host)
         error = result.error
@@ -215,7 +220,7 @@ class OrderHistory(Struct, frozen=True):
         return replace(self, hosts=self.hosts | {host: own}, refused_until=until if result.is_for_all else self.refused_until)
 
     def not_after(self, now: float) -> OrderHistory:
-        """Without times in the future: a clock that was wrong once must not stop the orders for years."""
+        """The history without times in the future: a clock that was wrong once must not stop the orders for years."""
 
         def past(times: Iterable[float]) -> tuple[float, ...]:
             return tuple(min(at, now) for at in times)
@@ -235,7 +240,7 @@ def _last_use(own: HostOrders) -> float:
 
 
 def _pause_s(own: HostOrders, certificate: Certificate | None) -> float:
-    """After the last failure. Pauses shrink towards the end of the certificate, and grow again after it."""
+    """The pause after the last failure. Pauses shrink towards the end of the certificate, and grow again after it."""
     pause_s = _BACKOFF_S[min(own.failures, len(_BACKOFF_S)) - 1]
     if certificate is None:
         return pause_s
@@ -246,14 +251,14 @@ def _pause_s(own: HostOrders, certificate: Certificate | None) -> float:
 
 
 def _longest_order_s(certificate: Certificate | None, now: float) -> float:
-    """After it, an unfinished order is given up for a new one."""
+    """How long an order may stay unfinished before it is given up for a new one."""
     if certificate is None:
         return _DAY_S
     return min(max(abs(certificate.expires_at - now) / 3, PATIENCE_S), _DAY_S)
 
 
 def patience_s(certificates: Iterable[Certificate | None], now: float) -> float:
-    """For which the next order may poll. Orders run one at a time, so a stuck one must leave time for every renewal."""
+    """How long the next order may poll. Orders run one at a time, so a stuck one must leave time for every renewal."""
     left_s = (one.expires_at - now for one in certificates if one is not None and one.expires_at > now)
     return min(max(min(left_s, default=_DAY_S) / 3, 2 * _SHORTEST_PAUSE_S), PATIENCE_S)
 
@@ -284,7 +289,7 @@ def read_retry_after(value: str, date: str, now: float) -> float:
 
 
 def _read_date(text: str) -> float:
-    """0 if it is malformed."""
+    """An HTTP date in seconds since 1970; 0 if it is malformed."""
     try:
         found = parsedate_to_datetime(text)
         return found.replace(tzinfo=found.tzinfo or UTC).timestamp()
@@ -300,7 +305,7 @@ def usual_spelling(directory: str) -> str:
 
 
 def limits_of(directory: str) -> Limits:
-    """Only those of Let's Encrypt are known. Other authorities say theirs by `Retry-After`."""
+    """The limits of an authority. Only those of Let's Encrypt are known. Other authorities say theirs by `Retry-After`."""
     host = _host_of(directory)
     if not _is_lets_encrypt(host):
         return Limits()

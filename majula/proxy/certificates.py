@@ -36,11 +36,11 @@ class Certificate(Struct, frozen=True):
     names: tuple[str, ...]
     """Host names and IP addresses."""
     expires_at: float
-    """Seconds since 1970."""
+    """When the certificate expires, in seconds since 1970."""
     begins_at: float = 0.0
-    """Seconds since 1970."""
+    """When the certificate becomes valid, in seconds since 1970."""
     is_current: bool = True
-    """It was valid when its files were last read."""
+    """Whether the certificate was valid when its files were last read."""
     is_renewed_in_place: bool = False
     """Its successor has the same key and replaces its copy, so nginx needs no reload. A reload closes idle connections, and a
     request that is just being sent on one is lost."""
@@ -49,18 +49,21 @@ class Certificate(Struct, frozen=True):
 
     @property
     def life_s(self) -> float:
-        """Its lifetime. Authorities backdate the beginning, some by more than a short certificate lasts; that does not count."""
+        """The certificate's lifetime.
+
+        Authorities backdate the beginning, some by more than a short certificate lasts; that does not count.
+        """
         return self.expires_at - max(self.begins_at, self.obtained_at)
 
     def state(self, now: float) -> Literal["valid", "expiring", "expired"]:
-        """It is `expiring` in its last 14 days; one that lasts less than 12 weeks, in the last sixth of its lifetime."""
+        """The state at `now`: `expiring` in the last 14 days, or in the last sixth of a lifetime below 12 weeks."""
         if now > self.expires_at:
             return "expired"
         return "expiring" if self.expires_at - now < min(_WARNING_S, self.life_s / 6) else "valid"
 
 
 def with_obtained_at(pem: bytes, now: float) -> bytes:
-    """With a first line from which `read_certificate` takes `obtained_at`. Other readers of PEM skip it (RFC 7468, 2)."""
+    """Add a first line from which `read_certificate` takes `obtained_at`. Other readers of PEM skip it (RFC 7468, 2)."""
     return b"Obtained: %d\n%b" % (now, pem)
 
 
@@ -109,7 +112,7 @@ def read_chain(data: bytes) -> list[x509.Certificate]:
 
 
 def covering(host: str, certificates: Iterable[Certificate]) -> Certificate | None:
-    """A current one first, then the exact name, then the one that lasts longest.
+    """The best certificate for a host: a current one first, then the exact name, then the one that lasts longest.
 
     A wildcard stands for one label (RFC 6125, 6.4.3).
     """
@@ -119,7 +122,7 @@ def covering(host: str, certificates: Iterable[Certificate]) -> Certificate | No
 
 
 def without_name(hosts: Iterable[str], certificates: Collection[Certificate]) -> Certificate | None:
-    """The one for visitors of an IP address. They name no host in the handshake (RFC 6066, 3), so a node has only one."""
+    """The certificate for visitors of an IP address. They name no host in the handshake (RFC 6066, 3), so a node has only one."""
     return next(filter(None, (covering(host, certificates) for host in sorted(hosts) if is_address(host))), None)
 
 
@@ -153,7 +156,7 @@ def as_ascii(data: bytes) -> bytes:
 
 
 def _upwards(own: x509.Certificate, certificates: list[x509.Certificate]) -> list[x509.Certificate]:
-    """Each is followed by its issuer (RFC 5246, 7.4.2); the others come last."""
+    """The chain from `own` upwards: each certificate is followed by its issuer (RFC 5246, 7.4.2); the others come last."""
     chain, rest = [own], [one for one in dict.fromkeys(certificates) if one != own]
     while issuer := next((one for one in rest if one.subject == chain[-1].issuer), None):
         chain.append(issuer)

@@ -14,7 +14,7 @@ class Route(Struct, frozen=True):
     """How nginx reaches a target."""
 
     address: str
-    """The one that nginx dials."""
+    """The address that nginx dials."""
     is_tried: bool = True
     """Whether the target gets new requests."""
 
@@ -28,12 +28,12 @@ class Machine(Struct, frozen=True):
     ca_file: str
     """The authorities of `https` targets."""
     routes: dict[str, Route] = {}
-    """By the name of a target's socket."""
+    """The route to each target, by the name of its socket."""
     permit: str = ""
-    """See `permit_check`."""
+    """The file without which a worker of nginx begins no request (see `permit_check`); empty: none is needed."""
     nginx_version: tuple[int, ...] = ()
     ca_folder: str = ""
-    """If given, OpenSSL looks the authorities up there instead of in `ca_file`."""
+    """The folder in which OpenSSL looks up the authorities; empty: it uses `ca_file`."""
     closed: tuple[str, ...] = ()
     """The addresses whose sockets the node lacks."""
 

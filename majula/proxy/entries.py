@@ -25,7 +25,7 @@ MAPPINGS: Final = "mappings"
 """The table for the gateways: the name of a socket of the tunnel actor -> its `MappedPath` and its address."""
 
 MOST_ENTRIES: Final = 256
-"""Proxies of one node; likewise, mapped paths."""
+"""The most proxies of one node, and the most mapped paths."""
 MOST_TARGETS: Final = 1_024
 MOST_ROUTES: Final = 8_192
 """Pairs of a host and a path. The paths of a wildcard count again for each named host below it."""
@@ -57,7 +57,11 @@ class Service(NamedTuple):
 
 
 class Mapping(Struct, frozen=True):
-    """gateway, session: it ends some time after them; empty: it lasts until it is stopped. who: has mapped it."""
+    """A mapped path and its owner.
+
+    gateway, session: the mapping ends some time after this session; empty: it lasts until it is stopped.
+    who: the caller that has mapped it.
+    """
 
     entry: MappedPath
     gateway: str = ""
@@ -66,16 +70,20 @@ class Mapping(Struct, frozen=True):
 
 
 class Site(Struct, frozen=True):
-    """who: has served it, as in `Caller`. has_exposed: its service was exposed for it."""
+    """The owner of a proxy of `majula serve`. who: the caller, as in `Caller`. has_exposed: its service was exposed for it."""
 
     who: str
     has_exposed: bool = False
 
 
 class Entries(Struct, frozen=True):
-    """The file `proxies.json` of the data directory. proxies: by name. mappings: by `mapping_socket`. passwords: the hash
-    of each proxy that has a `user`, by its name. They stand apart from the proxies, which lists show.
-    sites: the proxies of `majula serve`, by name."""
+    """The file `proxies.json` of the data directory.
+
+    proxies: all proxies, by name.
+    mappings: the mapped paths, by `mapping_socket`.
+    passwords: the hash of each proxy that has a `user`, by its name. They stand apart from the proxies, which lists show.
+    sites: the proxies of `majula serve`, by name.
+    """
 
     proxies: dict[str, Proxy] = {}
     mappings: dict[str, Mapping] = {}
@@ -84,7 +92,7 @@ class Entries(Struct, frozen=True):
     sites: dict[str, Site] = {}
 
     def with_proxy(self, new: Proxy, hashed: str = "") -> Entries:
-        """hashed: its password; empty: if it has a `user`, the present one stays.
+        """The entries with this proxy. hashed: its password; empty: if it has a `user`, the present one stays.
 
         Raises:
             Conflict: another one has the same host and path.
@@ -97,7 +105,7 @@ class Entries(Struct, frozen=True):
         return entries
 
     def with_stored_proxy(self, new: Proxy, hashed: str) -> Entries:
-        """As `with_proxy`, without the limit of routes, which a file of an earlier version may exceed."""
+        """The entries with this proxy, ignoring the limit of routes, which a file of an earlier version may exceed."""
         passwords = {name: one for name, one in self.passwords.items() if name != new.name}
         if new.user:
             passwords[new.name] = hashed or self.passwords.get(new.name, "")
@@ -113,7 +121,7 @@ class Entries(Struct, frozen=True):
         return replace(self, proxies=proxies, passwords=passwords, sites=sites)
 
     def with_mapping(self, new: Mapping) -> Entries:
-        """Raises as `with_proxy`."""
+        """The entries with this mapping. Raises Conflict if its path is taken, and LimitReached if there are too many."""
         for other in (mapping.entry for mapping in self.mappings.values()):
             if other != new.entry and (other.path, other.args) == (new.entry.path, new.entry.args):
                 raise Conflict(f"{other.path} leads to {other.url} behind node {other.to} already")
@@ -189,7 +197,7 @@ def checked_mapping(given: MappedPath, own_node: str) -> MappedPath:
 
 
 def service_of(url: str, field: str = "url") -> Service:
-    """Raises InvalidRequest."""
+    """Parse the URL of a service. Raises InvalidRequest if it is malformed."""
     found = _URL.fullmatch(url.lower()) if url.isascii() else None
     port = int(found[3] or (443 if found[1] == "https" else 80)) if found else 0
     if found is None or not 0 < port <= 65_535:

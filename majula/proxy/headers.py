@@ -19,7 +19,7 @@ _FORWARDED: Final = {
 _REMOVED: Final = ("Forwarded", "Proxy", *(f"X-Forwarded-{what}" for what in ("Port", "Protocol", "Scheme", "Ssl")))
 
 CGI_NAMES: Final = ("Content_Length", "Content_Type", "Transfer_Encoding", "Script_Name", "Path_Info", "Remote_User")
-"""With `_`, they pass for variables of the server: gunicorn takes the path from them if they come from its own machine."""
+"""Headers that pass for variables of the server: gunicorn takes the path from them if they come from its own machine."""
 
 
 def headers_for_service() -> dict[str, str]:
@@ -29,7 +29,7 @@ def headers_for_service() -> dict[str, str]:
 
 
 def _spellings(name: str) -> Iterator[str]:
-    """CGI and WSGI read `_` in a name as `-`."""
+    """All spellings of a header's name with `-` and `_`, which CGI and WSGI do not tell apart."""
     first, *words = name.split("-")
     for rest in product(*((f"-{word}", f"_{word}") for word in words)):
         yield first + "".join(rest)

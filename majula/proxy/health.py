@@ -31,15 +31,15 @@ class Health(Struct):
     proxy: Proxy
     target: ProxyTarget
     error: str = ""
-    """Of the last check."""
+    """The error of the last check."""
     failures: int = 0
     """How many of the last checks have failed in a row."""
     is_late: bool = False
     """The last check has got no answer in time."""
     is_away: bool = False
-    """At the last check its node was stopping, starting or without a path."""
+    """Whether at the last check the target's node was stopping, starting or without a path."""
     is_listed_up: bool = True
-    """Follows `is_up` when nginx has taken the change."""
+    """Whether the target is listed as up. It follows `is_up` when nginx has taken the change."""
     has_passed: bool = False
     """A check of the present kind has succeeded."""
     traffic: ProxyTraffic = field(default_factory=ProxyTraffic)
@@ -75,7 +75,7 @@ class Health(Struct):
 
     @property
     def group(self) -> str:
-        """Equal for targets that can take each other's connections."""
+        """A key that is equal for targets that can take each other's connections."""
         return f"{self.proxy.name} {service_of(self.target.url).scheme} {self.proxy.grpc}"
 
     def apply(self, proxy: Proxy, target: ProxyTarget) -> None:
@@ -141,7 +141,7 @@ def outages(targets: Mapping[str, Health]) -> Iterator[Finding]:
 
 
 def open_sockets(targets: Mapping[str, Health]) -> dict[str, tuple[str, str, str]]:
-    """The sockets that must be open, each with its service. targets: by the name of their own socket.
+    """The sockets that must be open, each with its service. targets: all targets, by the name of their own socket.
 
     Until nginx has reloaded, the closed socket makes it try the next target, also for a POST. The socket of a target whose node
     is away stays open: the tunnel actor passes its connections to another target, and closing would reset those in its queue.

@@ -8,7 +8,9 @@ from majula.proxy.operations import Proxy
 
 
 def proxies_by_host(proxies: Iterable[Proxy]) -> dict[str, list[Proxy]]:
-    """Each named host has its own proxies. For the paths that these leave, it has those of the wildcards above it, nearest first.
+    """The proxies of each host.
+
+    Each named host has its own proxies. For the paths that these leave, it has those of the wildcards above it, nearest first.
 
     nginx chooses the host before the path, and never looks at a second host.
     """

@@ -32,5 +32,5 @@ def find_obstacle() -> str:
 
 
 def missing_programs(*, has_acme: bool) -> list[str]:
-    """A sentence for each."""
+    """A sentence for each program that the proxy needs and lacks."""
     return list(filter(None, ("" if find_nginx() else NO_NGINX, find_obstacle() if has_acme else "")))

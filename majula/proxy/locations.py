@@ -27,7 +27,7 @@ _ACCEL: Final = ("X-Accel-Redirect", "X-Accel-Buffering", "X-Accel-Limit-Rate", 
 
 
 def request_rules(proxies: Collection[Proxy], trusted_networks: Collection[str], version: tuple[int, ...]) -> Iterator[Directive]:
-    """What holds for the requests of all proxies. version: of nginx."""
+    """What holds for the requests of all proxies. version: nginx's version."""
     yield line("client_max_body_size", 0)
     yield line("large_client_header_buffers", 4, SERVICE_HEAD_BYTES)
     yield line("underscores_in_headers", "on")
@@ -55,7 +55,10 @@ def request_rules(proxies: Collection[Proxy], trusted_networks: Collection[str],
 
 
 def host_rules(proxies: Collection[Proxy]) -> Iterator[Directive]:
-    """An HTTP/2 connection serves all proxies of a host. If its visitor reads nothing, the most patient one decides."""
+    """The directives that the proxies of a host share, because one HTTP/2 connection serves them all.
+
+    If its visitor reads nothing, the longest timeout applies.
+    """
     yield line("send_timeout", f"{max(proxy.timeout_s for proxy in proxies)}s")
 
 
@@ -76,7 +79,7 @@ def locations_of(proxy: Proxy, ca_file: str) -> Iterator[Directive]:
 
 
 def closed_locations(proxy: Proxy) -> Iterator[Directive]:
-    """The same paths while the proxy waits for a certificate. No browser is asked for the password."""
+    """The locations of a proxy while it waits for a certificate. No browser is asked for the password."""
     inside = [line("return", 503, "This site waits for its HTTPS certificate.")]
     yield from _locations(proxy, inside, inside)
 

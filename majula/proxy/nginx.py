@@ -20,7 +20,7 @@ from majula.wire.addresses import bracketed
 ERROR_LOG: Final = "error.log"
 PID_FILE: Final = "nginx.pid"
 REVISION_SOCKET: Final = "nginx.sock"
-"""In the run directory. It answers with the revision of the configuration."""
+"""The socket in the run directory at which nginx answers with the revision of its configuration."""
 
 
 class _Served(NamedTuple):
@@ -132,13 +132,13 @@ def _servers(
 
 
 def _public_server(host: str, certificate: Certificate, settings: ProxySettings, machine: Machine) -> Iterator[Directive]:
-    """For the host of a public node, if no site serves it by HTTPS."""
+    """The server for the host of a public node, if no site serves it by HTTPS."""
     named = [line("server_name", bracketed(host)), *_certificate_files(certificate)]
     yield from _server(_listen(settings, machine, "https", "ssl"), *named, *signaling_route(), everything(444))
 
 
 def _other_hosts(settings: ProxySettings, machine: Machine, for_addresses: Certificate | None) -> Iterator[Directive]:
-    """444: nginx closes the connection without an answer."""
+    """The servers for unknown hosts. With 444, nginx closes the connection without an answer."""
     yield from _server(_listen(settings, machine, "http", "default_server"), *_challenges(settings), everything(444))
     listen = _listen(settings, machine, "https", "ssl", "http2", "default_server")
     names = []
@@ -149,7 +149,7 @@ def _other_hosts(settings: ProxySettings, machine: Machine, for_addresses: Certi
 
 
 def _server(listen: list[Directive], *directives: Directive) -> Iterator[Directive]:
-    """Nothing without an address: nginx would choose one itself, for plain HTTP."""
+    """A `server` block, or nothing without an address: nginx would choose one itself, for plain HTTP."""
     if listen:
         yield block("server", of=[*listen, *directives])
 
@@ -159,7 +159,10 @@ def _listen(settings: ProxySettings, machine: Machine, scheme: str, *options: st
 
 
 def _certificate_files(certificate: Certificate) -> list[Directive]:
-    """With a variable in its name, here an empty one, nginx reads a file at each handshake."""
+    """The directives that name a certificate and its key.
+
+    With a variable in its name, here an empty one, nginx reads a file at each handshake.
+    """
     file = certificate.copy + ("$is_args" if certificate.is_renewed_in_place else "")
     return [line("ssl_certificate", file), line("ssl_certificate_key", file)]
 

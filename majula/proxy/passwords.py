@@ -17,7 +17,7 @@ lack; and it computes the hash for every request, in its event loop."""
 
 
 def _encoded(text: str) -> bytes:
-    """As browsers send it.
+    """The bytes of a password, as browsers send it.
 
     Raises:
         InvalidRequest: its message never repeats the password.
@@ -30,7 +30,7 @@ def _encoded(text: str) -> bytes:
 
 
 def hash_password(text: str, random: bytes) -> str:
-    """random: at least 6 bytes, for the salt. Raises InvalidRequest."""
+    """Hash a password for nginx. random: at least 6 bytes, for the salt. Raises InvalidRequest."""
     # passlib 1.7.4 imports `crypt` where Python still has it; this hash does not use it.
     warnings.filterwarnings("ignore", "'crypt' is deprecated", DeprecationWarning, "passlib")
     from passlib.handlers.md5_crypt import apr_md5_crypt  # noqa: PLC0415  # few nodes need it

@@ -48,11 +48,14 @@ def path_below(prefix: str) -> str:
 
 
 def restore_prefix(prefix: str) -> Iterator[Directive]:
-    """A cookie for `/` reaches the service as it is."""
+    """Put the prefix back into redirects and the paths of cookies. A cookie for `/` reaches the service as it is."""
     yield line("proxy_redirect", "$upstream_http_location", "$prefixed_location")
     yield line("proxy_cookie_path", f"~^(?!{re.escape(prefix)}(?:/|$))(?<own_path>/.+)", f"{prefix}$own_path")
 
 
 def add_closing_slash(prefix: str) -> Directive:
-    """From `/app`, the relative links of a page would lead out of the prefix. Other clients may follow no redirect."""
+    """Redirect a browser from `/app` to `/app/`.
+
+    From `/app`, the relative links of a page would lead out of the prefix. Other clients may follow no redirect.
+    """
     return block("if", "$opens_page", of=[line("return", 308, f"{prefix}/$is_args$args")])

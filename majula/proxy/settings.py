@@ -22,7 +22,7 @@ class ProxySettings(Struct, frozen=True, kw_only=True):
     http: str = ""
     https: str = ""
     certificates: tuple[tuple[str, str], ...] = ()
-    """Each with its key file."""
+    """The certificate files, each with its key file."""
     challenge_dir: str = ""
     ca_file: str = ""
     acme: AcmeSettings | None = None

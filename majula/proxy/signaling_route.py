@@ -16,7 +16,7 @@ from majula.proxy.directives import Directive, Machine, block, line
 from majula.signaling.approaches import PREFIX, WEB_SOCKET
 
 ENVELOPE: Final = Certificate("envelope.crt", (), 0.0)
-"""For a node without a certificate for its own name or address. Members check none, and browsers get nothing there."""
+"""The certificate of a node that has none for its own name or address. Members check none, and browsers get nothing there."""
 
 _UPSTREAM: Final = "signaling"
 _LOCATION: Final = "/ signaling"  # the path of no proxy has a space
@@ -27,7 +27,7 @@ def signaling_upstream(machine: Machine) -> Directive:
 
 
 def signaling_route() -> Iterator[Directive]:
-    """For a server. It applies before any location is chosen, so no site can take it.
+    """The route to signaling, for a `server` block. It applies before any location is chosen, so no site can take it.
 
     The headers of all proxies apply, and so `X-Real-IP` is that of the visitor whatever the visitor has sent.
     """

@@ -16,7 +16,7 @@ from majula.proxy.entries import Entries, Site, service_of
 from majula.proxy.operations import DEFAULT_USER, NAME, Proxy, ProxySetRequest, ProxyTarget, ServeRequest
 
 MOST_OF_OWNER: Final = 32
-"""So that `serve:*.example.org` cannot take all the node's proxies."""
+"""The most sites of one caller, so that `serve:*.example.org` cannot take all the node's proxies."""
 
 
 def site_name(host: str) -> str:
@@ -27,7 +27,7 @@ def site_name(host: str) -> str:
 
 
 def proxy_request(request: ServeRequest, who: str, entries: Entries) -> ProxySetRequest:
-    """The proxy of a site. A password stays unless the request has a new one. who: as in `Caller`."""
+    """The proxy of a site. A password stays unless the request has a new one. who: the caller, as in `Caller`."""
     name, node = site_name(request.host), who.removeprefix("node:") if who.startswith("node:") else ""
     former = entries.proxies.get(name)
     user = request.user or (former.user if former else "") or (DEFAULT_USER if request.password else "")
@@ -36,7 +36,7 @@ def proxy_request(request: ServeRequest, who: str, entries: Entries) -> ProxySet
 
 
 def check_claim(entries: Entries, host: str, who: str) -> None:
-    """Raises Conflict if the site would replace or hide another proxy, and LimitReached."""
+    """Check that a caller may serve a host. Raises Conflict if the site would replace or hide another proxy, or LimitReached."""
     name = site_name(host)
     if name in entries.sites and entries.sites[name].who == who and entries.proxies[name].hosts == (host,):
         return
@@ -63,7 +63,7 @@ def claimed(before: Entries, after: Entries, request: ServeRequest, who: str) ->
 
 
 def own_site(entries: Entries, host: str, who: str) -> Proxy:
-    """Raises NotFound, also for the proxy of somebody else."""
+    """The proxy by which this caller serves a host. Raises NotFound, also for the proxy of somebody else."""
     name = site_name(host)
     if name not in entries.sites or entries.sites[name].who != who or entries.proxies[name].hosts != (host,):
         raise NotFound(f"you serve no {host} at that node: `majula proxies list` shows its proxies", name=host)
@@ -86,5 +86,5 @@ def _service(site: Proxy) -> tuple[str, str]:
 
 
 def _matches(given: str, host: str) -> bool:
-    """As in nginx, where `*` stands for any number of labels."""
+    """Whether a name or wildcard matches a host. As in nginx, `*` stands for any number of labels."""
     return host.endswith(given[1:]) if given.startswith("*.") else host == given

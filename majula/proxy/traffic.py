@@ -16,7 +16,10 @@ _ERRORS: Final = {"502": "502: no target has answered", "504": "504: no answer w
 def count_requests(
     lines: bytes, proxies: Mapping[str, ProxyTraffic], targets: Mapping[tuple[str, str], ProxyTraffic]
 ) -> set[tuple[str, str]]:
-    """Add whole lines of the log. proxies: by name. targets: by the name of their proxy and the address that nginx dials.
+    """Add whole lines of the log.
+
+    proxies: the traffic of each proxy, by name.
+    targets: the traffic of each target, by the name of its proxy and the address that nginx dials.
 
     Returns the targets at which a request has got 502.
     """
@@ -53,6 +56,6 @@ def _requests(
 
 
 def series(traffic: ProxyTraffic, labels: str, prefix: str = "") -> dict[str, float]:
-    """As metrics. labels: their values, with `|` between them."""
+    """The traffic as series of metrics. labels: their values, with `|` between them."""
     counts = {f"{prefix}requests_total|{labels}|{status}": count for status, count in traffic.requests.items()}
     return {**counts, f"{prefix}request_seconds_total|{labels}": traffic.seconds}

@@ -29,7 +29,7 @@ _NO_ROUTE: Final = Route("127.0.0.1:1", is_tried=False)  # of a target that is n
 
 
 def upstream_name(proxy: Proxy) -> str:
-    """nginx ignores the case of names; sockets are unique."""
+    """The name of a proxy's `upstream`. It includes a socket's name, which is unique although nginx ignores case."""
     return f"{proxy.name}-{target_socket(proxy, proxy.targets[0])}"
 
 
@@ -46,7 +46,7 @@ def upstream(proxy: Proxy, machine: Machine, own_node: str) -> Directive:
 
 
 def _servers(proxy: Proxy, machine: Machine) -> Iterator[Directive]:
-    """max_fails=0: the checks decide about health."""
+    """The targets of a proxy's `upstream`, and how nginx chooses among them. max_fails=0: the checks decide about health."""
     routes = [machine.routes.get(target_socket(proxy, one), _NO_ROUTE) for one in proxy.targets]
     tried = [route for route in routes if route.is_tried]
     if len(tried) == 1:
@@ -65,8 +65,11 @@ def _servers(proxy: Proxy, machine: Machine) -> Iterator[Directive]:
 
 
 def permit_check(machine: Machine) -> Iterator[Directive]:
-    """For each server. A former worker of nginx still serves the connections that it has, by its former configuration. Without
-    its permit it begins no request, and so dials no address that was withdrawn since."""
+    """The directives by which each server refuses requests once the permit file is gone.
+
+    A former worker of nginx still serves the connections that it has, by its former configuration. Without its permit it begins
+    no request, and so dials no address that was withdrawn since.
+    """
     if machine.permit:
         yield line("open_file_cache", "max=8")  # a look at the file for each request would cost 4 % of the time
         yield line("open_file_cache_valid", f"{PERMIT_CACHED_S}s")

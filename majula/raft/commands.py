@@ -64,7 +64,7 @@ class Expire(msgspec.Struct, frozen=True, array_like=True, tag=5, gc=False):
 class Check(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
     """A condition on a key that the write does not change.
 
-    expected: as in `Put`.
+    expected: the revision that the key has now; 0: there is no such key; None: any.
     counter: the key must record the duty with this fencing counter. Its revision would not do: each heartbeat changes that.
     """
 

@@ -27,15 +27,15 @@ class Copy(msgspec.Struct, frozen=True):
 
     directory: Path
     identity: int = 0
-    """By its log; 0: the group was never founded, or the log cannot be read."""
+    """The group's identity according to the log; 0: the group was never founded, or the log cannot be read."""
     voters: tuple[str, ...] = ()
-    """By its log; empty in the same cases."""
+    """The voters according to the log; empty: the group was never founded, or the log cannot be read."""
     obstacle: str = ""
     """Why the files must not be moved now, such as a process that has them open; empty: they may."""
 
 
 def find_copy(directory: Path, group: str) -> Copy | None:
-    """None: the directory has no files of this group.
+    """The copy of a group in a directory; None: the directory has no files of this group.
 
     Raises:
         OSError: the directory cannot be read.
@@ -80,5 +80,5 @@ def put_aside(directory: Path, stamp: str) -> Path:
 
 
 def folders_aside(directory: Path) -> list[Path]:
-    """Those that `put_aside` has made, the oldest first."""
+    """The folders that `put_aside` has made, the oldest first."""
     return sorted(path.parent for path in directory.glob(f"{_ASIDE}*/{FILE}"))

@@ -59,7 +59,7 @@ class RaftCore:
         me: its node.
         member: the random id of its file.
         peers: the nodes that found the group, as configured. If `me` is none of them, it begins as a learner.
-        is_returning: see `Member`.
+        is_returning: its machine was restored without the keys of the group; see `Member`.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class RaftCore:
         self.is_outvoted = False
         """Set by the actor: the state differs from that of the others, so this member does not campaign."""
         self.is_split = False
-        """See `set_split`."""
+        """Whether this member is silent because it yields to another group, or looks for one; see `set_split`."""
         self.apart: frozenset[str] = frozenset()
         """Set by the actor: nodes that count as missing although they can be reached; see `splits`."""
         self.ignored = 0
@@ -193,7 +193,7 @@ class RaftCore:
         return self.is_outvoted or self._follower.contradicts_leader
 
     def standing(self, now: float) -> tuple[object, ...] | None:
-        """While this stays equal, so do `problem`, the role, the members and the founding. None: they may change at any time."""
+        """A value that changes with `problem`, the role, the members and the founding. None: they may change at any time."""
         member, roster = self._member, self._member.roster
         if not member.leader or not member.is_bound:
             return None
@@ -206,7 +206,7 @@ class RaftCore:
         return node == member.leader or node in member.peers or (not member.leader and node in self._founding.known)
 
     def problem(self, now: float, *, name: str, path: str) -> Problem | None:
-        """What keeps this member from working. name, path: of the group, and of its directory at this node."""
+        """What keeps this member from working. name: the group's name. path: its directory at this node."""
         member = self._member
         if self.has_diverged:
             return Problem("diverged", f"the keys at {member.me} differ from those of the group: {start_empty(path)}")
@@ -257,7 +257,10 @@ class RaftCore:
         self._member.configured = peers
 
     def set_split(self, is_split: bool, now: float) -> None:
-        """While it yields to another group, or looks for one, this member is silent: to its own group it seems to be down."""
+        """Silence this member, or end its silence.
+
+        While it yields to another group, or looks for one, this member is silent: to its own group it seems to be down.
+        """
         self._event(now)
         self.is_split = is_split
         if is_split:

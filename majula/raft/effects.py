@@ -8,7 +8,7 @@ from majula.raft.messages import AnyMessage, Entry, Members
 
 
 class Timing(Struct, frozen=True):
-    """election_s: an election begins after between one and two times this without a leader."""
+    """The timing of a group. election_s: an election begins after between one and two times this without a leader."""
 
     heartbeat_s: float = 0.3
     election_s: float = 1.0
@@ -19,7 +19,7 @@ class Stored(Struct, frozen=True):
 
     term, vote: the last ones written. vote: a node, or "".
     applied: the stored state is as of this entry.
-    members: as of this entry.
+    members: the list of members as of this entry.
     before_index, before_term: the entry before `entries`; at most `applied`.
     entries: at least all after `applied`.
     """
@@ -34,7 +34,7 @@ class Stored(Struct, frozen=True):
 
 
 class Write(Struct, frozen=True):
-    """To be synced to disk in one transaction. Then call `RaftCore.written(number)`.
+    """A write to be synced to disk in one transaction. Then call `RaftCore.written(number)`.
 
     entries: they replace all stored entries from the first one's index on.
     """
@@ -53,8 +53,8 @@ class Ready(Struct, frozen=True):
     committed: apply them to the state, in order.
     readable: tokens of `read`: answer from the state, now that `committed` is applied.
     lost: tokens of `read` that this member cannot answer, because it does not lead any more.
-    superseded: likewise indexes of proposals. They may be committed later, or other entries may take their place. `committed` has
-        either in a later one.
+    superseded: indexes of proposals that were open when it ceased to lead. They may be committed later, or other entries may
+        take their place. `committed` has either in a later one.
     snapshot_for: members that need a snapshot. They are named again until they have it.
     """
 

@@ -44,7 +44,7 @@ class Elections:
         self._was_late, self.deadline = False, now + self._timing.election_s * (1 + self._random.random())
 
     def _wait_for_votes(self, now: float) -> None:
-        """An election takes two writes to disk, one after the other."""
+        """Leave time for an election, which takes two writes to disk, one after the other."""
         self.wait(now + 2 * self._member.syncs.shortest_s)
 
     def is_due(self, now: float) -> bool:
@@ -132,7 +132,7 @@ class Elections:
         return self._asked
 
     def _vote_for_itself(self) -> None:
-        """Like every vote, the own one counts when it is on disk."""
+        """Vote for this member. Like every vote, it counts when it is on disk."""
         member = self._member
         member.vote = member.me
         member.send_when_written(member.me, Vote(member.group, member.id, member.term, member.term, True))
@@ -144,7 +144,10 @@ class Elections:
     # --- as a voter
 
     def answer(self, node: str, request: VoteRequest, now: float) -> None:
-        """RequestVote. The receiver has entered the candidate's term already, if it was later and this is no pre-vote."""
+        """Answer a RequestVote.
+
+        The receiver has entered the candidate's term already, if it was later and this is no pre-vote.
+        """
         member, log = self._member, self._member.log
         # Learners and newcomers vote too: the entry that lists them may not be here yet, and the candidate knows who counts.
         may_vote = request.group == member.group

@@ -18,9 +18,9 @@ from majula.raft.rows import Leased
 from majula.raft.state import State
 
 TRANSIT_S: Final = 0.1
-"""Added to each TTL for the way of the acknowledgement to the client."""
+"""The time added to each TTL for the way of the acknowledgement to the client."""
 GRACE_S: Final = 60.0
-"""Nobody could renew without a leader. So a new one waits for the TTL of a key, or this long if that is shorter."""
+"""A new leader spares a key for its TTL, but at most this long: nobody could renew it without a leader."""
 REPEAT_S: Final = 0.5
 """An expiry that has had no effect is proposed again after this time."""
 
@@ -44,7 +44,7 @@ class Expiry:
         """The command to propose now. Call it after entries were applied, and at `next_deadline`.
 
         Args:
-            term: in which this member leads; 0: it does not.
+            term: the term in which this member leads; 0: it does not.
         """
         if state is not self._state:
             self._state = state

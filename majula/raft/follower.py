@@ -12,9 +12,9 @@ class Follower:
     def __init__(self, member: Member) -> None:
         self._member = member
         self._snapshot: SnapshotHeader | None = None
-        """It is being written to disk. Until then the log takes no entries."""
+        """The snapshot that is being written to disk. Meanwhile the log takes no entries."""
         self._round = 0
-        """The last one that was answered."""
+        """The last round of heartbeats that was answered."""
         self.contradicts_leader = False
         """The leader has another entry in the place of a committed one: a member has come back with an old copy of its disk."""
 
@@ -24,7 +24,7 @@ class Follower:
         return self._snapshot is not None
 
     def append(self, leader: str, message: Append) -> None:
-        """AppendEntries of this term's leader."""
+        """Handle an AppendEntries of this term's leader."""
         member, log = self._member, self._member.log
         previous, entries = message.previous_index, message.entries
         if self._snapshot is not None:

@@ -25,7 +25,7 @@ class KeyRevisions:
 
     def __init__(self, revisions: dict[str, int]) -> None:
         self.revisions = revisions
-        """Keys may be added, but not removed."""
+        """The revision of each key. Keys may be added, but not removed."""
         self._sorted: list[str] = []
 
     def has_change(self, prefix: str, after: int) -> bool:
@@ -61,7 +61,7 @@ class ForgottenChanges:
         self._batches = deque([KeyRevisions({})])
         self._batch_bytes = 0
         self._ranges: list[_Range] = []
-        """In order, and without overlap."""
+        """The ranges of keys that may have changed, in order and without overlap."""
         self._prefixes: dict[str, int] = {}
 
     def add(self, key: str, revision: int) -> None:
@@ -84,7 +84,7 @@ class ForgottenChanges:
             self.unknown_until = revision
 
     def may_have_change(self, prefix: str, after: int) -> bool:
-        """False: none of these changes is both of a key with this prefix and after this revision."""
+        """Whether a key with this prefix may have a forgotten change after this revision. Only False is certain."""
         if after < self.unknown_until:
             return True
         for other, revision in self._prefixes.items():

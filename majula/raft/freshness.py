@@ -9,7 +9,9 @@ _AGE_MOST_S = 1e6
 
 
 class Freshness:
-    """A member that hears its leader may still lack most keys. Its state is as old as the last commit that it has reached.
+    """The age of a member's state.
+
+    A member that hears its leader may still lack most keys. Its state is as old as the last commit that it has reached.
 
     Args:
         has_copy: its file held a state of the group when it was opened.

@@ -67,23 +67,23 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
     term: int = 0
     """The latest leadership that this member knows."""
     is_leader: bool = False
-    """It leads in this term, and has committed an entry of it."""
+    """Whether the member leads in this term, and has committed an entry of it."""
     is_learner: bool = False
-    """It does not vote."""
+    """Whether the member is a learner, which does not vote."""
     peers: tuple[str, ...] = ()
     """The nodes that vote, as far as this member knows."""
     problem: str = ""
     """What keeps this member from working, in one sentence; empty: nothing."""
     node: str = ""
-    """Of the member; empty: this one."""
+    """The member's node; empty: this one."""
     disk_is_full: bool = False
-    """It cannot store anything."""
+    """Whether the member's disk is full, so that it cannot store anything."""
     identity: int = 0
-    """Of its group's founding; 0: there was none yet, or the member is of a version that announces none."""
+    """The random number of its group's founding; 0: there was none yet, or the member is of a version that announces none."""
     predecessors: tuple[int, ...] = ()
     """The identities from whose backups the group was restored, the latest first."""
     is_split: bool = False
-    """It has stopped, because another group of this name lists its node as a voter, or outranks its own."""
+    """Whether the member has stopped, because another group of this name lists its node as a voter, or outranks its own."""
     unverified: int = 0
     """The predecessor that may live on, as in `Members`; it is announced before the founding too."""
     restored_at: int = 0
@@ -102,7 +102,7 @@ class Tombstone(msgspec.Struct, frozen=True):
     """An operator has destroyed a group at one node."""
 
     identities: tuple[int, ...]
-    """Of the copies that were put aside, the latest first. 0 among them: the node has had no member since."""
+    """The identities of the copies that were put aside, the latest first. 0 among them: the node has had no member since."""
 
 
 decode_tombstone = msgspec.msgpack.Decoder(Tombstone).decode

@@ -19,7 +19,7 @@ BULK_BYTES: Final = 16 << 10
 
 
 class _Bulk(msgspec.Struct):
-    """previous_index, previous_term: of the entry before it. last: its last entry."""
+    """The entries under way in the bulk lane. previous_index, previous_term: the entry before them. last: the last of them."""
 
     term: int
     previous_index: int
@@ -46,7 +46,7 @@ class Lanes:
         return True
 
     def twin(self, node: str, heartbeat: Append) -> Append:
-        """For the interactive lane, of a heartbeat that `is_bulk`."""
+        """The copy for the interactive lane of a heartbeat that `is_bulk`."""
         bulk = self._bulk[node]
         return replace(heartbeat, previous_index=bulk.previous_index, previous_term=bulk.previous_term)
 

@@ -36,7 +36,7 @@ class Leader:
     def __init__(self, member: Member, timing: Timing, now: float) -> None:
         self._member, self._timing = member, timing
         self._since = now
-        """Silence before this time says nothing."""
+        """The time from which the silence of members counts."""
         self._heartbeat_at = now + timing.heartbeat_s
         self._commit_at = inf
         self._commit_to_tell = 0
@@ -57,11 +57,14 @@ class Leader:
         self._transferee_until = 0.0
         self._is_transferee_asked = False
         self._last_transferee = ""
-        """It has not taken over, so others are asked first."""
+        """The last member that was asked to take over and did not, so others are asked first."""
         self._invited = ""
         """The node that is to be added. It gets the log, also if its file does not make it a learner."""
         self.first = 0
-        """Its first entry. Earlier ones are committed with it, never alone (section 5.4.2). 0: the group is being founded."""
+        """The leader's first entry.
+
+        Earlier ones are committed with it, never alone (section 5.4.2). 0: the group is being founded.
+        """
         if member.is_founded or not member.others:
             self.first = self._append(NOOP, b"")
         else:
@@ -115,7 +118,7 @@ class Leader:
         """Add or remove a voter. Returns the index of the entry; 0: there is nothing to change; None: another leader will do it.
 
         Raises:
-            Conflict, LimitReached, Unavailable: see `membership`.
+            Conflict, LimitReached, Unavailable: the rules of `membership` refuse the change.
         """
         member, living = self._member, self._living(now)
         if member.roster.is_changing:

@@ -21,7 +21,7 @@ class Log:
 
     def __init__(self, before_index: int, before_term: int, entries: Sequence[Entry]) -> None:
         self.before_index = before_index
-        """With `before_term`, of the entry before the first one."""
+        """The index of the entry before the first one; `before_term` is its term."""
         self.before_term = before_term
         self._entries = list(entries)
         self.size_bytes = sum(len(entry.data) + ENTRY_BYTES for entry in entries)

@@ -14,7 +14,7 @@ class Member:
 
     Args:
         me: its node.
-        id: of its file.
+        id: the random id of its file.
         peers: the nodes that found the group, as configured. Afterwards the log says which nodes vote.
     """
 
@@ -25,7 +25,7 @@ class Member:
         self.lineage = stored.members
         """The group that it would found gets the `predecessors`, `unverified` and `restored_at` of these."""
         self.is_returning = False
-        """Its machine was restored without the keys of the group, so an empty group would have lost them."""
+        """Whether its machine was restored without the keys of the group, so an empty group would have lost them."""
         self.syncs = syncs
         self.now = now
         """The time of the last event."""

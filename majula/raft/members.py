@@ -19,7 +19,7 @@ class Roster:
     """The lists of members in the log of one member.
 
     Args:
-        members: as of the entry `index`; without ids if there was no founding yet.
+        members: the list as of the entry `index`; without ids if there was no founding yet.
     """
 
     def __init__(self, members: Members, index: int) -> None:

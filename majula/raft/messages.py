@@ -62,9 +62,9 @@ class Members(Struct, frozen=True, array_like=True):
 class Message(Struct, frozen=True, array_like=True, gc=False):
     """The header of each message.
 
-    group: as in `Members`; 0: the sender belongs to none yet.
+    group: the group's identity, as in `Members`; 0: the sender belongs to none yet.
     member: the id of the sender's file.
-    term: the sender's.
+    term: the sender's term.
     """
 
     group: Count
@@ -73,18 +73,18 @@ class Message(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Hello(Message, frozen=True, array_like=True, gc=False, tag=1):
-    """From a member without a leader. It is answered with `HelloAnswer`."""
+    """The greeting of a member without a leader. It is answered with `HelloAnswer`."""
 
     is_learner: bool = False
 
 
 class HelloAnswer(Message, frozen=True, array_like=True, gc=False, tag=2):
-    """The sender's `group` tells whether it is founded.
+    """The answer to a `Hello`. The sender's `group` tells whether it is founded.
 
     to: the id of the member that asked. A member that has lost its disk since must not count the answer.
     restored: the last entry of the state that the sender has from a backup; 0: it has none.
     peers: the nodes that vote, by the sender's log, or by its file before the founding.
-    last_index, last_term: of its log.
+    last_index, last_term: the last entry of its log.
     """
 
     to: Count
@@ -98,7 +98,7 @@ class HelloAnswer(Message, frozen=True, array_like=True, gc=False, tag=2):
 class VoteRequest(Message, frozen=True, array_like=True, gc=False, tag=3):
     """RequestVote. `term` is the one that the candidate wants to lead.
 
-    last_index, last_term: of the candidate's log.
+    last_index, last_term: the last entry of the candidate's log.
     is_pre_vote: a pre-vote: nobody changes its term or stores a vote.
     is_handed_over: the leader asked for this election, so its followers vote although they hear from it.
     """
@@ -133,9 +133,10 @@ class Append(Message, frozen=True, array_like=True, gc=False, tag=5):
 
 
 class AppendAnswer(Message, frozen=True, array_like=True, gc=False, tag=6):
-    """
+    """The answer to an `Append`.
+
     match: the sender has all entries up to this one on disk, as the leader has them.
-    round: of the `Append`.
+    round: the round of the `Append`.
     rejected: `previous_index` of an `Append` that does not fit the sender's log; None: it fits.
     last: if rejected: no entry after this one can fit.
     sync_ms: the longest of its last writes to disk.
@@ -159,7 +160,7 @@ class SnapshotHeader(Message, frozen=True, array_like=True, gc=False, tag=8):
     """InstallSnapshot: the header of the leader's snapshot, for a member that the log no longer reaches. Not for `receive`.
 
     index, index_term: the last entry that the snapshot contains.
-    members: as of that entry.
+    members: the list of members as of that entry.
     """
 
     index: Count

@@ -31,17 +31,17 @@ class Problem(Struct, frozen=True):
     """What keeps a member from working."""
 
     kind: Kind
-    """For programs."""
+    """The code by which programs tell problems apart."""
     text: str
     """The cause and the next step, for people."""
 
 
 def problem_without_leader(member: Member, answers: Mapping[str, HelloAnswer], *, name: str, path: str) -> Problem | None:
-    """None: an election or the founding is under way.
+    """Why a member has no leader; None: an election or the founding is under way.
 
     Args:
-        answers: the recent ones.
-        name, path: of the group, and of its directory at this node.
+        answers: the recent answers to its `Hello`, by node.
+        name, path: the group's name, and its directory at this node.
     """
     if problem := _other_group(member, answers, name, path):
         return problem
@@ -134,7 +134,7 @@ def _with_other_file(member: Member, answers: Mapping[str, HelloAnswer], voters:
 
 
 def _without_entries(member: Member, answers: Mapping[str, HelloAnswer], voters: Iterable[str]) -> list[str]:
-    """The voters that are known to have none. A member with only the founding's entry names no group yet, but it votes."""
+    """The voters that are known to have no entries. A member with only the founding's entry names no group yet, but it votes."""
     entries = {node: answer.last_index - answer.restored for node, answer in answers.items()}
     entries[member.me] = member.log.last_index - member.commit
     return [node for node in voters if node in entries and entries[node] <= 0]
@@ -185,7 +185,7 @@ def _newest(copies: Mapping[str, tuple[int, int]]) -> str:
 
 
 def _where_to_restore(copies: Mapping[str, tuple[int, int]], unheard: Collection[str], name: str) -> str:
-    """unheard: the voters of whose copies nothing is known."""
+    """The advice at which node to restore a group, and how. unheard: the voters of whose copies nothing is known."""
     best = _newest(copies)
     steps = (
         "stop the members, move each one's directory of this group to OLD, and run"

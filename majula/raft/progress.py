@@ -13,13 +13,13 @@ FLIGHT_BYTES = 4 << 20
 
 
 class Progress:
-    """One member.
+    """What the leader knows of one member.
 
-    id: of its file; 0: not known yet.
+    id: the id of its file; 0: not known yet.
     match: it has all entries up to this one on disk.
     next: the first entry to be sent.
     round: the last round of heartbeats that it has answered.
-    version, sync_ms, is_stalled: as in its last answer.
+    version, sync_ms, is_stalled: the values in its last answer.
     is_probing: where its log fits is not known, so one message is sent at a time. Else they are sent without waiting.
     """
 
@@ -35,7 +35,7 @@ class Progress:
         """The last round that it has answered before reads were answered."""
         self.heard_at = now
         self.is_away = False
-        """The path to it was lost since then."""
+        """Whether the path to the member was lost since `heard_at`."""
         self.ahead_since: float | None = None
         """Since when this learner answers with a later term."""
         self.is_probing = True
@@ -70,7 +70,7 @@ class Progress:
         self._flight_bytes = 0
 
     def answered(self, message: AppendAnswer, last_index: int, now: float) -> None:
-        """It has answered. last_index: of the leader's log."""
+        """Take in the member's answer. last_index: the end of the leader's log."""
         self.heard_at = now
         self.is_away = False
         self.version = message.version

@@ -33,7 +33,7 @@ class Reads:
         """The number of the last round that has begun."""
         self.deadline = inf
         self._round_to_check = 0
-        """If this one is not over at the deadline, it takes too long."""
+        """The round that takes too long if it is not over at the deadline."""
         self._waiting: list[object] = []
         self._asked: list[object] = []
         self._index = 0

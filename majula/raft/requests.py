@@ -108,7 +108,7 @@ def refusal(outcome: Outcome, group: str, limit_bytes: int) -> Conflict | LimitR
 
 
 def get(state: State, key: str, age_s: float, left_s: float | None = None) -> raft.GetAnswer:
-    """Answer `raft.get`. left_s: of the key's TTL."""
+    """Answer `raft.get`. left_s: what is left of the key's TTL."""
     row = state.get(key)
     if row is None:
         return raft.GetAnswer(None, 0, state.revision, age_s)
@@ -138,7 +138,9 @@ def origin(state: State) -> str:
 
 
 def check_same_group(state: State, request: raft.ChangesRequest) -> None:
-    """Unless the request is `local`, the state must have all that was committed before it.
+    """Check that the revision of a request is one of this group.
+
+    Unless the request is `local`, the state must have all that was committed before it.
 
     Raises:
         Compacted: its revision is of a former group of this name.

@@ -41,7 +41,7 @@ _NO_COUNTER: Final = -1
 
 
 class _Duty(msgspec.Struct, frozen=True):
-    """The value of such a key."""
+    """The value of a key in which an election records a duty."""
 
     holder: str
     counter: int
@@ -134,9 +134,9 @@ def restore(
     """Write the file of a member that will found a group.
 
     Args:
-        parts: of a `Snapshot`, all of them in their order.
+        parts: all parts of a `Snapshot`, in their order.
         directory: the `dbpath` of the group at that node.
-        wall_clock_s, above: see `first_revision`.
+        wall_clock_s, above: the inputs from which `first_revision` chooses where the group begins.
         may_live_on: the operator has not said that the old group is gone, so the new one yields to it.
     Raises:
         ConfigError: there is a file already, or parts are missing or malformed. DiskFull. Nothing was changed.

@@ -53,7 +53,7 @@ class Removed(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class _Duty(msgspec.Struct, frozen=True):
-    """The value that an election writes. counter: of the fencing token; 0 in the first write, whose revision it becomes."""
+    """The value that an election writes. counter: the fencing counter; 0 in the first write, whose revision it becomes."""
 
     counter: int
 

@@ -15,7 +15,7 @@ from majula.raft.rows import Row, size_of
 IDLE_S: Final = 60.0
 """A scan may pause for this time between two pages."""
 KEPT_BYTES: Final = 64 << 20
-"""Beyond this, the oldest scans fail."""
+"""The most bytes of replaced rows that are kept for scans. Beyond this, the oldest scans fail."""
 
 _REVISIONS: Final = 4_096
 # What a kept row takes in memory beside its key and value, roughly.
@@ -27,7 +27,7 @@ class OpenScans:
 
     Attributes:
         newest: the latest of these revisions; 0: no scan is open.
-        keys: of the kept rows.
+        keys: the keys of the kept rows.
     """
 
     def __init__(self) -> None:

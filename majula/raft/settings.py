@@ -12,12 +12,12 @@ from majula.auth.remote_policy import RemotePolicy, RemoteRule
 class RaftGroupSettings(msgspec.Struct, frozen=True, kw_only=True):
     """One group of which this node is a member.
 
-    node_id, boot_epoch: of this node. group: its name; the role is `raft_group:<name>`.
+    node_id, boot_epoch: this node and its present start. group: the group's name; the role is `raft_group:<name>`.
     peers: node ids of the voting members.
     path: directory of its database.
-    data_dir: of the node, for its inventory; empty: none is kept.
+    data_dir: the node's data directory, for its inventory; empty: none is kept.
     is_learner: this node gets all entries, but never votes.
-    heartbeat_s: between two heartbeats of a leader.
+    heartbeat_s: the time between two heartbeats of a leader.
     election_s: silence of the leader after which a member starts an election: between this and twice as long.
     limit_bytes: most bytes of keys and values.
     remote_policy: the rules of `mesh.remote_policy`, which also say which other nodes may have a copy.

@@ -28,7 +28,7 @@ _IDLE_S: Final = 120.0
 
 
 class SnapshotPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """snapshot: what it is a snapshot of. part: for `Store.add_part`. is_last: with it the snapshot is complete."""
+    """One part of a snapshot. snapshot: its header. part: the bytes for `Store.add_part`. is_last: it completes the snapshot."""
 
     snapshot: messages.SnapshotHeader
     part: bytes
@@ -98,7 +98,10 @@ class SnapshotSender:
         return len(self._transfers)
 
     def needed(self, node: str, first_index: int, now: float) -> SnapshotPart | None:
-        """The core names a member that needs a snapshot. first_index: of the log, which has to continue the snapshot."""
+        """The part to send to a member that needs a snapshot; None: none is due.
+
+        first_index: the start of the log, which has to continue the snapshot.
+        """
         transfer = self._transfers.get(node)
         if transfer is None or transfer.snapshot.index + 1 < first_index:
             snapshot, content = self._make(node)

@@ -37,7 +37,7 @@ class Spares:
         self.deadline = inf
         self._first_held = 0
         self._trial = 0
-        """The index of that entry; 0: no trial is under way."""
+        """The index of the entry whose commit shows which members are spares; 0: no trial is under way."""
         self._trial_until = 0.0
 
     def proposed(self, index: int) -> None:

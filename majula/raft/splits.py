@@ -41,7 +41,7 @@ class VoterClaim(msgspec.Struct, frozen=True):
     other: int
     """The identity of the other group."""
     voters: tuple[str, ...]
-    """Of the other group, without this node."""
+    """The voters of the other group, without this node."""
     is_outranked: bool = False
     """The own group is of `majula restore`, and the other is its successor."""
 
@@ -52,9 +52,9 @@ class OtherGroup(msgspec.Struct, frozen=True):
     latest: Member
     """Its leader, or else its member with the latest term. Others may announce former voters."""
     nodes: tuple[str, ...]
-    """Its reachable voters."""
+    """The group's reachable voters."""
     active: tuple[str, ...]
-    """Those that have not stopped, and that have rights for the group at this node."""
+    """The reachable voters that have not stopped, and that have rights for the group at this node."""
 
     @property
     def is_serving(self) -> bool:

@@ -65,7 +65,7 @@ class LogTable(Generic[T]):
         self._run(f"ALTER TABLE {self._table} RENAME TO {table}")
 
     def append(self, last: int, value: T) -> int:
-        """Returns how many pages are written, roughly."""
+        """Add a row. Returns how many pages are written, roughly."""
         data = _encode(value)
         self._run(f"INSERT INTO {self._table} VALUES (?, ?, ?, ?)", (self.next, last, data, placed_crc(self.next, last, data)))
         self.next += 1

@@ -80,18 +80,18 @@ class Summary(msgspec.Struct, frozen=True, array_like=True):
     """All of a state but its rows and ids: stored with them, and sent before a snapshot."""
 
     revision: int = 0
-    """With `term`, of the last entry applied."""
+    """The index of the last entry applied; `term` is its term."""
     term: int = 0
     members: Members = Members()
-    """Of the last entry of kind MEMBERS; without one the group is not founded."""
+    """The content of the last entry of kind MEMBERS; without one the group is not founded."""
     hash: int = 0
-    """See `State`."""
+    """The sum of the checksums of all rows: members with the same revision have the same hash."""
     rows: Count = 0
     ids: Count = 0
 
     @property
     def length(self) -> int:
-        """Of a snapshot: the position after its last part."""
+        """The length of a snapshot: the position after its last part."""
         return self.rows + self.ids
 
 
@@ -99,7 +99,9 @@ Remembered = tuple[bytes, Outcome]
 
 
 class Sweep(msgspec.Struct, frozen=True, array_like=True):
-    """Each `StateWrite` also repeats some old rows. When all have been repeated, what was written before is not needed any more.
+    """How far the rewriting of old rows has come.
+
+    Each `StateWrite` also repeats some old rows. When all have been repeated, what was written before is not needed any more.
     So the disk only appends and deletes the oldest, which is several times faster than to replace each row where it lies.
     """
 
@@ -302,7 +304,7 @@ class State:
         return rows
 
     def scan_at(self, at: int, prefix: str, after: str, limit: int) -> list[Row]:
-        """As `scan`, but the rows of a revision: one that `scans` holds, or since which no key of the prefix has changed.
+        """Scan the rows of a revision: one that `scans` holds, or since which no key of the prefix has changed.
 
         Raises:
             Compacted: it is another one.

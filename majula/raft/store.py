@@ -69,16 +69,16 @@ class _File(msgspec.Struct, frozen=True, array_like=True):
 
     group: str
     member: int
-    """Random; a member that has lost its disk gets another one."""
+    """The member's random id; a member that has lost its disk gets another one."""
 
 
 class _Saved(msgspec.Struct, frozen=True, array_like=True):
-    """Of the state that the tables `rows` and `ids` make."""
+    """The description of the state that the tables `rows` and `ids` make."""
 
     summary: Summary = Summary()
     sweep: Sweep = Sweep()
     ids: int = 0
-    """How many there were ever."""
+    """How many ids of writes were ever stored."""
 
 
 class _Progress(msgspec.Struct, frozen=True, array_like=True):
@@ -130,7 +130,7 @@ class Store:
             close_file(files.open_private(os.path.realpath(self.path), os.O_RDWR | os.O_CREAT))
             self.is_returning = (directory / RETURNING).exists()
             self.claim = _read_claim(directory / SPLIT)
-            """When the file was opened: see `set_claim`."""
+            """Why this member had stopped, as recorded when the file was opened; see `set_claim`."""
             self._database = SqliteFile(self.path)
         self._connection = self._database.connection
         self._run = self._connection.execute
@@ -188,7 +188,7 @@ class Store:
             log.open()
             log.measure()
         self.was_outvoted = self._has_about("outvoted")
-        """When the file was opened: see `set_outvoted`."""
+        """Whether the keys differed from those of the group, as recorded when the file was opened; see `set_outvoted`."""
         self._saved = self._about("state", _Saved)
         self.summary = self._saved.summary
         self.sweep = self._saved.sweep
@@ -321,7 +321,7 @@ class Store:
         self._logged_bytes = 0
 
     def _raise_format(self) -> None:
-        """Call it before a write that format 1 cannot express."""
+        """Mark the file with the present format. Call it before a write that format 1 cannot express."""
         self._run(f"PRAGMA user_version={FORMAT}")
         self._format = FORMAT
 
@@ -335,7 +335,10 @@ class Store:
         self._last = last
 
     def _checkpoint(self) -> None:
-        """Call it before a write, never after: it can fill the disk, and `DiskFull` promises that nothing was written."""
+        """Checkpoint the write-ahead log if it is long.
+
+        Call it before a write, never after: it can fill the disk, and `DiskFull` promises that nothing was written.
+        """
         if self._pages > _CHECKPOINT_PAGES:
             self._run("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
             self._pages = 0
@@ -425,7 +428,7 @@ class Store:
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
-        """Errors as they are documented."""
+        """Translate the errors of the block into those that the methods document."""
         try:
             yield
         except (ValueError, *DECODE_ERRORS) as error:

@@ -35,11 +35,11 @@ class Syncs:
 
     @property
     def shortest_s(self) -> float:
-        """Of the last writes."""
+        """The shortest duration among the last writes."""
         return min(self._took_s)
 
     def longest_s(self, now: float) -> float:
-        """Of the last writes and the one under way."""
+        """The longest duration among the last writes and the one under way."""
         return max(self._waiting_s(now), *self._took_s)
 
     def is_stalled(self, now: float) -> bool:

@@ -35,7 +35,7 @@ class Groups:
     """All groups that can be reached from a gateway.
 
     Args:
-        node_id: of this node.
+        node_id: the id of this node.
     """
 
     def __init__(self, node_id: str) -> None:
@@ -276,7 +276,7 @@ class GroupView:
         self._voters_term = -1
 
     def _first_choice(self) -> Member | None:
-        """None: no group is founded yet, or several unrelated ones are."""
+        """A member of the group to choose at first; None: no group is founded yet, or several unrelated ones are."""
         own = self.announced.get(self._node_id)
         if own is not None and own.identity:
             return own
@@ -339,7 +339,7 @@ class GroupView:
             self._follow_voters(announced_leader)
 
     def _learn_identity(self) -> None:
-        """A group that was chosen by a member of version 1 has no identity here. The first voter that is updated tells it."""
+        """Learn the identity of a group that was chosen by a member of version 1, from the first voter that is updated."""
         if self._known is None or self._known.identity:
             return
         for node, member in self.announced.items():
@@ -360,7 +360,7 @@ class GroupView:
         return self.leader > announced_leader and node in self.members and self.members[node].term < term
 
     def _guess_voters(self) -> None:
-        """While no group is chosen, each node counts that any member lists."""
+        """While no group is chosen, count each node as a voter that any member lists."""
         listed: set[str] = set()
         for member in self.members.values():
             listed.update(member.peers)
@@ -383,7 +383,10 @@ class GroupView:
         return latest if latest[0] > self._voters_term else NOBODY
 
     def _may_lead(self, node: str) -> bool:
-        """Any node can claim to lead a group. A working voter knows better: it lists the leader, or one of its peers does."""
+        """Whether a node's claim to lead is credible.
+
+        Any node can claim to lead a group. A working voter knows better: it lists the leader, or one of its peers does.
+        """
         if self.is_split_here:
             return False
         own = self.members.get(self._node_id)

@@ -22,7 +22,7 @@ class Watch:
 
     request: ChangesRequest
     end: Callable[[ChangesAnswer | MajulaError], None]
-    """Called once, with its answer."""
+    """The callback that gets the answer or the error, once."""
 
 
 class Watches:
@@ -106,7 +106,7 @@ class Watchers(Generic[T]):
         self._by_prefix[prefix][watcher] = None
 
     def remove(self, prefix: str, watcher: T) -> None:
-        """End to wait. No effect if `take` has returned it."""
+        """Remove a watcher. No effect if `take` has returned it."""
         watchers = self._by_prefix.get(prefix)
         if watchers is not None and watchers.pop(watcher, watcher) is None and not watchers:
             self._forget(prefix)

@@ -18,17 +18,17 @@ SILENT: Final = "its worker fell silent after this message was repeated on its o
 NO_REASON: Final = "its worker asked for a retry, and gave no reason"
 
 MOST_EXCUSED: Final = 30
-"""More silences are no chance, also if no worker has said that it ran the message alone."""
+"""The most silences that are excused. More are no coincidence, even if no worker has said that it ran the message alone."""
 
 _RETURNS_KEPT: Final = 8
 
 Stage = Literal[0, 1, 2]
 WAITING: Final = 0
-"""It was never delivered, or its worker has returned it."""
+"""The message was never delivered, or its worker has returned it."""
 OUT: Final = 1
-"""A worker has it, perhaps beside others."""
+"""A worker has the message, perhaps beside others."""
 ALONE: Final = 2
-"""A worker runs it, and no other."""
+"""A worker runs the message, and no other."""
 
 
 class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -47,16 +47,16 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def is_suspect(self) -> bool:
-        """For a message that is due again."""
+        """Whether a message that is due again must be repeated alone."""
         return self.stage == ALONE or (self.stage == OUT and self.excused > 0)
 
     @property
     def failures(self) -> int:
-        """For a message that a worker has: the earlier deliveries that count against it."""
+        """How many earlier deliveries count against a message that a worker has."""
         return self.count - 1 - self.excused - self.postponed
 
     def cause_of_death(self, limit: int) -> str:
-        """For a message that is due again: why it is a dead letter; empty: it is delivered again."""
+        """Why a message that is due again is a dead letter; empty: it is delivered again."""
         if limit and self.stage == ALONE and self.count - self.postponed >= limit:  # so the earlier silences were its own, too
             return SILENT
         if limit and self.stage == OUT and self.excused >= MOST_EXCUSED:
@@ -68,7 +68,10 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return number in self.returns or (len(self.returns) == _RETURNS_KEPT and number < self.returns[0])
 
     def delivered(self, *, announces: bool) -> Attempts:
-        """announces: the worker will say when it runs a suspect alone. Any other is taken to begin it at once."""
+        """The attempts after one more delivery.
+
+        announces: the worker will say when it runs a suspect alone. Any other is taken to begin it at once.
+        """
         stage: Stage = ALONE if self.is_suspect and not announces else OUT
         excused = self.excused
         if self.stage == OUT:  # its last worker fell silent, perhaps because of another message
@@ -76,11 +79,11 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return Attempts(self.count + 1, stage, excused, "", self.postponed, self.returns)
 
     def announced(self, *, is_alone: bool) -> Attempts:
-        """Its worker says whether it runs it alone now."""
+        """The attempts after the worker has said whether it runs the message alone now."""
         return replace(self, stage=ALONE if is_alone else OUT)
 
     def returned(self, number: int, how: Return, error: str, limit: int) -> Attempts:
-        """Its worker returns the delivery with this number. A second verdict changes nothing."""
+        """The attempts after the worker has returned the delivery with this number. A second verdict changes nothing."""
         if self.stage == WAITING:
             return self
         waiting = replace(self, stage=WAITING, returns=(*self.returns, number)[-_RETURNS_KEPT:])
@@ -93,7 +96,7 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return waiting
 
     def given_up(self, cause: str) -> Attempts:
-        """It stays like this until its dead letter is stored."""
+        """The attempts of a message that is given up. They stay like this until its dead letter is stored."""
         return replace(self, stage=WAITING, error=cause)
 
 

@@ -27,7 +27,7 @@ _IDLE_S: Final = 60.0
 
 
 class Copy:
-    """Of an open file, outside a transaction. messages: that it has now."""
+    """A running backup of an open file. Begin it outside a transaction. messages: how many the file has now."""
 
     def __init__(self, file: StoreFile, messages: int, now: float) -> None:
         self.number = 1 + secrets.randbits(52)
@@ -40,7 +40,7 @@ class Copy:
         return BackupAnswer(self.number, part if position else as_stranger(part), self.size, self._messages)
 
     def must_end(self, now: float) -> bool:
-        """Its reader is gone, or the log has grown so much that the disk could soon not hold the checkpoint."""
+        """Whether the reader is gone, or the log has grown so much that the disk could soon not hold the checkpoint."""
         return now > self._read_at + _IDLE_S or not self._file.has_space_for_its_log()
 
 

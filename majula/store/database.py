@@ -29,7 +29,7 @@ class Database:
     """Opens the file when it is needed, also after a failure, and commits requests together.
 
     Args:
-        entry: of the store in the node's inventory; None: a file that is missing at the start counts as a new store.
+        entry: the store's entry in the node's inventory; None: a file that is missing at the start counts as a new store.
     """
 
     def __init__(self, path: Path, settings: StoreSettings, entry: Entry | None = None) -> None:
@@ -105,7 +105,7 @@ class Database:
         return lost
 
     def backup(self, copy: int, position: int, now: float, wall: float) -> BackupAnswer:
-        """See `Engine.backup`."""
+        """Read a part of a backup; copy 0 begins a new one. See `Engine.backup`."""
         if not copy:
             self.commit([], now, wall)
             if self._failure is not None:
@@ -153,7 +153,7 @@ class Database:
         self._file.close()
 
     def _fail(self, failure: MajulaError) -> None:
-        """The tables in memory may be ahead of the file, so the next commit reads it anew."""
+        """Note a failure and close the file. The tables in memory may be ahead of the file, so the next commit reads it anew."""
         if isinstance(failure, DiskFull):
             with suppress(OSError):  # then the next commit fails too, and says so
                 self._file.spend_reserve()

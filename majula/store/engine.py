@@ -19,14 +19,17 @@ from majula.wire.headers import Encoding
 BURY_AGAIN_S: Final = 5.0
 """The pause after a dead letter could not be stored."""
 DEAD_BYTES: Final = 8 << 20
-"""Of the messages that one `settle` returns, besides the first."""
+"""The most bytes of the messages that one `settle` returns, besides the first."""
 FROZEN_S: Final = 3.0
 """A store that has not run for so long was away, as on a paused machine."""
 RECONNECT_S: Final = 10.0
 """When a store is back, its living workers have reported within this time."""
 
 Settling = Literal[How, "drop"]
-"""`drop` is the store's own `done`, as for a message whose dead letter is stored. It holds whatever a worker has said."""
+"""The ways to settle a message.
+
+`drop` is the store's own `done`, as for a message whose dead letter is stored. It holds whatever a worker has said.
+"""
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -38,7 +41,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
     headers: dict[str, str] | None = None
     id: str = ""
     mark: int = 0
-    """Set by the engine. After a restore, another message may get the same sequence, but not the same mark. 0: stored by 0.2."""
+    """The engine's mark, which tells messages apart that get the same sequence after a restore. 0: stored by 0.2."""
     delay_s: float = 0  # as an integer it takes one byte
     repeat_key: str = ""
 
@@ -50,16 +53,19 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
     attempt: int
     """How often it was delivered, with this time. A dead one is not delivered again, so it has the former number."""
     receipt: str
-    """At most 256 characters, which only the engine reads."""
+    """The text by which the delivery is settled: at most 256 characters, which only the engine reads."""
     record: Record
     stored_at: float = 0.0
-    """Seconds since 1970."""
+    """When the message was stored, in seconds since 1970."""
     is_suspect: bool = False
-    """See `attempts`."""
+    """Whether the message must run alone, because its workers fell silent; see `attempts`."""
     cause_of_death: str = ""
-    """Not empty: no worker gets it, and it is to become a dead letter."""
+    """Why the message is to become a dead letter, and no worker gets it; empty: it lives."""
     life: str = ""
-    """Of a dead one. After a restore or a replay a message can die again, and that is no repetition of its first dead letter."""
+    """A mark that tells the deaths of one message apart.
+
+    After a restore or a replay a message can die again, and that is no repetition of its first dead letter.
+    """
     failures: int = 0
     """Earlier deliveries that count against it."""
 
@@ -74,7 +80,7 @@ class Contents(msgspec.Struct, frozen=True):
     consumers: tuple[ConsumerLine, ...] = ()
     unread_deleted: int = 0
     unread_deleted_ago_s: float = inf
-    """Since `unread_deleted` has risen."""
+    """The time since `unread_deleted` last rose."""
     delayed: int = 0
 
 
@@ -107,9 +113,9 @@ class Engine(Protocol):
         until it is done or dead. A suspect comes without other living messages.
 
         Args:
-            limit_bytes: of topics, data, headers and ids together. The first message is returned even if it is larger.
+            limit_bytes: the most bytes of topics, data, headers and ids. The first message is returned even if it is larger.
             start: counts only for a new consumer of a log.
-            worker_calls: of a worker that announces `alone`. Once it is set, the fetch returns with what it has taken.
+            worker_calls: given for a worker that announces `alone`. Once it is set, the fetch returns with what it has taken.
         Raises:
             Conflict: the store is a queue, and has a consumer with another name.
             LimitReached: the store has `MOST_CONSUMERS`.
@@ -118,7 +124,9 @@ class Engine(Protocol):
     async def settle(
         self, consumer: str, receipts: Sequence[str], how: Settling, delay_s: float, error: str = ""
     ) -> list[Delivery]:
-        """See `SettleRequest`. A receipt of a message that is done already, or from before a restore, is ignored.
+        """Apply a verdict or a sign of life to fetched messages; see `SettleRequest`.
+
+        A receipt of a message that is done already, or from before a restore, is ignored.
 
         Returns:
             Messages that this verdict gives up. Unless they are dropped by then, a fetch returns them again
@@ -140,7 +148,7 @@ class Engine(Protocol):
         """Delete all messages that the store has now, and return their number. Consumers and sequence numbers go on."""
 
     async def backup(self, copy: int, position: int) -> BackupAnswer:
-        """See `BackupRequest`.
+        """Read a part of a backup; copy 0 begins a new one. See `BackupRequest`.
 
         Raises:
             NotFound: this copy has ended, for example because another one has begun.

@@ -47,7 +47,10 @@ MESSAGES: Final = "SELECT sequence, stored_at, data, crc FROM messages"
 """The columns that `checked_row` takes. All formats have them."""
 
 UNDELAYED_INDEX: Final = "CREATE INDEX undelayed ON messages (sequence) WHERE is_delayed IS NULL"
-"""A file gets it with its first delay. So other stores do not pay for it, and a file of format 1 opens on a full disk."""
+"""The index of the messages without a delay.
+
+A file gets it with its first delay. So other stores do not pay for it, and a file of format 1 opens on a full disk.
+"""
 
 _TO_FORMAT_2: Final = """
 ALTER TABLE messages ADD COLUMN is_delayed INTEGER;
@@ -87,14 +90,14 @@ class Corrupt(Damaged):
 
 
 class Totals(msgspec.Struct, array_like=True):
-    """Of a whole store.
+    """The counts and the clock of a whole store.
 
     The store has a clock of its own, which all stored times refer to. While the store runs, that is the machine's steady clock,
     so a step of the wall clock changes only `offset_s`. Across a stop it goes on by what the wall clock says.
     """
 
     file_id: str
-    """Random; sequences of another file with the same name are other messages."""
+    """The file's random id; sequences of another file with the same name are other messages."""
     kind: Kind
     last: int = 0
     """The newest sequence ever."""
@@ -106,13 +109,13 @@ class Totals(msgspec.Struct, array_like=True):
     unread: int = 0
     """Messages that were deleted before they were consumed."""
     unread_at: float = 0.0
-    """When the last of them was."""
+    """When a message was last deleted before it was consumed."""
     delayed: int = 0
     """Rows of `Waiting` under no consumer."""
     offset_s: float = 0.0
     """What the wall clock was ahead of `clock`."""
     highest_offset_s: float = 0.0
-    """Higher than `offset_s` while the wall clock is in doubt, because it was behind at a start."""
+    """The highest `offset_s`. It is above the present one while the wall clock is in doubt, because it was behind at a start."""
     lost: int | None = 0
     """The messages of the vanished file that this one replaces, until that loss is accepted; None: their number is unknown."""
 
@@ -190,7 +193,7 @@ class StoreFile:
         return kept
 
     def check_place(self) -> None:
-        """Raises Unavailable if the file is that of another store, or others could read SQLite's log beside it."""
+        """Raise Unavailable if the file is that of another store, or others could read SQLite's log beside it."""
         if other := other_case_of(self.path):
             raise Unavailable(
                 f"{self.path} would be the file {other} of another store, as the disk ignores case: rename one of them"
@@ -240,7 +243,7 @@ class StoreFile:
             files.replace(log, aside)
 
     def close(self) -> None:
-        """An open transaction is rolled back."""
+        """Close the file; an open transaction is rolled back."""
         self._open = None
         self._closing.close()
 
@@ -256,7 +259,10 @@ class StoreFile:
         return version
 
     def commit(self) -> None:
-        """Raises OSError if the open file was deleted or replaced: what was written to it would be gone at the next start."""
+        """Commit the open transaction.
+
+        Raises OSError if the open file was deleted or replaced: what was written to it would be gone at the next start.
+        """
         assert self._open is not None
         connection, counter = self._open
         if connection.total_changes != self._changes:
@@ -277,7 +283,7 @@ class StoreFile:
         return os.fstat(self._descriptor).st_size
 
     def read(self, position: int, size: int) -> bytes:
-        """Of the frozen file."""
+        """Read bytes of the frozen file."""
         size = max(0, min(size, os.fstat(self._descriptor).st_size - position))
         locked_start = max(position, _LOCKED.start)
         locked_end = min(position + size, _LOCKED.stop)
@@ -301,7 +307,7 @@ class StoreFile:
         self._is_frozen = False
 
     def stamp(self) -> tuple[int, int] | None:
-        """Changes when the file does."""
+        """A value that changes when the file does; None: its status cannot be read."""
         try:
             status = self.path.stat()
         except OSError:

@@ -22,7 +22,7 @@ _FULL_SHARE: Final = 0.9
 _STALLED_S: Final = 5.0
 
 APPENDS: Final = ""
-"""In place of the consumer of a fetch."""
+"""The name that stands for appends where a fetch has its consumer."""
 
 _CALLERS_FAULTS: Final = (InvalidRequest, TooLarge, Conflict)
 
@@ -49,7 +49,7 @@ class StoreHealth:
         self._note_consumers_at_limit(contents, now)
 
     def _note_consumers_at_limit(self, contents: Contents, now: float) -> None:
-        """Those that have as many unsettled messages as they may, while more are due."""
+        """Note the consumers that have as many unsettled messages as they may, while more are due."""
         before = self._at_limit
         self._at_limit = {}
         for consumer in contents.consumers:
@@ -67,13 +67,13 @@ class StoreHealth:
             self._failing.clear()
 
     def succeeded(self, consumer: str) -> None:
-        """An append, or a fetch of this consumer."""
+        """Note that an append, or a fetch of this consumer, has succeeded."""
         self._failing.pop(consumer, None)
         if consumer == APPENDS:
             self._refused_bytes = 0
 
     def failed(self, consumer: str, error: MajulaError, now: float, *, size_bytes: int = 0) -> None:
-        """An append of this size, or a fetch of this consumer."""
+        """Note that an append of this size, or a fetch of this consumer, has failed."""
         if isinstance(error, _CALLERS_FAULTS) or self._missed_measurements > 1:
             return
         if isinstance(error, DiskFull | Damaged) and self._settings.engine == "sqlite":
@@ -111,7 +111,7 @@ class StoreHealth:
             yield findings.UNREAD_DELETED(f"unread messages were deleted for {self._why_deleted()} ({count})")
 
     def dead_letters(self) -> Iterator[Finding]:
-        """Those that wait in this store, if it is a store of dead letters."""
+        """A finding for the messages that wait in this store, if it is a store of dead letters."""
         name = self._settings.name
         count = self._contents.messages
         if self._settings.kind == "log":  # it also keeps those that are consumed

@@ -19,7 +19,7 @@ _NUMBERS: Final = 1 << 31
 
 
 def is_foreign(log: Path, header: bytes) -> bool:
-    """header: the first 100 bytes of the file, which is not open."""
+    """Whether a log does not continue the file beside it. header: the first 100 bytes of the file, which is not open."""
     headers = committed_headers(log)
     if headers is None or not header.startswith(b"SQLite format 3\0"):  # the log mends a torn header
         return False
@@ -44,7 +44,7 @@ def _random() -> int:
 
 
 class Counter:
-    """Of a file that was just opened, and whose log is checkpointed."""
+    """The commit counter of a file that was just opened, and whose log is checkpointed."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
@@ -55,7 +55,7 @@ class Counter:
         connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
 
     def step(self) -> None:
-        """Within each transaction that writes."""
+        """Raise the counter. Call it within each transaction that writes."""
         self._number = (self._number + 1) % _NUMBERS
         self._connection.execute(f"PRAGMA application_id={self._number}")
 

@@ -32,7 +32,7 @@ class Receipt(msgspec.Struct, frozen=True, gc=False):
     subject: str
     sequence: int
     number: int
-    """Of the delivery, as the server counts."""
+    """The number of the delivery, as the server counts."""
     mark: int
     """When the message was stored, in nanoseconds since 1970."""
 
@@ -50,7 +50,7 @@ class _Known(msgspec.Struct, gc=False):
     is_doubted: bool = False
     """Another message may have its sequence by now."""
     leased_until: float = -inf
-    """Of a lease that has lasted over a downtime. The servers may take it for ended, whatever its worker says."""
+    """The end of a lease that has lasted over a downtime. The servers may take it for ended, whatever its worker says."""
     confirmed: int = 0
     """The number of the last delivery whose return the servers have confirmed."""
 
@@ -137,7 +137,7 @@ class ConsumerAttempts:
         return known.attempts, cause
 
     def given(self, receipt: Receipt, *, announces: bool) -> Attempts:
-        """A message that has arrived leaves the engine. announces: see `Attempts.delivered`."""
+        """A message that has arrived leaves the engine. announces: the worker will say when it runs a suspect alone."""
         known = self._use(receipt)
         known.held = known.seen = receipt.number
         known.leased_until = -inf
@@ -183,7 +183,10 @@ class ConsumerAttempts:
         return known is not None and known.mark == receipt.mark and known.attempts.was_returned(receipt.number)
 
     def can_be_returned(self, receipt: Receipt) -> bool:
-        """The delay of a first verdict stands once the servers have it. But a dead letter that was refused gets a new one."""
+        """Whether this delivery can still be returned.
+
+        The delay of a first verdict stands once the servers have it. But a dead letter that was refused gets a new one.
+        """
         attempts = self.attempts_of(receipt)
         return attempts is not None and (receipt.number != self._use(receipt).confirmed or bool(attempts.error))
 
@@ -192,7 +195,10 @@ class ConsumerAttempts:
             known.confirmed = receipt.number
 
     def renew(self, receipt: Receipt, until: float, *, is_after_downtime: bool) -> None:
-        """Its worker is alive. Without a downtime the servers keep the lease, as its verdict may go through another node."""
+        """Note that the worker of a delivery is alive.
+
+        Without a downtime the servers keep the lease, as its verdict may go through another node.
+        """
         known = self._use(receipt)
         if is_after_downtime or known.leased_until > -inf:
             known.leased_until = until

@@ -80,7 +80,7 @@ def size_of(record: Record) -> int:
 
 
 def _mark_of(timestamp: str) -> int:
-    """Nanoseconds since 1970, which neither `datetime` nor a float can hold."""
+    """A timestamp in nanoseconds since 1970, which neither `datetime` nor a float can hold."""
     fraction = _FRACTION.search(timestamp)
     seconds = int(datetime.fromisoformat(_FRACTION.sub("", timestamp)).timestamp())
     return seconds * 10**9 + (int(fraction[1].ljust(9, "0")) if fraction else 0)
@@ -104,7 +104,7 @@ def _unescaped(text: str) -> dict[str, str]:
 
 
 def _encoding_of(content_type: str, data: bytes) -> Encoding:
-    """Data that is not what its type says is bytes."""
+    """The encoding for a content type. Data that is not what its type says is bytes."""
     encoding = _ENCODINGS.get(content_type.partition(";")[0].strip().lower(), RAW)
     try:
         if encoding == JSON:

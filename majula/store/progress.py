@@ -14,12 +14,15 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A message that is not done, and is delivered at `due_at` by the store's clock."""
 
     history: Attempts | int
-    """A number stands for so many deliveries, of which a worker has the last. That is the usual case, and all of format 1."""
+    """The deliveries of the message so far.
+
+    A number stands for so many deliveries, of which a worker has the last. That is the usual case, and all of format 1.
+    """
     due_at: float
     mark: int = 0
-    """Of its `Record`."""
+    """The mark of the message's `Record`."""
     turn: int = 0
-    """Random for each delivery. After a restore, the same number of attempts comes a second time."""
+    """A random number for each delivery. After a restore, the same number of attempts comes a second time."""
 
     @property
     def attempts(self) -> Attempts:
@@ -27,14 +30,17 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Progress(msgspec.Struct, array_like=True):
-    """There are at most `MOST_UNSETTLED` leases, so no method depends on the size of the backlog."""
+    """How far one consumer has come.
+
+    There are at most `MOST_UNSETTLED` leases, so no method depends on the size of the backlog.
+    """
 
     cursor: int = 0
-    """Of the messages without a delay, no later one was delivered. The others are done, have a lease, or wait for a retry."""
+    """The last delivered sequence without a delay. Such messages up to it are done, have a lease, or wait for a retry."""
     leases: dict[int, Lease] = {}
-    """Of the messages that workers hold, by sequence."""
+    """The leases of the messages that workers hold, by sequence."""
     retries: int = 0
-    """Its rows in `Waiting`."""
+    """How many rows the consumer has in `Waiting`."""
 
     @property
     def free_leases(self) -> int:
@@ -46,7 +52,7 @@ class Progress(msgspec.Struct, array_like=True):
         return [sequence for sequence, lease in self.leases.items() if lease.due_at <= now]
 
     def extend_leases(self, held_at: float, by_s: float, least_due_at: float) -> None:
-        """Of the messages that workers had at `held_at`."""
+        """Extend the leases of the messages that workers had at `held_at`."""
         for sequence, lease in self.leases.items():
             if lease.due_at > held_at and lease.attempts.stage != WAITING:
                 self.leases[sequence] = msgspec.structs.replace(lease, due_at=max(lease.due_at + by_s, least_due_at))

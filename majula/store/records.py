@@ -24,7 +24,7 @@ _FRAMING_BYTES: Final = 400
 _DEAD_BYTES: Final = 600
 """What a dead letter adds to its message at most: its id, four headers, and the start of an error."""
 _ERROR_BYTES: Final = 150
-"""That start."""
+"""How much of its error a shortened dead letter keeps."""
 
 CONSUMER, SEQUENCE, ATTEMPTS = "Majula-Consumer", "Majula-Sequence", "Majula-Attempts"
 ID, ERROR, PART = "Majula-Id", "Majula-Error", "Majula-Part"
@@ -129,7 +129,7 @@ def omitted(delivery: Delivery) -> FetchedMessage:
 
 
 def dead_letter(consumer: str, delivery: Delivery, *, is_short: bool = False) -> NewMessage:
-    """The message that a consumer has given up, for the store of dead letters. is_short: with only the start of its error."""
+    """The message that a consumer has given up, for the store of dead letters. is_short: keep only the start of its error."""
     record = delivery.record
     own = {name: value for name, value in (record.headers or {}).items() if name not in (ID, PART, FOR)}
     headers = own | _dead_headers(consumer, delivery, is_short=is_short) | ({ID: record.id} if record.id else {})
@@ -137,7 +137,7 @@ def dead_letter(consumer: str, delivery: Delivery, *, is_short: bool = False) ->
 
 
 def dead_parts(consumer: str, delivery: Delivery, part_bytes: int) -> list[NewMessage]:
-    """For a message that the store of dead letters cannot take as it is: pieces of a msgpack map that has all of it."""
+    """Split a message that the store of dead letters cannot take as it is into pieces of a msgpack map that has all of it."""
     record = delivery.record
     whole = _encode({"topic": record.topic, "id": record.id, "headers": record.headers, "data": record.data})
     headers = _dead_headers(consumer, delivery, is_short=True)
@@ -158,12 +158,15 @@ def _dead_headers(consumer: str, delivery: Delivery, *, is_short: bool) -> dict[
 
 
 def _key_of(consumer: str, delivery: Delivery) -> str:
-    """After a loss or a restore, another message may have the same sequence. It must not count as a repetition."""
+    """The key by which a store recognises a repeated append of this message.
+
+    After a loss or a restore, another message may have the same sequence. It must not count as a repetition.
+    """
     return f"{consumer}.{delivery.sequence}.{blake2s(_encode((delivery.record, delivery.life)), digest_size=8).hexdigest()}"
 
 
 def revived(letter: Delivery, *, is_log: bool) -> NewMessage:
-    """The job of a dead letter, for the store that it came from. is_log: that is one.
+    """The job of a dead letter, for the store that it came from. is_log: that store is a log.
 
     Raises:
         InvalidRequest: the letter is only a part.

@@ -28,8 +28,10 @@ _FAILURES_A_STRIDE: Final = 250  # a page has fewer rows
 
 
 def salvage(file: StoreFile, kind: Kind, wall: float) -> str:
-    """Returns what is lost, for people. kind: counts if the file has lost its own.
+    """Replace a damaged file by one with what is still readable, and return what is lost, in words.
 
+    Args:
+        kind: the kind of the store, in case the file has lost its own.
     Raises:
         Damaged: not even the table of messages is found.
         sqlite3.Error, OSError: the damaged file is still in its place.
@@ -80,7 +82,7 @@ def _about(old: sqlite3.Connection) -> dict[str, bytes]:
 
 
 def _copy_messages(old: sqlite3.Connection, new: sqlite3.Connection, totals: Totals) -> None:
-    """Ids come from the messages, so that a lost message can be appended again."""
+    """Copy the readable messages. Ids come from the messages, so that a lost message can be appended again."""
     for row in chain(_readable_messages(old, 1), _readable_messages(old, -1)):
         sequence, stored_at, data, _ = row
         record = msgspec.msgpack.decode(data, type=Record)
@@ -97,7 +99,7 @@ def _copy_messages(old: sqlite3.Connection, new: sqlite3.Connection, totals: Tot
 
 
 def _copy_consumer(old: sqlite3.Connection, new: sqlite3.Connection, name: str, progress: Progress, totals: Totals) -> None:
-    """A consumer that has lost one of its retries is left out, as it would never get that message."""
+    """Copy a consumer, unless it has lost one of its retries: it would never get that message."""
     waiting = Waiting(new)
     progress.leases = {sequence: lease for sequence, lease in progress.leases.items() if _has_message(new, sequence)}
     totals.last = max(totals.last, progress.cursor)
@@ -124,7 +126,7 @@ def _has_message(connection: sqlite3.Connection, sequence: int) -> bool:
 
 
 def _copy_delays(new: sqlite3.Connection, consumers: dict[str, Progress], totals: Totals) -> None:
-    """They come from the messages. One that the consumer has fetched has had its delay."""
+    """Rebuild the delays from the messages. A message that the consumer has fetched has had its delay."""
     waiting = Waiting(new)
     if new.execute(f"{MESSAGES} WHERE is_delayed LIMIT 1").fetchone():
         new.execute(UNDELAYED_INDEX)

@@ -22,7 +22,7 @@ class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
     engine: Literal["sqlite", "nats"] = "sqlite"
     max_bytes: int = 1 << 30
     max_age_s: float = 0.0
-    """0: no limit."""
+    """The age at which a message is deleted; 0: no limit."""
     ack_s: float = 30.0
     attempts: int = 5
     replicas: int = 3
@@ -31,7 +31,7 @@ class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The name of a stream of JetStream; empty: none."""
 
     def check_delay(self, delay_s: float) -> None:
-        """Raises InvalidRequest if the store cannot keep a message back for so long."""
+        """Raise InvalidRequest if the store cannot keep a message back for so long."""
         if self.engine == "nats":
             raise InvalidRequest(
                 f"the store {self.name} is on JetStream, which has no delays: append to a queue on SQLite with "
@@ -46,26 +46,26 @@ class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
             )
 
     def queue_is_full(self) -> str:
-        """For the client whose append is refused, and for the status."""
+        """The sentence about a full queue, for the client whose append is refused, and for the status."""
         return f"the queue {self.name} is full ({self.max_bytes} bytes): consume its messages, or raise `max_bytes`"
 
 
 class StoreRoleSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Of the role `store:NAME`."""
+    """The settings of the role `store:NAME`."""
 
     store: StoreSettings
     data_dir: str
     socket: str
-    """At which it connects to its node."""
+    """The socket at which the role connects to its node."""
     message_bytes: int = 1 << 20
-    """Of the gateway with the lowest limit."""
+    """The largest message of the gateway with the lowest limit."""
     has_links: bool = False
     """Other nodes may offer the same store."""
     nats: NatsSettings | None = None
-    """None: the store needs no connection."""
+    """How the role connects to NATS; None: the store needs no connection."""
 
 
 class CatalogSettings(msgspec.Struct, frozen=True):
-    """Of the role `stores`: all stores of the node, by name."""
+    """The settings of the role `stores`: all stores of the node, by name."""
 
     stores: tuple[StoreSettings, ...]

@@ -45,7 +45,7 @@ def stream_config(settings: StoreSettings) -> dict[str, Any]:
 
 
 def description(mark: bytes) -> str:
-    """Of a new stream. mark: eight random bytes."""
+    """The description of a new stream. mark: eight random bytes."""
     return f"Majula store {mark.hex()}"
 
 
@@ -118,13 +118,13 @@ def consumer_faults(settings: StoreSettings, consumer: Mapping[str, Any]) -> lis
 
 
 def most_unsettled(consumer: Mapping[str, Any]) -> int:
-    """See `ConsumerLine`; from the answer to `CONSUMER.INFO`."""
+    """How many unsettled messages a consumer may have, from the answer to `CONSUMER.INFO`."""
     most = int(consumer["config"].get("max_ack_pending", 0))
     return most if most > 0 else _NO_LIMIT
 
 
 def twin_problem(store: str, twin: str) -> str:
-    """For the status and for callers. twin: the name of the second stream."""
+    """The sentence about a second stream on a store's subjects, for the status and for callers. twin: that stream's name."""
     return (
         f"a second stream, {twin} beyond a leaf node, listens on {subject_of(store, '>')}, so messages would be doubled and "
         "lost. Delete one of the two, and set `nats.domain` to the JetStream domain of the other"

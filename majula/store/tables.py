@@ -50,7 +50,7 @@ def _random() -> int:
 
 
 class Tables:
-    """The methods are those of `Engine`. A request that raises a MajulaError has changed nothing."""
+    """The SQLite tables of one store, with the methods of `Engine`. A request that raises a MajulaError has changed nothing."""
 
     def __init__(self, file: StoreFile, connection: sqlite3.Connection, settings: StoreSettings) -> None:
         self._file, self._connection, self._settings = file, connection, settings
@@ -61,7 +61,7 @@ class Tables:
         self._served_at: float | None = None
         self._new_ids = 0
         self._mark = _random()
-        """Of the messages of one commit."""
+        """The mark of the messages of one commit."""
         rows = {name: checked_row(name, 0, data, crc) for name, data, crc in self._run("SELECT name, data, crc FROM about")}
         self.totals = msgspec.msgpack.decode(rows.pop(TOTALS, b""), type=Totals)
         self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
@@ -72,7 +72,7 @@ class Tables:
         self._undelayed_onwards = _UNDELAYED_ONWARDS if has_index else _ONWARDS
 
     def check(self) -> None:
-        """Raises ValueError if rows are missing, and Damaged if the store has another kind."""
+        """Raise ValueError if rows are missing, and Damaged if the store has another kind."""
         totals = self.totals
         found = self._run("SELECT (SELECT count(*) FROM messages), (SELECT count(*) FROM waiting)").fetchone()
         waiting = totals.delayed + sum(progress.retries for progress in self._consumers.values())
@@ -82,7 +82,7 @@ class Tables:
             raise Damaged(f"{self._file.path} has a {totals.kind}: set `kind: {totals.kind}`, or move the file away")
 
     def set_time(self, now: float, wall: float) -> None:
-        """Of the next requests, by the store's clock and by the wall clock."""
+        """Set the time of the next requests, by the store's clock and by the wall clock."""
         totals = self.totals
         offset_s = wall - now
         is_running = self._started_at < inf
@@ -158,7 +158,10 @@ class Tables:
     def fetch(
         self, consumer: str, limit: int, limit_bytes: int, start: Start, announces: bool = False
     ) -> tuple[list[Delivery], float]:
-        """Also returns the seconds until a further message is due. announces: see `Attempts.delivered`."""
+        """The next messages of a consumer, and the seconds until a further one is due.
+
+        announces: the worker will say when it runs a suspect alone.
+        """
         progress = self._consumers.get(consumer) or self._add_consumer(consumer, start)
         progress.drop_before(self._first())
         is_worker = not self._is_forwarder(consumer)  # an outage is no fault of a message
@@ -220,7 +223,7 @@ class Tables:
         return due[:count]
 
     def _waiting_names(self, consumer: str, progress: Progress) -> list[str]:
-        """Under which the consumer has rows in `Waiting`."""
+        """The names under which the consumer has rows in `Waiting`."""
         names = []
         if progress.retries:
             names.append(consumer)
@@ -233,7 +236,7 @@ class Tables:
         return min([progress.next_due_at(), *map(self._waiting.next_due_at, names)])
 
     def _stop_waiting(self, consumer: str | None, first: int, last: int) -> None:
-        """Remove these sequences from the delayed messages, and from the retries of a consumer. None: of all."""
+        """Remove these sequences from the delayed messages, and from the retries of a consumer, or with None of all."""
         if self.totals.delayed:
             self.totals.delayed -= self._waiting.remove(DELAYED, first, last)
         names = self._consumers if consumer is None else [consumer]
@@ -408,7 +411,7 @@ class Tables:
         )
 
     def _age_s(self, query: str, sequence: int) -> float:
-        """Of the first message that the query finds from this sequence on, since its delay has ended; 0: there is none."""
+        """The age of the query's first message from this sequence on, since the end of its delay; 0: there is none."""
         row = self._run(query, (sequence, 1)).fetchone()
         if row is None:
             return 0.0
@@ -449,7 +452,10 @@ class Tables:
         self._new_ids = 0
 
     def _drop_oldest(self, goes: Callable[[float, int, int], bool], *, last: float = inf, is_loss: bool = True) -> int:
-        """Returns their number. goes: by the time of a message, and the number and bytes of those before it."""
+        """Delete the oldest messages, and return their number.
+
+        goes: decides whether a message is deleted, by its time and by the number and bytes of those before it.
+        """
         gone: list[int] = []
         size = 0
         with closing(self._run("SELECT sequence, stored_at, length(data) FROM messages ORDER BY sequence")) as rows:

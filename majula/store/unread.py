@@ -87,7 +87,7 @@ def _place_of(consumer: Mapping[str, Any]) -> _Place:
 
 
 def _reads_all(consumer: Mapping[str, Any]) -> bool:
-    """Consumers of other NATS clients may skip messages on purpose."""
+    """Whether a consumer should get all messages. Consumers of other NATS clients may skip messages on purpose."""
     config = consumer["config"]
     is_filtered = config.get("filter_subject") or config.get("filter_subjects") or config["deliver_policy"] == "last_per_subject"
     return bool(config.get("durable_name")) and not is_filtered

@@ -14,19 +14,19 @@ from majula.store.file import checked_row
 from majula.store.progress import Lease
 
 DELAYED: Final = ""
-"""In place of a consumer: the messages with a delay, until their first delivery."""
+"""The consumer name under which messages with a delay wait until their first delivery."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Lease).decode
 
 
 def lease_of(consumer: object, sequence: object, due_at: object, data: object, crc: object) -> Lease:
-    """Of a row. Raises ValueError if that is damaged."""
+    """The lease in a row. Raises ValueError if the row is damaged."""
     return _decode(checked_row(f"{consumer} {sequence}", due_at, data, crc))
 
 
 class Waiting:
-    """Under each consumer, its messages that wait for a retry. The caller counts the rows."""
+    """The table of the messages that wait for a retry, by consumer. The caller counts the rows."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
@@ -48,15 +48,15 @@ class Waiting:
         return self._run("DELETE FROM waiting WHERE consumer = ? AND sequence BETWEEN ? AND ?", (consumer, first, last)).rowcount
 
     def sequences(self, consumer: str, last: int, limit: int = -1) -> list[int]:
-        """The lowest ones, up to `last`."""
+        """The lowest waiting sequences of a consumer, up to `last`."""
         query = "SELECT sequence FROM waiting WHERE consumer = ? AND sequence <= ? ORDER BY sequence LIMIT ?"
         return [sequence for (sequence,) in self._run(query, (consumer, last, limit))]
 
     def due(self, consumer: str, now: float, limit: int) -> list[tuple[int, Lease]]:
-        """Those that have been due for the longest time."""
+        """The sequences and leases that have been due for the longest time."""
         query = "SELECT * FROM waiting INDEXED BY due WHERE consumer = ? AND due_at <= ? ORDER BY due_at, sequence LIMIT ?"
         return [(row[1], lease_of(*row)) for row in self._run(query, (consumer, now, limit))]
 
     def next_due_at(self, consumer: str) -> float:
-        """inf: there is no row."""
+        """When the first row of a consumer is due; inf: there is no row."""
         return next((lease.due_at for _, lease in self.due(consumer, inf, 1)), inf)

@@ -17,7 +17,7 @@ from majula.stream.limits import TURN_BYTES
 from majula.wire.mesh import BULK
 
 RATE_S: Final = 0.25
-"""Rates are those of about this time."""
+"""The time over which rates are measured, roughly."""
 _MOMENT_BYTES: Final = 2 << 20
 """The longest moment. It keeps a path on loopback busy while processes wait for a processor."""
 _TURNS: Final = 8  # in a moment: 8 KiB each on a slow path, 256 KiB on a fast one

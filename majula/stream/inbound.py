@@ -22,7 +22,7 @@ class Inbound:
         """How far the other end may send."""
         self.is_ended = self.has_gap = False
         self.path_bytes = 0
-        """As the last DATA has said."""
+        """The bytes that move in one round trip, as the last DATA has said."""
         self.due_received = self.due_read = _step(window)
         """When `received` or `read` gets so far, the sender should learn it at once: it would soon stand still."""
 
@@ -72,7 +72,7 @@ class Inbound:
         return True
 
     def news(self, window: int) -> tuple[int, int, bool]:
-        """The fields of an ACK: received, limit, has_gap. window: as in the constructor, from now on."""
+        """The fields of an ACK: received, limit, has_gap. window: how many bytes may be received and not read, from now on."""
         self.limit = max(self.limit, self.read + window)
         step = _step(window)
         self.due_received, self.due_read = self.received + step, self.limit - window + step

@@ -19,10 +19,10 @@ class StreamLimits(msgspec.Struct, frozen=True):
 
     streams: streams at once, with all nodes.
     window_bytes: the largest window of one stream and direction. So much is under way at most, or received but not read.
-    total_bytes: of all streams, likewise. Beyond it a stream still has 64 KiB, so that none stands still because of others.
-    hop_bytes: on the way to one next hop, beyond what the paths hold. This waits in links, whose mark is 4 MiB.
+    total_bytes: the bound on all windows together. Beyond it a stream still has 64 KiB, so that others cannot stall it.
+    hop_bytes: the most bytes on the way to one next hop, beyond what the paths hold. This waits in links, whose mark is 4 MiB.
     without_path_s: a stream whose node is unreachable for so long is reset.
-    silent_s: likewise if the node is reachable and the other role says nothing.
+    silent_s: a stream is reset if the node is reachable and the other role says nothing for so long.
     patient_s: an open stream that `is_patient` outlasts both for so long, unless the node is reachable and the role does not run.
     is_bulk: all bytes take the bulk lane; else a stream begins in the interactive one.
     """

@@ -27,7 +27,10 @@ PAUSE_S = 1.0
 
 TIMEOUT_FIRST_S = 1.0
 TIMEOUT_LEAST_S = 0.5
-"""Longer than the pauses of a busy loop. Links lose almost nothing unnoticed, so that a longer wait costs little."""
+"""The shortest timeout, which is longer than the pauses of a busy loop.
+
+Links lose almost nothing unnoticed, so that a longer wait costs little.
+"""
 TIMEOUT_MOST_S = 10.0
 
 _JOINED_BYTES = 4_096
@@ -185,7 +188,7 @@ class Outbound:
     # --- from the other end
 
     def acknowledge(self, received: int, limit: int, flight: Flight, now: float, *, has_gap: bool) -> None:
-        """An ACK. `received` is not above `sent`."""
+        """Take in an ACK. `received` is not above `sent`."""
         self.credit = max(self.credit, limit)
         if received > self.acked:
             if received >= self._sampled_to and self._sampled_at < inf:

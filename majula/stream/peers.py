@@ -18,9 +18,12 @@ if TYPE_CHECKING:
 
 FINISHED = 4_096
 FINISHED_S = 60.0
-"""Longer than any frame is under way. An end that has waited longer for its path gets a RESET for an unknown stream."""
+"""How long a finished stream is remembered: longer than any frame is under way.
+
+An end that has waited longer for its path gets a RESET for an unknown stream.
+"""
 GREETING_S = 4
-"""Between two greetings. Earlier versions reset their streams after 10 s without a frame."""
+"""The time between two greetings. Earlier versions reset their streams after 10 s without a frame."""
 
 
 class Path(Struct, frozen=True):
@@ -82,7 +85,7 @@ class Peer:
         self.epoch = 0
         """Which start of the role; 0: unknown."""
         self.former_epoch = 0
-        """The start before it. Its number is higher if the node was restored."""
+        """The role's start before `epoch`. Its number is higher if the node was restored."""
         self.greeting = self.expected = b""
         """The EPOCHS for it, and those that it sends once it knows this end."""
         self.know_epoch(0)
@@ -97,7 +100,7 @@ class Peer:
         """Seconds on a path without a frame from it."""
         self.streams: dict[int, Stream] = {}
         self.finished: dict[int, Finished] = {}
-        """By number, the oldest first."""
+        """The finished streams by number, the oldest first."""
         self.frames: dict[int, bytes] = {}
         """OPEN, OPENED, RESET or the last ACK to be sent, by the number of the stream. A later one replaces the earlier."""
         self.is_greeting = False

@@ -25,7 +25,7 @@ class State(Enum):
 
 
 class Stream:
-    """Made by `Streams`. After `Closed` its methods do nothing."""
+    """One end of a stream, made by `Streams`. After `Closed` its methods do nothing."""
 
     __slots__ = (
         "_streams",

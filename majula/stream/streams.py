@@ -40,7 +40,7 @@ class Streams:
         self.count = 0
         """Streams at present."""
         self.kept_bytes = self.unread_bytes = 0
-        """Of all streams: written and not acknowledged; received and not read."""
+        """The bytes of all streams that are written and not acknowledged, and those that are received and not read."""
         self.malformed = 0
         """Frames and bodies that could not be read."""
         self._events: list[Event] = []
@@ -267,7 +267,7 @@ class Streams:
     # --- time
 
     def on_timer(self, now: float) -> None:
-        """Call it at `next_deadline`, and `take_frames` after it. Early or repeated calls do no harm."""
+        """Handle timeouts. Call it at `next_deadline`, and `take_frames` after it. Early or repeated calls do no harm."""
         if now < self._tick_at:
             return
         self._tick_at = now + TICK_S
@@ -521,7 +521,7 @@ class Streams:
             self._close(stream, "", Finished(frame, now, is_reset=False, is_owed=False))
 
     def _receive_unknown(self, peer: Peer, header: wire.AnyStreamHeader, body: bytes, now: float) -> None:
-        """A frame of a stream that is not open here."""
+        """Handle a frame of a stream that is not open here."""
         assert not isinstance(header, wire.Epochs)
         number = header.stream ^ 1
         finished = peer.finished.get(number)

@@ -29,7 +29,7 @@ _PAGE_BYTES: Final = 512 << 10
 _SECONDS: Final = range(-62_135_596_800, 253_402_300_800)  # the years 1 to 9999, which RFC 3339 can name
 
 _Lines = Iterable[tuple[bytes, FileLine]]
-"""Each with the name behind which the next page would begin."""
+"""The lines of a listing, each with the name behind which the next page would begin."""
 
 
 class Page(Struct, frozen=True, array_like=True, tag=64):
@@ -41,13 +41,13 @@ class Page(Struct, frozen=True, array_like=True, tag=64):
 
 
 class Listed(Struct, frozen=True, array_like=True, tag=65):
-    """The answer."""
+    """The answer to a `Page`."""
 
     answer: FilesAnswer
 
 
 def ask_for_page(pipe: Pipe, request: FilesRequest) -> FilesAnswer:
-    """Raises the other node's refusal; NotBuilt if it knows no listings."""
+    """Ask for one page of a listing. Raises the other node's refusal; NotBuilt if it knows no listings."""
     put(pipe, Request("0" * 16, "list", request.path))
     put(pipe, Page(bytes.fromhex(request.after), request.limit))
     try:
@@ -86,7 +86,7 @@ def _fill(lines: _Lines, limit: int) -> FilesAnswer:
 
 
 def _shares(settings: TransferSettings, node: str, resolve: Callable[[Place], Place], after: bytes) -> _Lines:
-    """In the order of `files`, without those that serve nothing."""
+    """The lines of a node's shares, in the order of `files`, without those that serve nothing."""
     shares = settings.shares_of(node)
     paths = list(dict.fromkeys(b"/" + b"/".join(share.names) for share in shares))
     if after in paths:
@@ -108,7 +108,7 @@ def _lies_in(path: bytes, share: Share) -> bool:
 
 
 def _contents(tree: Tree, place: Place, after: bytes) -> _Lines:
-    """Of a folder, by name. Anything else is its own only line."""
+    """The lines of a folder, by name. Anything else is its own only line."""
     check_not_own(place, place.names, None)  # first: whether it exists is not told either
     status = tree.status(place.names)
     check_not_own(place, place.names, status)
@@ -131,7 +131,7 @@ def _names_after(folder: int, after: bytes) -> Iterator[bytes]:
 
 
 def _line(place: Place, folder: int, names: Names) -> FileLine | None:
-    """None: it is gone, or no other node may know of it."""
+    """The line of one entry of a folder; None: it is gone, or no other node may know of it."""
     name = names[-1]
     found = status_of(folder, name)
     if found is None or name.endswith((PARTIAL, JOURNAL)) or is_own(place, names, found):

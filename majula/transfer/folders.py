@@ -71,7 +71,7 @@ class Tree:
         return found
 
     def status(self, names: Names) -> os.stat_result | None:
-        """None: there is nothing of this name."""
+        """The status of a path from the root; None: there is nothing of this name."""
         try:
             return status_of(self.folder(names[:-1]), names[-1]) if names else status_of_open(self._root)
         except FileNotFoundError:
@@ -97,7 +97,7 @@ class Tree:
                     yield (*names, name), found
 
     def free_bytes(self, names: Names) -> int:
-        """On the disk on which this folder is, or would be."""
+        """The free bytes of the disk on which this folder is, or would be."""
         while self.status(names) is None:
             names = names[:-1]
         free = free_bytes(self.folder(names))
@@ -119,7 +119,7 @@ def closing(descriptor: int) -> Iterator[int]:
 
 
 def status_of(folder: int, name: bytes) -> os.stat_result | None:
-    """Of a link itself. None: there is nothing of this name."""
+    """The status of a name in a folder, without following a link. None: there is nothing of this name."""
     try:
         return status_at(folder, name)
     except FileNotFoundError:
@@ -146,7 +146,7 @@ def not_plain(names: Names) -> InvalidRequest:
 
 
 def check_not_database(names: Names, found: os.stat_result) -> None:
-    """Raises InvalidRequest for a file of a store or Raft group that runs in this process."""
+    """Raise InvalidRequest for a file of a store or Raft group that runs in this process."""
     if is_open_database(found):
         raise InvalidRequest(f"the node has this database open, so use `majula backup` or `majula restore`: {shown(names)}")
 
@@ -228,7 +228,7 @@ def is_own(place: Place, names: Names, found: os.stat_result | None) -> bool:
 
 
 def check_not_own(place: Place, names: Names, found: os.stat_result | None) -> None:
-    """Raises InvalidRequest if `is_own`."""
+    """Raise InvalidRequest if the path is one of the node's own files."""
     if is_own(place, names, found):
         raise InvalidRequest(f"a node's own configuration, keys and data are neither copied nor replaced: {shown(names)}")
 

@@ -28,25 +28,25 @@ class Job(Struct):
     who: str
     """The caller that has asked for the transfer, as in `Caller`."""
     started: float
-    """Seconds since 1970."""
+    """When the transfer started, in seconds since 1970."""
     state: State = "queued"
     progress: Progress = field(default_factory=Progress)
-    """Of the last attempt that was agreed on."""
+    """The progress of the last attempt that was agreed on."""
     bytes_per_s: float = 0.0
     error: str = ""
     code: str = ""
     changes: int = 0
     """How often the source has changed so far."""
     wrong_digests: int = 0
-    """Of the block that `wrong_block` names."""
+    """How often the block that `wrong_block` names has had a wrong digest."""
     wrong_block: str = ""
     version: int = 1
     random_key: str = ""
-    """See `key`."""
+    """The random value of `key`; empty: the id is the key."""
 
     @property
     def key(self) -> str:
-        """Names it on the disk and towards the other node. An id that a client has chosen may be any text, and may come again."""
+        """The job's name on the disk and towards the other node. An id that a client chose may be any text, and may recur."""
         return self.random_key or self.id
 
     @property
@@ -80,7 +80,10 @@ class Job(Struct):
         return "", local, basename(remote)
 
     def may_name_any_path(self, own_uid: int) -> bool:
-        """The node's own user and root, on its Unix socket, may name any absolute path. Others are limited to `files`."""
+        """Whether the local path may lie outside `files`.
+
+        The node's own user and root, on its Unix socket, may name any absolute path. Others are limited to `files`.
+        """
         return self._is_of_own_user(own_uid) and is_absolute(self.request.local_path)
 
     def _is_of_own_user(self, own_uid: int) -> bool:
@@ -141,7 +144,10 @@ class Job(Struct):
         }
 
     def line(self, *, has_names: bool = True) -> TransferLine:
-        """has_names: with the omissions and changes, once it has ended. A list of all transfers would be too long with them."""
+        """The transfer as clients see it.
+
+        has_names: include the omissions and changes, once it has ended. A list of all transfers would be too long with them.
+        """
         request, progress = self.request, self.progress
         named = progress if has_names and self.has_ended else Progress()
         return TransferLine(
@@ -189,5 +195,5 @@ def incomplete(progress: Progress, *, is_dry_run: bool = False) -> Incomplete | 
 
 
 def options_in_audit(options: Options | None) -> dict[str, object]:
-    """Those that are set."""
+    """The options that are set, for the audit."""
     return {name: value for name, value in asdict(options or Options()).items() if value}

@@ -38,7 +38,7 @@ class Listing:
         self._can_report = request.options is not None
         self.may_be_linked = source.is_trusted or source.hard_links
         self.files: list[Entry] = []
-        """Folder by folder."""
+        """The files of the source, folder by folder."""
         self.others: list[Entry] = []
         """Folders and links; the first is the source, if it is a folder."""
         found = tree.status(source.names)
@@ -98,7 +98,7 @@ class Listing:
                     self.others.pop()
 
     def _add(self, names: Names, found: os.stat_result) -> bool:
-        """True: it is a folder to enter."""
+        """List a file or link, or leave it out. Returns whether the path is a folder to enter."""
         is_folder = stat.S_ISDIR(found.st_mode)
         if self._exclusions.excludes(names[len(self._source.names) :], is_folder=is_folder):
             return False

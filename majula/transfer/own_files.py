@@ -17,7 +17,7 @@ class OwnFiles(Struct, frozen=True):
     """The node's own files, as they lie below a share."""
 
     paths: frozenset[tuple[bytes, ...]] = frozenset()
-    """From the root of the share, as names; they need not exist."""
+    """The paths of the files from the root of the share, as names; they need not exist."""
     inodes: frozenset[tuple[int, int]] = frozenset()
     """Device and inode of those that exist anywhere, as a mount can give a file a second path."""
     ways: frozenset[tuple[bytes, ...]] = frozenset()
@@ -42,7 +42,7 @@ class OwnFiles(Struct, frozen=True):
 
 
 def caseless(name: bytes) -> bytes:
-    """In lower case, and on macOS in one Unicode form."""
+    """A name in lower case, and on macOS in one Unicode form."""
     return spelling(name).lower()
 
 

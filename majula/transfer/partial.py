@@ -50,7 +50,7 @@ _PAGE_BYTES: Final = 4_096
 
 
 def hidden_names(name: bytes) -> tuple[bytes, bytes]:
-    """Of the partial file and of the journal. The target's own name may be too long to be extended."""
+    """The names of the partial file and of the journal. The target's own name may be too long to be extended."""
     stem = b"." + blake3(name).hexdigest(12).encode()
     return stem + PARTIAL, stem + JOURNAL
 
@@ -119,7 +119,7 @@ def _records(journal: int, head: list[object]) -> Iterator[tuple[bytes | None, i
 
 
 def _digest_at(data: int, offset: int, size: int) -> bytes:
-    """Of the block that begins there, in a file that is to have this size."""
+    """The digest of the block at this offset, in a file that is to have this size."""
     digest, end = blake3(), min(offset + BLOCK_BYTES, size)
     for at in range(offset, end, PIECE_BYTES):
         digest.update(read_at(data, min(PIECE_BYTES, end - at), at))
@@ -161,8 +161,8 @@ class PartialFile:
     """A file that is being received. Methods raise OSError.
 
     Args:
-        folder: of the target; it stays open for as long as this.
-        offset: from `recover`; 0: begin anew.
+        folder: the descriptor of the target's folder; it stays open for as long as this file.
+        offset: the bytes that `recover` has found good; 0: begin anew.
     """
 
     def __init__(self, folder: int, name: bytes, origin: bytes, entry: Entry, offset: int) -> None:

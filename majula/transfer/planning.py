@@ -33,7 +33,7 @@ class Step(Struct, gc=False):
 
     entry: Entry
     names: Names
-    """From the root."""
+    """The entry's path from the root."""
     found: os.stat_result | None
     """What the target has under this name."""
     offset: int = 0
@@ -63,7 +63,7 @@ class Plan:
             self._allows_outward = self.options.outward_links and (place.is_trusted or place.outward_links)
 
     def add(self, entries: list[Entry]) -> None:
-        """Raises MajulaError and OSError if the whole transfer is refused."""
+        """Plan the steps for these entries. Raises MajulaError and OSError if the whole transfer is refused."""
         paths = [self.top + entry.names for entry in entries]
         # Some file systems take two names for one: by case, by Unicode form, or by dots and spaces at the end.
         keys = [(names[:-1], folded(names[-1]).rstrip(b". ")) for names in paths]
@@ -112,14 +112,16 @@ class Plan:
             self.give_up(step, error)
 
     def is_in_omitted_folder(self, step: Step) -> bool:
-        """Ask for folders before their contents: the answer is passed down."""
+        """Whether a step lies in an omitted folder. Ask for folders before their contents: the answer is passed down."""
         if step.names[:-1] in self._omitted and step.entry.kind == "folder":
             self._omitted.add(step.names)
         return step.names[:-1] in self._omitted
 
     def check_spelling(self, names: Names, found: os.stat_result | None) -> None:
-        """Call this before a name is made. Raises Conflict if it leads to another name of this transfer, as where case is
-        ignored: it is found then, but its folder does not list it."""
+        """Raise Conflict if a name leads to another name of this transfer, as where case is ignored.
+
+        Such a name is found, but its folder does not list it. Call this before the name is made.
+        """
         if names not in self._twins:
             return
         if found is not None and names[:-1] not in self._spellings:
@@ -131,7 +133,7 @@ class Plan:
             raise Conflict("its name collides with another one, as the disk of the target ignores case")
 
     def check_replaceable(self, step: Step, found: os.stat_result | None) -> None:
-        """Raises Conflict or InvalidRequest unless a file or link may take the place of what was found."""
+        """Raise Conflict or InvalidRequest unless a file or link may take the place of what was found."""
         if found is None:
             return
         _check_kind(step, found)
@@ -201,7 +203,10 @@ class Plan:
         return True
 
     def _may_replace(self, step: Step) -> bool:
-        """False: it is left out. A new transfer is refused as a whole; a resumed one may have brought an earlier state itself."""
+        """Whether a step may replace what the target has; if not, it is left out.
+
+        A new transfer is refused as a whole; a resumed one may have brought an earlier state itself.
+        """
         try:
             self.check_replaceable(step, step.found)
         except Conflict as error:
@@ -279,7 +284,10 @@ def _freed_bytes(replaced: os.stat_result, *, on_disk: bool) -> int:
 
 
 def _check_kind(step: Step, found: os.stat_result) -> None:
-    """A folder is never replaced, and replaces nothing. A link is replaced only within a folder, an open database never."""
+    """Refuse a step if the target has the wrong kind of file under its name.
+
+    A folder is never replaced, and replaces nothing. A link is replaced only within a folder, an open database never.
+    """
     check_not_database(step.names[-1:], found)
     if step.entry.kind == "folder":
         if not stat.S_ISDIR(found.st_mode):

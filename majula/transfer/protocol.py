@@ -45,15 +45,15 @@ from majula.transfer.settings import shown
 VERSION: Final = 2
 BLOCK_BYTES: Final = 1 << 20
 PIECE_BYTES: Final = 256 << 10
-"""Each end handles a block in pieces, so that it holds little memory. The other end does not see them."""
+"""The size of the pieces in which each end handles a block, to hold little memory. The other end does not see them."""
 MOST_FILES: Final = 100_000
 MOST_OTHERS: Final = 200_000
-"""Folders and links."""
+"""The most folders and links of one transfer."""
 MOST_PATH_BYTES: Final = 16 << 20
-"""Of all files of one transfer together."""
+"""The most bytes in the paths of all files of one transfer together."""
 MOST_NAMED: Final = 1_000
 MOST_NAMED_CHARACTERS: Final = 100_000
-"""Of each list in `Progress`. Its counts go on beyond that."""
+"""The most characters of each list in `Progress`. Its counts go on beyond that."""
 SKIP: Final = -1
 EXCLUDED: Final = "a pattern of `exclude` matches the source itself"
 
@@ -100,7 +100,7 @@ class Omission(Struct, frozen=True):
     """Something that the copy lacks.
 
     Args:
-        path: from the source's name on, such as `project/logs/today`.
+        path: its path from the source's name on, such as `project/logs/today`.
         is_error: the transfer must not end as `done`. False for what no copy has, such as a socket.
     """
 
@@ -110,7 +110,10 @@ class Omission(Struct, frozen=True):
 
 
 class Change(Struct, frozen=True):
-    """What a dry run would do. path: as in `Omission`. action: `update` sets only mode or time. size: bytes to send."""
+    """What a dry run would do.
+
+    path: the path from the source's name on. action: `update` sets only mode or time. size: bytes to send.
+    """
 
     path: str
     kind: Literal["file", "folder", "link"]
@@ -119,8 +122,12 @@ class Change(Struct, frozen=True):
 
 
 class Request(Struct, frozen=True, array_like=True, tag=1):
-    """action: what the other node shall do; `discard` removes partial files. is_resumed: an earlier attempt was agreed on.
-    options: None: the node that asks is of d0238aa."""
+    """The first message of the node that asks.
+
+    action: what the other node shall do; `discard` removes partial files.
+    is_resumed: an earlier attempt was agreed on.
+    options: what the user has asked for; None: the node that asks is of d0238aa.
+    """
 
     id: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{16}\Z")]
     action: Literal["receive", "send", "discard", "list"]
@@ -131,8 +138,11 @@ class Request(Struct, frozen=True, array_like=True, tag=1):
 
 
 class Offer(Struct, frozen=True, array_like=True, tag=2):
-    """name: of the source. origin: tells this source from any other with equal size and time. left_out: what a receiver of
-    version 1 does not get. others: how many folders and links there are."""
+    """The sender's description of the source.
+
+    name: the source's name. origin: tells this source from any other with equal size and time.
+    left_out: what a receiver of version 1 does not get. others: how many folders and links there are.
+    """
 
     name: bytes
     origin: Annotated[bytes, msgspec.Meta(max_length=32)]
@@ -166,7 +176,7 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def usual_mode(self) -> int:
-        """Its mode, or that of any new file or folder if it is not known."""
+        """The entry's mode, or that of any new file or folder if it is not known."""
         if self.mode >= 0:
             return self.mode
         return 0o777 if self.is_executable or self.kind == "folder" else 0o666
@@ -237,12 +247,13 @@ class Done(Struct, frozen=True, array_like=True, tag=7):
 
 
 class Progress(Struct):
-    """Of one attempt. Its thread writes it, the actor reads it. moved_bytes: in this attempt. is_agreed: `Wanted` was said.
+    """The progress of one attempt. Its thread writes it, the actor reads it.
 
     `send` and `receive` return when all that could be copied is on disk. The transfer is `done` only if `errors` is 0 then.
 
     Args:
-        folders, links: that the source has, without those that are left out.
+        moved_bytes: the bytes moved in this attempt. is_agreed: `Wanted` was said.
+        folders, links: how many the source has, without those that are left out.
         left_out: how many omissions there are. errors: how many of them are errors. omissions: the first ones; errors go first.
         total_changes: how many changes a dry run has found. changes: the first ones.
     """
@@ -392,7 +403,7 @@ def code_of(error: MajulaError) -> str:
 
 
 def error_of(reason: str, code: str = "") -> MajulaError:
-    """The reverse of both. A reason that does not begin with a kind of error is one of the stream itself."""
+    """The error for a reset's reason and code. A reason that does not begin with a kind of error is one of the stream itself."""
     name, _, message = reason.partition(": ")
     kind = _ERRORS.get(name)
     if kind is None:

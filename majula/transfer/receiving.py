@@ -98,7 +98,7 @@ def _receive_files(pipe: Pipe, plan: Plan, writer: Writer, files: list[Entry], b
 
 
 def _read_offer(pipe: Pipe, progress: Progress) -> tuple[Offer, list[Entry], list[Entry]]:
-    """With its files, and its folders and links, of which each comes after its folder."""
+    """Read the offer, its files, and its folders and links, of which each comes after its folder."""
     offer = expect_any(pipe, Offer, More)
     if isinstance(offer, More):
         put(pipe, More())
@@ -138,7 +138,10 @@ def _read_entries(pipe: Pipe, count: int, most: int) -> list[Entry]:
 
 
 def _add_missing_folders(by_path: dict[bytes, Entry]) -> None:
-    """A sender of d0238aa names only files. Raises ProtocolError if something lies below a link or a file."""
+    """Add the folders that the paths imply: a sender of d0238aa names only files.
+
+    Raises ProtocolError if something lies below a link or a file.
+    """
     if by_path.setdefault(b"", Entry(b"", 0, 0, False, kind="folder")).kind != "folder":
         raise ProtocolError("the list of files does not fit its offer")
     added_bytes = 0
@@ -173,7 +176,10 @@ def _name_losses(offer: Offer, options: Options, progress: Progress) -> None:
 
 
 def _fitting_batches(plan: Plan, owner: str, targets: Targets | None) -> list[list[Step]]:
-    """Where room is short, files are replaced one by one. targets: None reserves nothing. Raises DiskFull."""
+    """The wanted files, in batches that fit at the target.
+
+    Where room is short, files are replaced one by one. targets: None reserves nothing. Raises DiskFull.
+    """
     batches = plan.batches(_BATCH_FILES)
     try:
         _check_room(plan, batches, owner, targets)
@@ -186,7 +192,7 @@ def _fitting_batches(plan: Plan, owner: str, targets: Targets | None) -> list[li
 
 
 def _check_room(plan: Plan, batches: list[list[Step]], owner: str, targets: Targets | None) -> None:
-    """Raises DiskFull unless the copy fits within `limit_bytes` of the target, and on its disk."""
+    """Raise DiskFull unless the copy fits within `limit_bytes` of the target, and on its disk."""
     if plan.place.limit_bytes:
         _check_limit(plan, batches, owner, targets)
     needed = plan.peak_bytes(batches, on_disk=True)

@@ -95,7 +95,10 @@ def send(pipe: Pipe, source: Place, progress: Progress, *, request: Request) -> 
 
 
 def _check_dry_run(pipe: Pipe) -> None:
-    """A node of d0238aa ignores the options, and would make the target. It refuses this message before it does anything."""
+    """Raise InvalidRequest if the receiver knows no dry runs.
+
+    A node of d0238aa ignores the options, and would make the target. It refuses this message before it does anything.
+    """
     put(pipe, More())
     try:
         expect(pipe, More)
@@ -134,7 +137,7 @@ def _name_losses(listing: Listing, options: Options, progress: Progress) -> None
 
 
 def _send_file(pipe: Pipe, file: int, entry: Entry, offset: int, progress: Progress, *, has_holes: bool) -> bool:
-    """False: it is not as it was listed. That is seen at the next block, not only at the end of a long copy."""
+    """Send a file; False: it is not as it was listed. That is seen at the next block, not only at the end of a long copy."""
     if not offset and 0 < entry.size <= PIECE_BYTES and not entry.hole_bytes:
         return _send_small_file(pipe, file, entry, progress)
     while _is_unchanged(file, entry):
@@ -151,7 +154,7 @@ def _send_file(pipe: Pipe, file: int, entry: Entry, offset: int, progress: Progr
 
 
 def _send_small_file(pipe: Pipe, file: int, entry: Entry, progress: Progress) -> bool:
-    """As `_send_file`, with one read and one check."""
+    """Send a file with one read and one check; False: it is not as it was listed."""
     content = read_at(file, entry.size + 1, 0)  # the further byte shows a file that is longer than its size
     if len(content) != entry.size or not _is_unchanged(file, entry):
         return False
@@ -162,7 +165,10 @@ def _send_small_file(pipe: Pipe, file: int, entry: Entry, progress: Progress) ->
 
 
 def _send_block(pipe: Pipe, file: int, entry: Entry, offset: int, end: int, *, pads: bool) -> bool:
-    """False: the file has changed. pads: fill up a block that cannot be completed, so that the stream can go on."""
+    """Send one block; False: the file has changed.
+
+    pads: fill up a block that cannot be completed, so that the stream can go on.
+    """
     if end - offset <= PIECE_BYTES:
         piece = read_at(file, end - offset, offset)
         if len(piece) != end - offset:

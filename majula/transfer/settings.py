@@ -33,7 +33,7 @@ class Share(Struct, frozen=True):
     path: str
     write: bool = False
     limit_bytes: int = 0
-    """Of all files in it; 0: none."""
+    """The most bytes of all files in the share; 0: no limit."""
     nodes: tuple[str, ...] = ("*",)
     outward_links: bool = False
     hard_links: bool = False
@@ -93,7 +93,7 @@ class TransferSettings(Struct, frozen=True, kw_only=True):
         """Where a path leads. Entries of `files` add up; the innermost sets the limit.
 
         Args:
-            node: that names the path; empty: a client of this node.
+            node: the node that names the path; empty: a client of this node.
         Raises:
             InvalidRequest: it is malformed, or `files` does not allow it.
             PermissionDenied: `mesh.remote_policy` shuts the node out.
@@ -150,12 +150,12 @@ def is_folder_path(path: str) -> bool:
 
 
 def names_of(path: str) -> Names:
-    """Raises as `checked`."""
+    """Split a path into its names. Raises InvalidRequest if `checked` refuses them."""
     return checked(tuple(name for name in path.encode(errors="surrogateescape").split(b"/") if name not in (b"", b".")))
 
 
 def checked(names: Names) -> Names:
-    """Raises InvalidRequest unless each is the name of a file within its folder."""
+    """Return the names. Raises InvalidRequest unless each is the name of a file within its folder."""
     if len(names) > MOST_LEVELS:
         raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
     for name in names:

@@ -33,7 +33,7 @@ _OTHER_S: Final = 0.5  # for a transfer that was just cancelled to let go of its
 
 
 def owner_name(node: str, key: str) -> str:
-    """Of a transfer, by the node that was asked. It names a file, and for Windows `con.KEY` would be a device."""
+    """A transfer's name, by the node that was asked. It names a file, and for Windows `con.KEY` would be a device."""
     name = f"{node}.{key}"
     return f"+{name}" if name_problem(name) else name
 
@@ -47,7 +47,7 @@ class Target(Struct, frozen=True):
 
     @property
     def path(self) -> bytes:
-        """In one spelling, and with a slash at its end, so that it is a prefix of exactly the paths below it."""
+        """The path in one spelling and with a final slash, so that it is a prefix of exactly the paths below it."""
         return spelling(os.path.join(os.fsencode(self.root), *self.names, b""))
 
     def overlaps(self, other: Target) -> bool:
@@ -79,7 +79,7 @@ class _Idle(Struct, frozen=True, array_like=True):
     """How long a note has had no attempt."""
 
     modified_ns: int
-    """Only tells whether an attempt has touched it since."""
+    """The note's modification time, which only tells whether an attempt has touched it since."""
     idle_s: float
 
 
@@ -173,10 +173,10 @@ class Targets:
             return None
 
     def discard_abandoned(self, age_s: float, *, passed_s: float) -> None:
-        """As `discard`, for all that have had no attempt while the node ran for `age_s`. One call at a time.
+        """Remove the partial files of all transfers that have had no attempt while the node ran for `age_s`. One call at a time.
 
         Args:
-            passed_s: by the monotonic clock since the last call, or since the start.
+            passed_s: the monotonic time since the last call, or since the start.
         """
         before = self._idle or self._stored_idle()
         self._idle = {}

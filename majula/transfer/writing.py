@@ -55,7 +55,10 @@ class _Batch(Struct):
 
 
 class Writer:
-    """Call its methods in their order. They raise MajulaError and OSError for what concerns the whole transfer."""
+    """Carries out a `Plan` at the target.
+
+    Call its methods in their order. They raise MajulaError and OSError for what concerns the whole transfer.
+    """
 
     def __init__(self, plan: Plan) -> None:
         self._plan, self._tree, self._progress = plan, plan.tree, plan.progress
@@ -65,7 +68,7 @@ class Writer:
         self._unnamed: _Batch | None = None
 
     def make_folders(self) -> None:
-        """Until `finish`, the node may write in the copy of a read-only folder."""
+        """Make the folders of the copy. Until `finish`, the node may write in the copy of a read-only folder."""
         plan = self._plan
         self._tree.folder(plan.top[:-1], creates=True)
         for step in plan.folders:
@@ -164,7 +167,7 @@ class Writer:
             self._unsynced.update(batch.folders)
 
     def _receive_file(self, pipe: Pipe, step: Step, file: PartialFile | None) -> bool:
-        """False: it is left out. Without a file, its bytes are only read."""
+        """Receive one file; False: it is left out. Without a file, its bytes are only read."""
         entry = step.entry
         for at in range(step.offset, entry.size, BLOCK_BYTES):
             size = min(BLOCK_BYTES, entry.size - at)
@@ -197,7 +200,10 @@ class Writer:
         return file is not None
 
     def _write(self, step: Step, file: PartialFile | None, content: bytes | int) -> PartialFile | None:
-        """content: a piece, or the size of a hole. None: the file is left out, as one that is too large for this file system."""
+        """Append a piece, or a hole of this size, and return the file.
+
+        None: the file is left out, as one that is too large for this file system.
+        """
         if file is None:
             return None
         try:

@@ -22,7 +22,7 @@ from majula.tunnel.request import split_target
 from majula.tunnel.settings import Exposed, Protocol, TunnelSettings
 
 INTERNAL_NETWORK = IPv4Network("127.77.0.0/16")
-"""Here the tunnel actor listens for the node's proxies and mapped paths. All its ports count as the node's own."""
+"""Where the tunnel actor listens for the node's proxies and mapped paths. All its ports count as the node's own."""
 
 _NARROW = tuple(
     map(
@@ -54,7 +54,7 @@ _NARROW = tuple(
     )
 )
 _NAT64 = IPv6Network("64:ff9b::/96")
-"""Its addresses end with the IPv4 address to which a translator forwards (RFC 6052)."""
+"""The NAT64 prefix, whose addresses end with the IPv4 address to which a translator forwards (RFC 6052)."""
 
 
 def allowed_addresses(
@@ -72,7 +72,7 @@ def allowed_addresses(
     Args:
         target: what the tunnel asked for, `host:port`; the text of an error repeats it.
         addresses: what its host resolved to.
-        own_addresses: of the interfaces of this machine.
+        own_addresses: the addresses of the interfaces of this machine.
 
     Raises:
         PermissionDenied: there are none.
@@ -98,7 +98,7 @@ def allowed_addresses(
 def _is_own_port(
     address: IPv4Address | IPv6Address, own_hosts: Sequence[str], interfaces: Collection[IPv4Address | IPv6Address]
 ) -> bool:
-    """own_hosts: where the node itself listens at the port of the tunnel."""
+    """Whether an address leads to the node itself. own_hosts: where the node itself listens at the port of the tunnel."""
     return any(_arrives_at(host, address, interfaces) for host in own_hosts) or address in INTERNAL_NETWORK
 
 
@@ -107,7 +107,7 @@ def _is_exposed(address: IPv4Address | IPv6Address, entries: Sequence[Exposed]) 
 
 
 def check_admitted(settings: TunnelSettings, node: str, target: str) -> None:
-    """Raises PermissionDenied if `mesh.remote_policy` shuts the node out. Not even a name is resolved for such a node."""
+    """Raise PermissionDenied if `mesh.remote_policy` shuts the node out. Not even a name is resolved for such a node."""
     if node != settings.node_id and is_shut_out(settings.remote_policy, node):
         raise PermissionDenied(
             f"node {settings.node_id!r} does not expose {target} to node {node!r}: its mesh.remote_policy denies that node *:*"

@@ -14,7 +14,7 @@ class Failure(Struct, frozen=True):
 
     reason: str
     code: str = ConnectionLost.code
-    """Of an error; `permission_denied` if the service is not exposed, `cancelled` for `BROKEN_OFF`."""
+    """The code of an error; `permission_denied` if the service is not exposed, `cancelled` for `BROKEN_OFF`."""
 
     @classmethod
     def of(cls, error: MajulaError) -> Failure:

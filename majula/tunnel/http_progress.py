@@ -56,14 +56,14 @@ class HttpProgress:
         self._is_last = self._has_switched = False
 
     def sent(self, data: bytes) -> None:
-        """Bytes of the proxy."""
+        """Follow bytes that the proxy has sent."""
         if self.phase is Phase.IDLE:
             self.phase = Phase.RUNNING if data[:1].isalpha() else Phase.OPAQUE
         if self.phase is not Phase.OPAQUE and not self._has_switched:
             self._follow(self._requests, data, self._request_body)
 
     def received(self, data: bytes | memoryview) -> None:
-        """Bytes of the service."""
+        """Follow bytes that the service has sent."""
         if self.phase is Phase.IDLE:
             self.phase = Phase.OPAQUE
         elif self.phase is not Phase.OPAQUE:
@@ -132,7 +132,10 @@ class _Messages:
         return not (self._left_bytes or self._is_in_chunks or self._held)
 
     def skip(self, data: bytes | memoryview, body_of: Callable[[bytes], int]) -> None:
-        """body_of: gets each head in lower case, and returns the length of its body. Raises ValueError."""
+        """Pass over the next bytes.
+
+        body_of: gets each head in lower case, and returns the length of its body. Raises ValueError.
+        """
         if len(data) <= self._left_bytes:
             self._left_bytes -= len(data)
             return

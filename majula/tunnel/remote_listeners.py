@@ -19,7 +19,7 @@ from majula.tunnel.settings import Rule
 
 REPEAT_S = 5.0
 LEASE_S = 30.0 + REPEAT_S
-"""The port closes 30 s after this node has gone. A cut of the link that is shorter does not close it."""
+"""How long the other node keeps a port: it closes 30 s after this node has gone, and outlasts a shorter cut of the link."""
 AWAY_S = 1.0
 """Time until another attempt if a node on the way could not serve the request."""
 
@@ -27,7 +27,8 @@ AWAY_S = 1.0
 class RemoteListener(msgspec.Struct, eq=False):
     """The port of one rule.
 
-    number: of its requests. due_at: time of the next one. boot_epoch: which start of the other node was reachable last.
+    number: the number that its requests carry. due_at: time of the next one.
+    boot_epoch: which start of the other node was reachable last.
     is_open: the other node has confirmed the port. error: why it has not; empty: it has not answered.
     """
 
@@ -40,10 +41,10 @@ class RemoteListener(msgspec.Struct, eq=False):
 
 
 class RemoteListeners:
-    """All of one node.
+    """The ports that the rules of one node have at other nodes.
 
     Args:
-        node_id: of this node.
+        node_id: the id of this node.
     """
 
     def __init__(self, node_id: str) -> None:
@@ -57,7 +58,7 @@ class RemoteListeners:
         return self._listeners.get((rule.socket, rule.name))
 
     def apply(self, rules: Iterable[Rule], now: float) -> None:
-        """These are the present rules of the node."""
+        """Apply the present rules of the node."""
         wanted = {(rule.socket, rule.name): rule for rule in rules if rule.at}
         for port in self._listeners.keys() - wanted.keys():
             self._closing.append(self._request(self._listeners.pop(port), for_s=0.0))
@@ -69,7 +70,7 @@ class RemoteListeners:
                 listener.rule, listener.due_at = rule, now
 
     def paths_changed(self, boot_epoch: Callable[[str], int], now: float) -> None:
-        """Nodes may have become reachable, have restarted or be gone. boot_epoch: of a node; 0: no path leads there."""
+        """Nodes may have become reachable, have restarted or be gone. boot_epoch: gives a node's epoch, or 0 without a path."""
         for listener in self._listeners.values():
             present = boot_epoch(listener.rule.at)
             if present != listener.boot_epoch:

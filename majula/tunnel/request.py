@@ -14,8 +14,8 @@ from majula.wire.datagrams import Text
 class TunnelRequest(msgspec.Struct, frozen=True, array_like=True):
     """Connect to a service and carry its bytes.
 
-    target: `host:port`. rule: name of the rule, for events. protocol: of the service. With `udp` the stream carries nothing: it
-    opens if datagrams are not refused.
+    target: `host:port`. rule: name of the rule, for events.
+    protocol: the service's protocol. With `udp` the stream carries nothing: it opens if datagrams are not refused.
     is_for_visitors: the stream carries the requests of a proxy. After DRAINING, its opener ends it as soon as none is running.
     """
 

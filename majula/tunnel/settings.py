@@ -24,11 +24,11 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True):
     """A port that reaches a service behind a node.
 
     name: unique in the node. listen: `host:port`, the host an IP address.
-    node: that dials, this one included. target: `host:port` that it dials; the host is an IP address or a name.
-    protocol: of the program and of the service.
+    node: the node that dials, this one included. target: `host:port` that it dials; the host is an IP address or a name.
+    protocol: the protocol of the program and of the service.
     proxy_protocol: tell the service the address of the program that has connected.
     at: another node that has this port; empty: it is one of this node.
-    rights: by which a temporary port was opened. Its connections end when one of them is withdrawn.
+    rights: the rights by which a temporary port was opened. Its connections end when one of them is withdrawn.
     """
 
     name: str
@@ -75,8 +75,8 @@ class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
     remote_policy: the rules of `mesh.remote_policy`. A node that they shut out reaches nothing.
     no_path_s: how long a stream waits for a path to the other node before it is reset. The default applies only to
     open connections of tunnels; those that are not open yet, and those of visitors, then wait 30 s.
-    window_bytes: most unacknowledged bytes of a stream. total_bytes: likewise, of all streams.
-    connections: most connections at the same time, accepted and dialled; likewise, most clients of UDP services.
+    window_bytes: most unacknowledged bytes of a stream. total_bytes: most unacknowledged bytes of all streams.
+    connections: most connections at the same time, accepted and dialled; also the most clients of UDP services.
     connect_s: longest time until a target accepts.
     """
 

@@ -16,7 +16,7 @@ from majula.wire.mesh import BULK, INTERACTIVE
 
 IDLE_S = 60.0
 MOST = 1_024
-"""Flows of one rule."""
+"""The most flows of one rule."""
 INTERACTIVE_BYTES = 1 << 20
 """What a flow may send in a second before its datagrams no longer overtake the bulk lane."""
 
